@@ -25,8 +25,8 @@ use crate::tell::Untold;
 /// Ticks without a heartbeat until a follower stands for election: 10 to 19 of them.
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
-/// Of one message to a follower, and of one read for it.
-pub(crate) const MESSAGE_BYTES_MAX: u32 = 1 << 20;
+/// Of one message to a follower.
+const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 /// Of what is applied at a time.
 const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;

@@ -1,8 +1,16 @@
 //! Reads from the log for followers whose entries are no longer in memory.
 
-use corelog_base::LogIndex;
-use raft::GetEntriesContext;
+use std::ops::Range;
 
+use corelog_base::{LogIndex, NodeId};
+use raft::{GetEntriesContext, Progress, ProgressState};
+
+use crate::engine::Engine;
+use crate::members::Peer;
+
+/// Of one read, unless one entry is larger. Small, because what producers write waits behind it: on the way to the
+/// follower, and at its disk.
+pub(crate) const READ_BYTES_MAX: u32 = 256 << 10;
 /// Followers that wait for one read. One more is tried again by its next answer.
 const MARKS_MAX: usize = 8;
 /// Reads under way for one group.
@@ -41,5 +49,34 @@ impl Fetches {
     pub(crate) fn take(&mut self, from: LogIndex) -> Vec<GetEntriesContext> {
         let at = self.0.iter().position(|fetch| fetch.from == from);
         at.map_or_else(Vec::new, |at| self.0.swap_remove(at).marks)
+    }
+}
+
+impl Engine {
+    /// The node of a follower whose next entry is this one.
+    pub(crate) fn awaits(&self, index: LogIndex) -> Option<NodeId> {
+        let mut followers = self.followers();
+        let found = followers.find(|(_, progress)| progress.next_idx == index.0);
+        found.map(|(peer, _)| peer.member.node)
+    }
+
+    /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.
+    pub(crate) fn are_underway(&self, entries: &Range<LogIndex>) -> bool {
+        let (first, end) = (entries.start.0, entries.end.0);
+        let mut heard = self.followers().filter(|(peer, _)| !peer.is_silent);
+        heard.any(|(_, progress)| match progress.state {
+            ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
+            // A probe is sent again until it is answered, so its first entry stays the next one.
+            _ => progress.next_idx == first,
+        })
+    }
+
+    /// None unless this replica leads.
+    pub(crate) fn followers(&self) -> impl Iterator<Item = (&Peer, &Progress)> {
+        let others = self.members.others().filter(|_| self.leads());
+        others.filter_map(|peer| {
+            let progress = self.node.raft.prs().get(peer.member.id)?;
+            Some((peer, progress))
+        })
     }
 }

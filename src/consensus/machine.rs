@@ -1,6 +1,7 @@
 //! All groups of one core.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{
@@ -298,6 +299,17 @@ impl Consensus {
             let all = engine.members.standings(&engine.node, now, lag_max);
             all.collect()
         })
+    }
+
+    /// The node of a follower that waits for what [`Out::Read`] has asked for. None if nobody does any more.
+    pub fn awaits(&self, group: GroupId, from: LogIndex) -> Option<NodeId> {
+        self.groups.get(&group)?.awaits(from)
+    }
+
+    /// Whether this leader has sent these entries to a follower, and waits for the answer.
+    pub fn are_underway(&self, group: GroupId, entries: &Range<LogIndex>) -> bool {
+        let engine = self.groups.get(&group);
+        engine.is_some_and(|engine| engine.are_underway(entries))
     }
 
     /// The group's members, as its log has said them here. None if there is no such group.

@@ -95,9 +95,11 @@ impl PeerMessage {
         self.group
     }
 
-    /// Whether it carries entries, or a log's state, and so may be long.
-    pub fn has_entries(&self) -> bool {
-        !self.raft.entries.is_empty() || self.raft.get_msg_type() == MessageType::MsgSnapshot
+    /// Whether it is part of the log that a leader sends. These messages may be long, and must keep their order: an
+    /// append without entries that overtakes others is refused, and the leader then sends all of them again.
+    pub fn is_of_log(&self) -> bool {
+        let kind = self.raft.get_msg_type();
+        matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
     /// If it brings entries to append: the one that they follow.

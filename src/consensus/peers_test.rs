@@ -336,6 +336,9 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let none: [&str; 0] = [];
     let heartbeat = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = 13);
     assert_eq!(said(&mut consensus, heartbeat), none, "it is under way");
+    let read = LogIndex(1)..LogIndex(4);
+    assert_eq!(consensus.awaits(GROUP, read.start), Some(NodeId(13)));
+    assert_eq!(consensus.awaits(GROUP, LogIndex(2)), None);
     let entries = (1..=3).map(|index| entry(index, 1));
     let fetched = In::Fetched {
         group: GROUP,
@@ -350,6 +353,12 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     };
     let indexes: Vec<u64> = message.raft.entries.iter().map(|e| e.index).collect();
     assert_eq!((message.to(), indexes), (13, vec![1, 2, 3]));
+    assert!(consensus.are_underway(GROUP, &read));
+    let stored = from_peer(MessageType::MsgAppendResponse, 2, |m| {
+        (m.from, m.index) = (13, 3);
+    });
+    assert_eq!(said(&mut consensus, stored), ["read from 4"]);
+    assert!(!consensus.are_underway(GROUP, &read));
 }
 
 /// raft-rs panics on a commit index beyond the log.

@@ -1,12 +1,17 @@
 //! What an engine has ready: entries to append, messages, what is committed, who leads.
 
 use corelog_base::{Entry, EntryKind, GroupId, HardState, LogIndex, Monotonic, Term};
-use raft::StateRole;
 use raft::prelude::{Entry as RaftEntry, HardState as RaftState};
+use raft::{ProgressState, StateRole};
 
 use crate::api::{Out, Role};
 use crate::durable::Unflushed;
-use crate::engine::{Engine, MESSAGE_BYTES_MAX};
+use crate::engine::Engine;
+use crate::fetch::READ_BYTES_MAX;
+
+/// One of so many parts of the window is kept for followers that are away or catch up. They would get all of it at
+/// once, while what is read from the log for them is paced.
+const LATE_PART: u64 = 32;
 
 impl Engine {
     pub(crate) fn has_ready(&self) -> bool {
@@ -189,13 +194,18 @@ impl Engine {
         // The engine gives again what was decided before it was durable here.
         let given = LogIndex(self.node.raft.raft_log.applied);
         let done = given.min(self.applied).min(self.durable.index);
-        let mut needless = done;
-        if self.leads() && !self.members.is_lone() {
-            let held = self.node.raft.prs().iter().map(|(_, p)| p.matched).min();
-            needless = done.min(LogIndex(held.unwrap_or(0)));
+        let (mut needless, mut passed) = (done, done);
+        for (_, progress) in self.followers() {
+            let held = LogIndex(progress.matched);
+            needless = needless.min(held);
+            let is_in_window = self.node.store().reaches_back_to(progress.next_idx);
+            if progress.state == ProgressState::Replicate && is_in_window {
+                passed = passed.min(held);
+            }
         }
         let store = self.node.mut_store();
         store.forget(needless);
+        store.forget_beyond(window_bytes_max / LATE_PART, passed);
         store.forget_beyond(window_bytes_max, done);
     }
 
@@ -238,7 +248,7 @@ impl Engine {
                 out.push(Out::Read {
                     group: self.group,
                     from,
-                    bytes_max: MESSAGE_BYTES_MAX,
+                    bytes_max: READ_BYTES_MAX,
                 });
             }
         }

@@ -143,6 +143,11 @@ impl Store {
         Ok(())
     }
 
+    /// Whether the window has all entries from this one on.
+    pub(crate) fn reaches_back_to(&self, index: u64) -> bool {
+        self.place(index).is_some()
+    }
+
     fn place(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.before.0.0 + 1)?).ok()
     }

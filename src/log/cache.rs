@@ -227,6 +227,14 @@ impl<F: Clone> Cache<F> {
         self.blocks.put(id, block, bytes);
     }
 
+    /// A follower that catches up has come to this position, and never goes back. It reads far more than the cache
+    /// holds, so the blocks just behind it go now, and don't push out those of consumers.
+    pub(crate) fn forget_passed(&mut self, id: SegmentId, position: u64) {
+        let passed = position.saturating_sub(FLIGHT_BYTES_MAX)..=position;
+        self.blocks
+            .forget_values(|of, block| of == id && passed.contains(&block.end()));
+    }
+
     pub(crate) fn block_bytes(&self) -> u64 {
         self.blocks.bytes
     }
@@ -276,6 +284,21 @@ mod tests {
         assert!(cache.block(ID, 512 * KIB).is_none(), "behind the last");
         cache.forget(ID);
         assert_eq!(cache.block_bytes(), 0);
+    }
+
+    #[test]
+    fn a_follower_leaves_no_blocks_behind() {
+        let mut cache: Cache<()> = Cache::new(8192 * KIB, 8);
+        for kib in [0, 1024, 2048, 3072] {
+            cache.put_block(ID, Block::new(kib * KIB, bytes(1024)));
+        }
+        cache.forget_passed(ID, 3200 * KIB);
+        let held = [0, 1024, 2048, 3072].map(|kib| cache.block(ID, kib * KIB).is_some());
+        assert_eq!(
+            held,
+            [true, true, false, true],
+            "others may read further back"
+        );
     }
 
     #[test]

@@ -276,6 +276,9 @@ impl EntriesPlan {
         let mut cursor = map.mark_for_index(self.from).map_or(start, Cursor::from);
         let bytes_max = u64::from(self.bytes_max);
         let ahead = log.with(|c| c.group(self.group).map(|g| g.segments.entries_end))? == self.from;
+        if ahead {
+            log.with(|c| c.cache.forget_passed(map.id(), cursor.position));
+        }
         let mut held = nothing();
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;

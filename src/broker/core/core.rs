@@ -17,6 +17,7 @@ use super::follow::{applied, follow};
 use super::pace::Paces;
 use super::peers::{Peers, Told};
 use super::pending::Pending;
+use super::window::Windows;
 use super::{copies, jobs, peers};
 use crate::effects::Effects;
 use crate::message::{Message, Reply, ReplyTo, Request};
@@ -47,6 +48,8 @@ pub(crate) struct Core<R: Runtime> {
     pub(crate) survey: Shared<Survey>,
     /// Of what is sent to copies that catch up.
     pub(super) paces: Shared<Paces>,
+    /// What is on its way to them.
+    pub(super) windows: Shared<Windows>,
     /// Proposals wait in the groups for the flush task.
     pub(crate) proposals: Notify,
     /// Turns for reads from the disk.

@@ -4,18 +4,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
-use corelog_consensus::In;
-use corelog_log::Entries;
 use corelog_rt::{Runtime, timeout};
 
 use super::controller::catch_up_metadata;
 use super::follow::left;
-use super::{Core, aside, begin, history, load, markers, mend, pace, peers, rescue};
+use super::{Core, aside, begin, feed, history, load, markers, mend, peers, rescue};
 use crate::api::{Fetched, Isolation, OffsetFound};
 use crate::items::FetchItem;
-use crate::job::{
-    CatchupJob, FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, RemoveJob, Sought,
-};
+use crate::job::{FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, RemoveJob, Sought};
 use crate::message::{FetchReply, Reply};
 use crate::replica::{Share, heard_of_ids};
 use crate::requests;
@@ -25,7 +21,7 @@ use crate::{Error, Outcomes, Result};
 /// How many clients' jobs of a core read from the disk at once: each takes a block, and what is read
 /// ahead, before the memory of an answer is known. More wait for their turn, first in, first out.
 pub(crate) const DISK_TURNS: u64 = 32;
-/// The same for reads for copies that lag, up to 1 MiB each.
+/// The same for reads for copies that lag.
 pub(crate) const COPY_TURNS: u64 = 16;
 /// How long the disk may take if other nodes may lead soon.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -43,7 +39,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
             Job::Fetch(job) => fetch(&task, job).await,
             Job::Offsets(job) => offsets(&task, job).await,
             Job::Remove(job) => remove(&task, job).await,
-            Job::Catchup(job) => catch_up(&task, job).await,
+            Job::Catchup(job) => feed::run(&task, job).await,
             Job::Load(job) => load::run(&task, job).await,
             Job::Mark(job) => markers::run(&task, job).await,
             Job::Aside(job) => aside::run(&task, job).await,
@@ -221,32 +217,6 @@ async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
         );
     }
     here.run(|shard, fx| left(shard, group, key, fx));
-}
-
-async fn catch_up<R: Runtime>(here: &Rc<Core<R>>, job: CatchupJob) {
-    let CatchupJob {
-        group,
-        from,
-        bytes_max,
-    } = job;
-    let mut turn = pace::turn(here, group, bytes_max.into()).await;
-    // Many followers may come back at a time, and each read has memory of its own.
-    let _read = here.copy_turns.take(1).await;
-    let last = here.log.last(group).map_or(from, |last| last.index);
-    let entries = match here.log.entries(group, from, last.next(), bytes_max) {
-        Ok(Entries::Ready(entries)) => entries,
-        Ok(Entries::Disk(plan)) => plan.run(&here.log).await.unwrap_or_default(),
-        Err(_) => Vec::new(),
-    };
-    turn.used(entries.iter().map(|entry| entry.data.len() as u64).sum());
-    here.run(|_, fx| {
-        let fetched = In::Fetched {
-            group,
-            from,
-            entries,
-        };
-        fx.inputs.push(fetched);
-    });
 }
 
 async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {

@@ -11,6 +11,7 @@ pub(crate) mod copies;
 mod core;
 #[cfg(test)]
 mod core_test;
+mod feed;
 mod follow;
 mod history;
 mod jobs;
@@ -31,6 +32,7 @@ mod survive;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod window;
 
 pub(crate) use core::Core;
 pub(crate) use leave::hand_over;

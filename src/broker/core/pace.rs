@@ -19,7 +19,7 @@ use crate::shard::Shard;
 /// A rate may change while somebody waits: so it is looked at again after this.
 const LOOK_MAX: Duration = Duration::from_secs(1);
 /// Between two counts of those who send.
-const COUNT_EVERY: Duration = Duration::from_secs(1);
+const COUNT_EVERY: Duration = Duration::from_millis(250);
 /// Of a second's bytes, so much may be sent ahead.
 const AHEAD: u64 = 10;
 /// Copies become whole at any rate, also at 0, as with Kafka: so many bytes per second are sent by each core.
@@ -98,7 +98,16 @@ pub(super) struct Turn<'a, R: Runtime> {
 /// In each queue.
 type Places = BTreeMap<Limited, u64>;
 
-impl<R: Runtime> Turn<'_, R> {
+impl<'a, R: Runtime> Turn<'a, R> {
+    fn new(core: &'a Core<R>, group: GroupId, places: Places, bytes: u64) -> Self {
+        Self {
+            core,
+            group,
+            places,
+            bytes,
+        }
+    }
+
     /// Waits until this core may send. A rate that is changed meanwhile counts within a second.
     pub(super) async fn wait(&mut self) {
         let here = self.core;
@@ -150,22 +159,12 @@ impl<R: Runtime> Drop for Turn<'_, R> {
 /// A place in the queues of those who send as many bytes at a time.
 pub(super) fn queue<R: Runtime>(here: &Core<R>, group: GroupId, bytes: u64) -> Turn<'_, R> {
     let kept = here.paces.with(|paces| paces.kept.remove(&group));
-    Turn {
-        core: here,
-        group,
-        places: kept.unwrap_or_default(),
-        bytes,
-    }
+    Turn::new(here, group, kept.unwrap_or_default(), bytes)
 }
 
 /// Waits until this core may send so many bytes to copies of this partition that catch up.
 pub(super) async fn turn<R: Runtime>(here: &Core<R>, group: GroupId, bytes: u64) -> Turn<'_, R> {
-    let mut turn = Turn {
-        core: here,
-        group,
-        places: Places::new(),
-        bytes,
-    };
+    let mut turn = Turn::new(here, group, Places::new(), bytes);
     turn.wait().await;
     turn
 }
@@ -210,6 +209,11 @@ fn rates<R: Runtime>(here: &Core<R>, group: GroupId) -> Vec<(Limited, u64)> {
         *rate = part(*rate, cores);
     }
     rates
+}
+
+/// Whether followers of this partition catch up, and nobody waits for them.
+pub(super) fn may_wait<R: Runtime>(shard: &Shard<R>, group: GroupId) -> bool {
+    catching_up(shard, group).is_some()
 }
 
 /// What each of so many cores may send.

@@ -31,7 +31,7 @@ use crate::survey::{CopiesNews, Reached};
 pub enum Traffic {
     /// Votes, heartbeats, questions and answers.
     Urgent,
-    /// Entries with records, and pieces of segments.
+    /// Appends, and pieces of segments.
     Bulk,
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum Unanswered {
 
 pub(crate) fn send_raft<R: Runtime>(here: &Core<R>, to: NodeId, message: PeerMessage) {
     let core = core_there(here, to, message.group());
-    let traffic = match message.has_entries() {
+    let traffic = match message.is_of_log() {
         true => Traffic::Bulk,
         false => Traffic::Urgent,
     };

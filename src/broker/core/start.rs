@@ -18,6 +18,7 @@ use super::pace::Paces;
 use super::peers::{Peers, Told};
 use super::pending::Pending;
 use super::tasks;
+use super::window::Windows;
 use crate::message::{METADATA_CORE, Message};
 use crate::metadata::{Boot, Deleted, Lost, Replay, apply_entry};
 use crate::shard::Shard;
@@ -127,6 +128,7 @@ impl<R: Runtime> Opened<R> {
             told: Shared::new(Told::new()),
             survey: Shared::new(Survey::default()),
             paces: Shared::new(Paces::default()),
+            windows: Shared::new(Windows::default()),
             proposals: Notify::new(),
             disk_turns: Credits::new(DISK_TURNS),
             copy_turns: Credits::new(COPY_TURNS),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{Core, controller, copies, leaders, moves, peers, steps};
+use super::{Core, controller, copies, feed, leaders, moves, peers, steps};
 use crate::message::METADATA_CORE;
 use crate::returns::Returns;
 
@@ -40,6 +40,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
                 None => notified.await,
             }
             core.run(|shard, fx| steps::flush(shard, fx));
+            feed::go_on(&core);
         }
     });
     let core = Rc::clone(here);
@@ -48,6 +49,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
         loop {
             core.rt.sleep(TICK).await;
             core.run(|shard, fx| steps::tick(shard, fx));
+            feed::tick(&core);
             peers::tell_missed(&core);
             moves::tell_done(&core, &mut told);
         }

@@ -59,10 +59,6 @@ impl Cluster {
             for node in &self.nodes {
                 node.hears_that_all_is_well(&self.rt).await;
             }
-            println!(
-                "{seed} {first} {shape} {ms} {:?}",
-                self.rt.now().since(since)
-            );
             longest = longest.max(self.rt.now().since(since));
         }
         longest

@@ -353,7 +353,7 @@ impl Cluster {
     }
 
     /// Asks one node after the other until the one that decides has answered.
-    async fn admin(&self, request: AdminRequest) -> AdminReply {
+    pub(super) async fn admin(&self, request: AdminRequest) -> AdminReply {
         let limit = Duration::from_secs(10);
         for round in 0..500 {
             let node = &self.nodes[round % self.nodes.len()];

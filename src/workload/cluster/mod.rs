@@ -13,6 +13,9 @@ mod nemesis;
 mod node;
 mod operator;
 mod passing;
+mod pause;
+mod repair;
+mod steady;
 mod topics;
 mod way;
 
@@ -20,3 +23,6 @@ pub use cut::cut;
 pub use hang::hang;
 pub use life::{Changed, Report, Setting, run};
 pub use nemesis::Harm;
+pub use pause::{Loss, pause};
+pub use repair::{Repair, Repaired, repair};
+pub use steady::Felt;

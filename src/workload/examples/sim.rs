@@ -5,9 +5,17 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
-const USAGE: &str = "usage: sim [--workload log|moved|compact|one|three|five|written|rotten|members] [--seeds N] [--seed FIRST]";
+/// They run under faults, and a checker judges what clients saw.
+const CHECKED: [&str; 9] = [
+    "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members",
+];
+/// They give figures, of which the tests say how large they may be.
+const MEASURED: [&str; 8] = [
+    "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase",
+];
 
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
@@ -80,15 +88,30 @@ fn arguments() -> Option<Arguments> {
             _ => return None,
         }
     }
-    let known = [
-        "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members",
-    ];
-    known.contains(&found.workload.as_str()).then_some(found)
+    let name = found.workload.as_str();
+    (CHECKED.contains(&name) || MEASURED.contains(&name)).then_some(found)
+}
+
+/// `name` is one of [`MEASURED`].
+fn measure(name: &str, seed: u64) -> String {
+    let pause = |loss| format!("{:?}", cluster::pause(seed, loss));
+    let repair = |repair| format!("{:?}", cluster::repair(seed, repair));
+    match name {
+        "hang" => format!("{:?}", cluster::hang(seed)),
+        "cut" => format!("{:?}", cluster::cut(seed)),
+        "restart" => pause(Loss::Restart),
+        "kill" => pause(Loss::Kill),
+        "stop" => pause(Loss::Hang),
+        "split" => pause(Loss::Cut),
+        "repair" => repair(Repair::Limited),
+        _ => repair(Repair::Chased),
+    }
 }
 
 fn main() -> ExitCode {
     let Some(arguments) = arguments() else {
-        eprintln!("{USAGE}");
+        let names = [&CHECKED[..], &MEASURED].concat().join("|");
+        eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST]");
         return ExitCode::from(2);
     };
     let name = arguments.workload.as_str();
@@ -106,6 +129,7 @@ fn main() -> ExitCode {
         }
     };
     let (reports, failures) = seeds(name, range, 10, |seed| match name {
+        _ if MEASURED.contains(&name) => measure(name, seed),
         "log" | "moved" => {
             let setting = log::Setting {
                 realigns: name == "moved",

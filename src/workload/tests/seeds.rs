@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
 const SEEDS: u64 = 200;
@@ -178,19 +179,64 @@ fn a_seed_replays_identically() {
 /// A majority of flushed copies is enough, also where the disk that hangs is the leader's.
 #[test]
 fn a_disk_that_hangs_holds_up_nobody() {
-    let (longest, failures) = seeds("hang", 0..20, FAILURES_MAX, cluster::hang);
-    assert!(failures.is_empty(), "{}", failures[0].message);
-    let longest = longest.iter().map(|(_, longest)| *longest).max();
-    let longest = longest.expect("there are seeds");
-    assert!(longest < Duration::from_millis(20), "{longest:?}");
+    for felt in figures("hang", 20, cluster::hang) {
+        assert_eq!(felt.unanswered, 0, "{felt:?}");
+        assert!(felt.longest < Duration::from_millis(20), "{felt:?}");
+    }
+}
+
+/// What so many seeds have measured.
+fn figures<T: Send>(name: &str, count: u64, run: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    let (found, failures) = seeds(name, 0..count, FAILURES_MAX, run);
+    assert_eq!(failures, []);
+    found.into_iter().map(|(_, found)| found).collect()
+}
+
+#[test]
+fn nodes_that_restart_in_turn_leave_no_record_in_doubt() {
+    for felt in figures("restart", 6, |seed| cluster::pause(seed, Loss::Restart)) {
+        assert_eq!(felt.unanswered, 0, "{felt:?}");
+        assert!(felt.longest < Duration::from_millis(50), "{felt:?}");
+    }
+}
+
+#[test]
+fn a_node_that_is_lost_is_felt_for_a_moment() {
+    for (name, loss, ms_max) in [
+        ("kill", Loss::Kill, 100),
+        ("stop", Loss::Hang, 2_000),
+        ("split", Loss::Cut, 2_000),
+    ] {
+        for felt in figures(name, 4, |seed| cluster::pause(seed, loss)) {
+            let longest_max = Duration::from_millis(ms_max);
+            assert!(felt.longest < longest_max, "{loss:?}: {felt:?}");
+        }
+    }
+}
+
+#[test]
+fn a_new_disk_is_filled_at_the_permitted_rate_and_producers_do_not_feel_it() {
+    for done in figures("repair", 4, |seed| cluster::repair(seed, Repair::Limited)) {
+        assert!((80..=110).contains(&done.rate_percent), "{done:?}");
+        assert!(done.meanwhile.p99 <= 2 * done.before.p99, "{done:?}");
+        assert!(done.written_percent <= 105, "{done:?}");
+    }
+}
+
+/// The leaders' logs are trimmed all the time, and the network carries three times what producers write.
+#[test]
+fn a_repair_never_chases_itself() {
+    for done in figures("chase", 4, |seed| cluster::repair(seed, Repair::Chased)) {
+        // One of the two leaders may have four of the six partitions: then the other's way is idle in the end.
+        assert!(done.rate_percent >= 60, "{done:?}");
+        assert!(done.written_percent <= 105, "{done:?}");
+    }
 }
 
 /// Whatever a cut has interrupted goes on as soon as the nodes hear each other again.
 #[test]
 fn a_cluster_is_whole_soon_after_a_cut() {
-    let (longest, failures) = seeds("cut", 0..20, FAILURES_MAX, cluster::cut);
-    assert!(failures.is_empty(), "{}", failures[0].message);
-    let longest = longest.iter().map(|(_, longest)| *longest).max();
-    let longest = longest.expect("there are seeds");
-    assert!(longest < Duration::from_secs(3), "{longest:?}");
+    for longest in figures("cut", 20, cluster::cut) {
+        assert!(longest < Duration::from_secs(3), "{longest:?}");
+    }
 }

@@ -1,0 +1,100 @@
+use std::pin::Pin;
+use std::task::{Context, Waker};
+
+use super::*;
+
+const PIECE_BYTES: u64 = 256 << 10;
+const NOW: Monotonic = Monotonic(7_000_000_000);
+
+fn way(node: i32) -> Way {
+    Way {
+        node: NodeId(node),
+        may_wait: true,
+    }
+}
+
+/// Reads that wait for room.
+struct Reads(Way, VecDeque<Receiver<()>>);
+
+impl Reads {
+    fn new(windows: &mut Windows, way: Way, count: usize) -> Self {
+        let entered = (0..count).map(|_| windows.enter(way, PIECE_BYTES));
+        Self(way, entered.collect())
+    }
+
+    /// Each one that gets room sends so many bytes. Gives how many did.
+    fn send(&mut self, windows: &mut Windows, bytes: u64) -> u64 {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut has_room = |read: &mut Receiver<()>| Pin::new(read).poll(&mut context).is_ready();
+        let mut count = 0;
+        while self.1.pop_front_if(&mut has_room).is_some() {
+            let sent = Flight {
+                group: GroupId(count),
+                entries: LogIndex(1)..LogIndex(2),
+                bytes,
+                sent: NOW,
+            };
+            windows.leave(self.0, PIECE_BYTES, Some(sent));
+            count += 1;
+        }
+        count
+    }
+}
+
+#[test]
+fn a_node_gets_more_once_it_has_answered() {
+    let windows = &mut Windows::default();
+    let mut reads = Reads::new(windows, way(2), 12);
+    assert_eq!(reads.send(windows, PIECE_BYTES), 4);
+    windows.land(NOW, |_| true);
+    assert_eq!(reads.send(windows, PIECE_BYTES), 0);
+    let later = NOW + SILENCE_MAX;
+    windows.land(later, |flight| flight.group != GroupId(1));
+    assert_eq!(reads.send(windows, PIECE_BYTES), 1, "the others are slow");
+    windows.land(later + SILENCE_MAX, |_| true);
+    assert_eq!(reads.send(windows, PIECE_BYTES), 4, "answers may be lost");
+    windows.land(NOW, |_| false);
+    assert_eq!(reads.send(windows, PIECE_BYTES), 3);
+    windows.land(NOW, |_| false);
+    assert!(windows.all.is_empty());
+}
+
+#[test]
+fn a_slow_node_holds_up_neither_other_nodes_nor_copies_that_are_waited_for() {
+    let windows = &mut Windows::default();
+    let mut sent = |way| Reads::new(windows, way, 100).send(windows, PIECE_BYTES);
+    let needed = Way {
+        may_wait: false,
+        ..way(2)
+    };
+    assert_eq!([sent(way(2)), sent(way(3)), sent(needed)], [4, 4, 32]);
+}
+
+#[test]
+fn small_flights_are_many_and_a_large_one_is_alone() {
+    let sent = |bytes| {
+        let windows = &mut Windows::default();
+        let mut reads = Reads::new(windows, way(2), 1_000);
+        reads.send(windows, bytes);
+        windows.land(NOW, |_| false);
+        reads.send(windows, bytes)
+    };
+    assert_eq!(sent(100), 97);
+    assert_eq!(
+        sent(50 << 20),
+        4,
+        "those that had room before the first one was read"
+    );
+}
+
+#[test]
+fn the_window_grows_with_what_producers_write() {
+    let sent = |produced: &[u64]| {
+        let windows = &mut Windows::default();
+        produced.iter().for_each(|mib| windows.tick(mib << 20));
+        Reads::new(windows, way(2), 100).send(windows, PIECE_BYTES)
+    };
+    assert_eq!(sent(&[10, 11, 12]), 12);
+    assert_eq!(sent(&[10, 100, 200]), 32);
+    assert_eq!(sent(&[100, 200, 200, 200]), 4);
+}
