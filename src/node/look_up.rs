@@ -2,10 +2,10 @@
 //! cold work has files to open. So all cores share one thread that does nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::name::in_order;
+use crate::name::first_address;
 
 /// All cores ask for the same name at about the same time: one answer serves them.
 const ANSWER_KEPT: Duration = Duration::from_millis(500);
@@ -25,8 +25,7 @@ impl LookUp {
     /// # Errors
     /// If the system has no thread for it.
     pub(crate) fn start() -> Result<Self, String> {
-        let find = |host: &str| in_order((host, 0).to_socket_addrs()).map(|all| all[0]);
-        Self::start_with(ANSWER_KEPT, find)
+        Self::start_with(ANSWER_KEPT, first_address)
     }
 
     pub(crate) fn start_with(

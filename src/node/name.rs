@@ -2,10 +2,13 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
 use crate::listeners::Place;
+
+/// How each reason starts for which a name leads nowhere.
+pub(crate) const UNRESOLVED: &str = "the name does not resolve";
 
 /// `HOST:PORT`, as `--join` lists it. Case does not matter, so all is in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -48,6 +51,14 @@ impl fmt::Display for Name {
     }
 }
 
+/// Asks the name server, and blocks until it answers; see [`in_order`].
+///
+/// # Errors
+/// Why the name has no address.
+pub(crate) fn first_address(host: &str) -> Result<IpAddr, String> {
+    in_order((host, 0).to_socket_addrs()).map(|all| all[0])
+}
+
 /// Where a name leads, each address once. A node listens on the first one, and the others look for it
 /// there. So the order is the same for all, whatever a name server makes of it; addresses that only one
 /// machine reaches come last.
@@ -57,12 +68,16 @@ impl fmt::Display for Name {
 pub(crate) fn in_order(
     found: io::Result<impl Iterator<Item = SocketAddr>>,
 ) -> Result<Vec<IpAddr>, String> {
-    let found = found.map_err(|error| error.to_string())?;
+    let found = found.map_err(|error| {
+        let why = error.to_string();
+        let why = why.trim_start_matches("failed to lookup address information: ");
+        format!("{UNRESOLVED}: {why}")
+    })?;
     let mut addresses: Vec<IpAddr> = found.map(|address| address.ip()).collect();
     addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6(), *address));
     addresses.dedup();
     match addresses.is_empty() {
-        true => Err("the name has no address".into()),
+        true => Err(format!("{UNRESOLVED}: it has no address")),
         false => Ok(addresses),
     }
 }
@@ -121,6 +136,13 @@ mod tests {
         let expected = ["2001:db8::1", "127.0.1.1", "::1"];
         check(["::1", "127.0.1.1", "::1", "2001:db8::1"], expected);
         assert!(in_order(Ok(std::iter::empty())).is_err());
+    }
+
+    #[test]
+    fn a_name_that_does_not_resolve_is_called_so() {
+        let error = io::Error::other("failed to lookup address information: Name not known");
+        let why = in_order(Err::<std::iter::Empty<_>, _>(error)).unwrap_err();
+        assert_eq!(why, "the name does not resolve: Name not known");
     }
 
     #[test]

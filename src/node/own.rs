@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Settings;
 use crate::listeners::Place;
-use crate::name::{Name, in_order, list};
+use crate::name::{Name, UNRESOLVED, in_order, list};
 use crate::settings::KAFKA_PORT;
 
 /// Of several nodes on one machine, the first has this port.
@@ -114,7 +114,8 @@ pub(crate) async fn beside(settings: &mut Settings, member: &Name) -> Result<Own
             listen,
         },
         (None, listen) => {
-            let address = resolve(member).await?[0];
+            let addresses = resolve(member).await;
+            let address = addresses.map_err(|why| format!("{member}: {why}"))?[0];
             let from = source(SocketAddr::new(address, member.port));
             let from =
                 from.map_err(|e| format!("find this machine's address for {member}: {e}"))?;
@@ -195,7 +196,7 @@ pub(crate) async fn resolve(name: &Name) -> Result<Vec<IpAddr>, String> {
     let found = tokio::net::lookup_host((name.host.as_str(), name.port));
     match tokio::time::timeout(RESOLVE_MAX, found).await {
         Ok(found) => in_order(found),
-        Err(_) => Err("no name server answers".into()),
+        Err(_) => Err(format!("{UNRESOLVED}: no name server answers")),
     }
 }
 
@@ -301,6 +302,13 @@ fn reachable(mine: &Led, all: &[Led]) -> Result<IpAddr, String> {
     // Some systems give a machine's own name to 127.0.1.1.
     let elsewhere = all.iter().find(|other| other.here.is_empty());
     match elsewhere {
+        // It may be a misspelt name of this machine, and then nothing is wrong with the address.
+        Some(other) if address.is_loopback() && other.addresses.is_err() => Err(format!(
+            "{}. Correct it in --join. If it is another machine, which cannot reach {address}, say where to \
+             listen with --listen-peers ADDRESS:{}",
+            other.leads(),
+            name.port
+        )),
         Some(other) if address.is_loopback() => Err(format!(
             "{name} is {address} on this machine, where {} cannot reach it: correct /etc/hosts, or say \
              where to listen with --listen-peers ADDRESS:{}",

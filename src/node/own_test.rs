@@ -109,6 +109,15 @@ fn a_name_that_only_this_machine_reaches_is_told() {
     check(&all[1..], None, None, Err("b:9292 is 10.0.0.2"));
 }
 
+#[test]
+fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
+    let mut all = led(&[("localhost:9292", &["+127.0.0.1"]), ("locahost:9392", &[])]);
+    all[1].addresses = Err(UNRESOLVED.into());
+    let why = find(&all, None, None).unwrap_err();
+    let says = "locahost:9392: the name does not resolve. Correct it in --join";
+    assert!(why.starts_with(says), "{why}");
+}
+
 #[tokio::test]
 async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     let names = crate::name::names("no-such-node.invalid:9292").unwrap();

@@ -168,6 +168,15 @@ impl Settings {
     /// # Errors
     /// What to change, in words: a line for each fault.
     pub fn check(&self) -> Result<(), String> {
+        self.check_with(|_| Ok(()))
+    }
+
+    /// As [`Settings::check`]. `resolves` says why a host has no address. It is asked only if `join` is refused: a
+    /// node that starts waits for its names.
+    pub(crate) fn check_with(
+        &self,
+        resolves: impl Fn(&str) -> Result<(), String>,
+    ) -> Result<(), String> {
         let mut wrong = Vec::new();
         if let Err(why) = self.listeners() {
             wrong.push(why);
@@ -189,12 +198,7 @@ impl Settings {
         if let Some(other) = others
             && !self.insecure
         {
-            wrong.push(format!(
-                "with --join {}, nodes and clients reach each other over the network ({other}), and \
-                 there is no authentication yet: keep to a private network, and accept the risk with \
-                 --insecure",
-                list(&self.join)
-            ));
+            wrong.push(self.refuse_join(other, resolves));
         }
         if self.peers_listen.is_some_and(|peers| peers.port() == 0) {
             wrong.push("peers.listen needs a port that other nodes can be told".into());
@@ -228,6 +232,25 @@ impl Settings {
         match wrong.is_empty() {
             true => Ok(()),
             false => Err(wrong.join("\n")),
+        }
+    }
+
+    /// Why `join` is refused without `insecure`. `other` is a name in it that doesn't say that it is this machine.
+    fn refuse_join(&self, other: &Name, resolves: impl Fn(&str) -> Result<(), String>) -> String {
+        let mut others = self.join.iter().filter(|name| !name.is_loopback());
+        // The first one is enough: each look-up may wait for a silent name server.
+        match others.find_map(|name| Some((name, resolves(&name.host).err()?))) {
+            Some((name, why)) => format!(
+                "--join names {name} ({why}): correct the name, or give an address. If it is another \
+                 machine's and will resolve later, the node can wait for it. That needs --insecure and a \
+                 private network, because there is no authentication yet"
+            ),
+            None => format!(
+                "with --join {}, nodes and clients reach each other over the network ({other}), and \
+                 there is no authentication yet: keep to a private network, and accept the risk with \
+                 --insecure",
+                list(&self.join)
+            ),
         }
     }
 

@@ -152,6 +152,23 @@ fn others_are_served_only_on_purpose() {
 }
 
 #[test]
+fn a_name_that_does_not_resolve_is_told_before_the_risk() {
+    let mut settings = Settings::default();
+    settings.set("join", "a:9292,typo:9292").unwrap();
+    let refused = settings.check_with(|host| match host {
+        "typo" => Err("no such name".into()),
+        _ => Ok(()),
+    });
+    let refused = refused.unwrap_err();
+    let says = "--join names typo:9292 (no such name): correct the name";
+    assert!(refused.starts_with(says), "{refused}");
+    assert_eq!(refused.lines().count(), 1, "{refused}");
+    // Machines that start together get their names late.
+    settings.set("insecure", "true").unwrap();
+    assert_eq!(settings.check_with(|_| Err("not yet".into())), Ok(()));
+}
+
+#[test]
 fn other_machines_are_joined_only_on_purpose() {
     let check = |join: &str, insecure: &str| {
         let mut settings = Settings::default();

@@ -369,7 +369,7 @@ fn a_node_with_the_data_of_another_cluster_is_refused() {
     nodes[1].says(&format!("{} belongs to cluster", nodes[0].name()));
     assert_eq!(nodes[1].ends(), Some(1));
     // Nobody joins a cluster over the network by accident.
-    nodes[1].start(&["--join", "a.example:9292,b.example:9292"]);
+    nodes[1].start(&["--join", "192.0.2.1:9292,192.0.2.2:9292"]);
     nodes[1].says("--insecure");
     assert_eq!(nodes[1].ends(), Some(2));
 }

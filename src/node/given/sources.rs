@@ -10,6 +10,7 @@ use super::kafka_keys::rule;
 use super::kind::{File, read};
 use super::text::text;
 use crate::Settings;
+use crate::name::first_address;
 use crate::settings::SECRET;
 
 /// The section of Kafka's settings in TOML, in variables and behind `--set`.
@@ -301,7 +302,7 @@ impl Given {
         let mut wrong = self.wrong;
         let mut settings = self.settings;
         settings.look_up();
-        if let Err(why) = settings.check() {
+        if let Err(why) = settings.check_with(|host| first_address(host).map(drop)) {
             wrong.extend(why.lines().map(str::to_owned));
         }
         if !wrong.is_empty() {
