@@ -1,6 +1,8 @@
 //! Finds this node among those that `--join` names, or among the members of their cluster: a node that has lost
 //! its data directory may name any of them. One that is no member is to become one.
 
+use std::time::Duration;
+
 use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced};
 
@@ -13,7 +15,16 @@ use crate::member::Member;
 use crate::name::Name;
 use crate::own::{self, Found, Own};
 
-/// As [`own::place`]. If `--join` names other members only, it names all of them and this node from now on.
+/// Between two rounds of questions, while no node of `--join` answers from a cluster.
+const SEEK_EVERY: Duration = Duration::from_millis(500);
+
+/// Whether only other nodes may be able to say who this one is. Then [`place`] waits for them.
+pub(crate) fn seeks(past: &Past, names: &[Name]) -> bool {
+    matches!(past, Past::Blank(member) if member.voters.is_empty()) && !names.is_empty()
+}
+
+/// As [`own::place`]. If `--join` names other members only, it names all of them and this node from now on. That
+/// takes until one of them answers; `say` is told again and again for whom this node waits.
 ///
 /// # Errors
 /// What to add to the command line, or why this node can't belong to the cluster.
@@ -21,11 +32,16 @@ pub(crate) async fn place(
     settings: &mut Settings,
     past: &Past,
     names: &[Name],
+    mut say: impl FnMut(String),
 ) -> Result<Option<Own>, String> {
     match past {
-        Past::Blank(member) if member.voters.is_empty() && !names.is_empty() => {
-            seek(settings, names).await.map(Some)
-        }
+        Past::Blank(_) if seeks(past, names) => loop {
+            match seek(settings, names).await? {
+                Found::Here(own) => return Ok(Some(own)),
+                Found::Elsewhere(waits) => say(waits),
+            }
+            tokio::time::sleep(SEEK_EVERY).await;
+        },
         Past::Member(identity, member) => {
             check_cluster(settings, *identity, member).await?;
             let join = settings.join.clone();
@@ -42,17 +58,22 @@ pub(crate) async fn place(
     }
 }
 
-async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Own, String> {
+/// One round of questions. Each round looks the names up anew, because this node's own one may resolve late.
+async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> {
     let why = match own::among(settings, names).await? {
-        Found::Here(own) => return Ok(own),
+        Found::Here(own) => return Ok(Found::Here(own)),
         Found::Elsewhere(why) => why,
     };
     let mut silent = Vec::new();
     for name in names {
         let answer = ask(&name.to_string(), &settings.secret()).await;
-        let answer = answer.map_err(|why| silent.push((name.to_string(), why)));
-        let Some(Founded { members, .. }) = answer.ok().and_then(|answer| answer.founded) else {
-            continue;
+        let founded = answer.and_then(|says| says.founded.ok_or("has no cluster yet".into()));
+        let members = match founded {
+            Ok(founded) => founded.members,
+            Err(why) => {
+                silent.push((name.to_string(), why));
+                continue;
+            }
         };
         let mut members = names_of(&members, name);
         let own = match own::among(settings, &members).await? {
@@ -63,13 +84,13 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Own, String> {
             members.push(own.name.clone());
         }
         settings.join = members;
-        return Ok(own);
+        return Ok(Found::Here(own));
     }
     let silent = silent.iter().map(|(name, why)| (name, &**why));
-    Err(match waits_for(silent) {
-        Some(waits) => format!("{why}. If this node is to join their cluster, it {waits}"),
-        None => why,
-    })
+    let waits = waits_for(silent).expect("there are names, and none has led to a cluster");
+    Ok(Found::Elsewhere(format!(
+        "{waits}: it joins once a member answers. If it is to be a founder instead: {why}"
+    )))
 }
 
 /// The members' names, as the node called `asked` tells them.
@@ -135,6 +156,53 @@ async fn check_cluster(
 mod tests {
     use super::*;
     use corelog_base::NodeId;
+    use corelog_peers::Secret;
+    use tokio::net::TcpSocket;
+    use tokio::sync::watch;
+
+    use crate::founding::{answer_all, introduce};
+
+    #[tokio::test]
+    async fn a_blank_node_waits_until_a_member_answers() {
+        // It has its port, and refuses connections until it listens.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listen = socket.local_addr().unwrap();
+        let names = [Name::of(listen)];
+        let mut settings = Settings::default();
+        settings.set("peers.listen", "127.0.0.1:1").unwrap();
+        let (say, mut said) = watch::channel(String::new());
+        let member = async {
+            let mut waits = async |why: &str| {
+                let words = format!("waits for {listen} ({why})");
+                said.wait_for(|said| said.starts_with(&words))
+                    .await
+                    .unwrap();
+            };
+            waits("not started").await;
+            let name = names[0].clone();
+            let mut member = Member::new();
+            member.name = Some(name.to_string());
+            let (tell, about) =
+                watch::channel(introduce(&Own { name, listen }, &member, &names, 1));
+            tokio::spawn(answer_all(
+                socket.listen(8).unwrap(),
+                Secret::default(),
+                about,
+            ));
+            waits("has no cluster yet").await;
+            let founded = member.alone(NodeId(1)).founded([7; 16]);
+            tell.send_modify(|about| about.founded = Some(founded));
+            std::future::pending::<()>().await;
+        };
+        let past = Past::Blank(Member::new());
+        let say = |why| drop(say.send_replace(why));
+        let own = tokio::select! {
+            own = place(&mut settings, &past, &names, say) => own.unwrap().unwrap(),
+            () = member => unreachable!("it is pending"),
+        };
+        assert_eq!(settings.join, [names[0].clone(), own.name]);
+    }
 
     #[test]
     fn a_lone_node_that_starts_is_asked_by_the_name_that_it_was_found_under() {

@@ -128,8 +128,17 @@ pub(crate) async fn hold_ports(
     for (setting, address) in shared {
         held.push(hold_port(setting, address, deadline).await?);
     }
-    drop(hold_port("http.listen", settings.http_listen, deadline).await?);
     Ok(held)
+}
+
+/// Waits as [`hold_ports`] does, until the port for HTTP is free.
+///
+/// # Errors
+/// It is still taken after [`PORT_WAIT_MAX`].
+pub(crate) async fn wait_for_http_port(settings: &Settings) -> Result<(), String> {
+    let deadline = Instant::now() + PORT_WAIT_MAX;
+    let held = hold_port("http.listen", settings.http_listen, deadline).await;
+    held.map(drop)
 }
 
 /// The ports on which the cores listen, each with its setting.

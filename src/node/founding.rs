@@ -146,7 +146,7 @@ fn settle(dir: &Path, member: Member, cluster: [u8; 16]) -> Result<(Identity, Me
 }
 
 /// Says for whom a start waits: `/ready` at once, and the log if it lasts.
-struct Waiting<'a> {
+pub(crate) struct Waiting<'a> {
     board: &'a Board,
     why: String,
     /// When the log says it.
@@ -154,7 +154,7 @@ struct Waiting<'a> {
 }
 
 impl<'a> Waiting<'a> {
-    fn new(board: &'a Board) -> Self {
+    pub(crate) fn new(board: &'a Board) -> Self {
         Self {
             board,
             why: String::new(),
@@ -162,7 +162,7 @@ impl<'a> Waiting<'a> {
         }
     }
 
-    fn say(&mut self, why: String) {
+    pub(crate) fn say(&mut self, why: String) {
         if why != self.why {
             self.board.set_unready(Some(why.clone()));
             self.why = why;

@@ -19,12 +19,13 @@ use tokio::task::JoinHandle;
 use crate::Settings;
 use crate::checks::{
     check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
+    wait_for_http_port,
 };
 use crate::conduct::Conductor;
 use crate::cores::Plan;
 use crate::facts::local;
 use crate::foreign::check_owner;
-use crate::founding::look_for_others;
+use crate::founding::{Waiting, look_for_others};
 use crate::identity::{Identity, Past, lock, past};
 use crate::latency::Hold;
 use crate::member::{Member, replicas};
@@ -91,25 +92,25 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
     let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
     let past = past(&settings.data, settings.node_id)?;
     let names = belong::names(&settings, &past)?;
-    let placed = among::place(&mut settings, &past, &names);
+    let board = Arc::new(Board::new());
+    // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
+    let early = match among::seeks(&past, &names) {
+        true => Some(open_http(&settings, &board).await?),
+        false => None,
+    };
+    let mut waiting = Waiting::new(&board);
+    let placed = among::place(&mut settings, &past, &names, |why| waiting.say(why));
     let own = signals.unless(placed).await??;
     let others = belong::others(&settings, &past);
     settings.check()?;
     let settings = &settings;
     let (own, _ports) = hold_all(settings, own, cores).await?;
-    let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
-    if !settings.data.join("placement").exists() {
-        let space = corelog_rt::space(&settings.data);
-        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
-        check_space(settings, cores, space.free_bytes)?;
-    }
-    let board = Arc::new(Board::new());
-    let door = open_http(settings, &board).await?;
-    let commit = commit_mode(settings)?;
-    let options = corelog_rt::Options {
-        spin: settings.spin,
-        commit,
+    let door = match early {
+        Some(door) => door,
+        None => open_http(settings, &board).await?,
     };
+    let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
+    let options = look_at_disk(settings, cores)?;
     let joined = join(settings, past, own.as_ref(), cores, &board);
     let (mut plan, desk, identity, member) = signals.unless(joined).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
@@ -168,6 +169,7 @@ async fn hold_all(
 
 /// Answers HTTP until it is aborted.
 async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle<()>, String> {
+    wait_for_http_port(settings).await?;
     let listener = http::listen(settings.http_listen).await;
     let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
     let (board, wait) = (Arc::clone(board), settings.http_wait);
@@ -265,6 +267,19 @@ impl Signals {
             pending::<()>().await;
         }
     }
+}
+
+/// How the cores are to run on this disk, if it has room for a first start.
+fn look_at_disk(settings: &Settings, cores: u16) -> Result<corelog_rt::Options, String> {
+    if !settings.data.join("placement").exists() {
+        let space = corelog_rt::space(&settings.data);
+        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
+        check_space(settings, cores, space.free_bytes)?;
+    }
+    Ok(corelog_rt::Options {
+        spin: settings.spin,
+        commit: commit_mode(settings)?,
+    })
 }
 
 /// What the disk is faster with. It is found once and kept beside the data; removing the file

@@ -118,12 +118,16 @@ fn a_cluster_without_a_majority_waits_for_an_old_directory() {
 
 #[test]
 fn a_blank_node_says_for_whom_it_waits() {
-    let (nodes, mut fourth, join) = three_and_one();
-    // Nobody there says whose cluster it is.
-    drop(nodes);
-    fourth.join(&join);
-    fourth.says("If this node is to join their cluster, it waits for");
-    assert_eq!(fourth.ends(), Some(1));
+    let (mut nodes, _) = nodes(2);
+    let name = nodes[0].name();
+    nodes[1].join(&name);
+    let waits = format!("waits for {name} (not started)");
+    nodes[1].says(&waits);
+    let (code, why) = nodes[1].ready();
+    assert!(code == 503 && why.starts_with(&waits), "{code} {why}");
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[1].says("joined the cluster");
+    nodes[1].is_ready();
 }
 
 /// The records come back from the other members, and count again.
