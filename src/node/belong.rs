@@ -9,6 +9,7 @@ use corelog_front::http::Board;
 use corelog_peers::{Directories, Introduction};
 
 use crate::Settings;
+use crate::disk::on_disk;
 use crate::founding::{found, introduce};
 use crate::identity::{Identity, Past, found_alone};
 use crate::look_up::LookUp;
@@ -88,7 +89,8 @@ pub(crate) async fn belong(
         None => (settings.join.clone(), settings.node_id),
     };
     let (Some(own), false) = (own, join.is_empty()) else {
-        return found_alone(dir, member, settings.node_id);
+        let (dir, wanted) = (dir.clone(), settings.node_id);
+        return on_disk(move || found_alone(&dir, member, wanted)).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
         return Err(format!(
@@ -139,7 +141,7 @@ pub(crate) async fn ways(
     locate(member).await;
     // Where names lead is looked up at each start: a disk without room can do without the note.
     if *member != before
-        && let Err(why) = member.save(&settings.data)
+        && let Err(why) = member.write_down(&settings.data).await
     {
         tracing::warn!("{why}");
     }

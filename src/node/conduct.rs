@@ -10,6 +10,7 @@ use corelog_log::{JournalId, Scan, is_full};
 use corelog_rt::{CorePlan, Cores, Heartbeats, Runtime, RuntimeKind};
 
 use crate::cores::{Figures, Order, Plan, Report, Scanned, Seat};
+use crate::disk::on_disk;
 use crate::identity::RESTORE;
 use crate::placement::{Placement, journals, unshare};
 use crate::power::Power;
@@ -90,31 +91,24 @@ impl Conductor {
     /// What failed, and where.
     pub(crate) async fn boot(&mut self) -> Result<(), String> {
         let dir = self.plan.dir.clone();
-        let before = load(&dir)?;
+        let before = self.in_dir(load).await?;
         let mut placement = Placement::for_cores(before.as_ref(), self.plan.node.cores);
         let scan = match &before {
             Some(before) => {
-                let sure = Placement::make_sure(&dir);
+                let sure = self.in_dir(Placement::make_sure).await;
                 sure.map_err(|e| format!("flush {}: {e}", dir.display()))?;
                 // Those of a start that was cut short may have taken the space that this one needs.
                 self.retire(&before.journals).await?;
-                let (dir, journals) = (dir.clone(), before.journals.clone());
-                let unshared = tokio::task::spawn_blocking(move || unshare(&dir, &journals));
-                unshared
-                    .await
-                    .map_err(|e| format!("unshare journals: {e}"))?;
+                let journals = before.journals.clone();
+                self.in_dir(move |dir| unshare(dir, &journals)).await;
                 self.scan(before.journals.clone()).await?
             }
             None => self.scan_first(&dir).await?,
         };
         self.open(scan, &placement).await?;
-        let commit = |placement: &Placement| {
-            let committed = placement.commit(&dir);
-            committed.map_err(|e| format!("write {}: {e}", dir.join("placement").display()))
-        };
         if before.as_ref() != Some(&placement) {
             // Before anything votes: a vote that is forgotten could be given twice.
-            commit(&placement)?;
+            self.commit(placement.clone()).await?;
         }
         if before.is_some_and(|before| before != placement) {
             self.retire(&placement.journals).await?;
@@ -123,9 +117,21 @@ impl Conductor {
         self.all(|| Order::Start).await?;
         if !placement.finished {
             placement.finished = true;
-            commit(&placement)?;
+            self.commit(placement.clone()).await?;
         }
         self.all(|| Order::Serve).await
+    }
+
+    /// Work on the files of the data directory; see [`on_disk`].
+    async fn in_dir<O: Send + 'static>(&self, work: impl FnOnce(&Path) -> O + Send + 'static) -> O {
+        let dir = self.plan.dir.clone();
+        on_disk(move || work(&dir)).await
+    }
+
+    async fn commit(&self, placement: Placement) -> Result<(), String> {
+        let committed = self.in_dir(move |dir| placement.commit(dir)).await;
+        let path = self.plan.dir.join("placement");
+        committed.map_err(|e| format!("write {}: {e}", path.display()))
     }
 
     /// Removes all journals but these.
@@ -158,7 +164,8 @@ impl Conductor {
 
     /// Without a placement there may be journals of a first start that was killed, and no more.
     async fn scan_first(&mut self, dir: &Path) -> Result<Scan, String> {
-        let left = journals(dir).map_err(|e| format!("list {}/journal: {e}", dir.display()))?;
+        let left = self.in_dir(journals).await;
+        let left = left.map_err(|e| format!("list {}/journal: {e}", dir.display()))?;
         if !left.is_empty() {
             let found = self.scan(left).await?;
             if found.groups().iter().any(|g| g.group != GroupId::METADATA) {
@@ -175,7 +182,7 @@ impl Conductor {
     async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), String> {
         let (dir, cores) = (&self.plan.dir, self.plan.node.cores);
         let power = loop {
-            match Power::look(dir) {
+            match self.in_dir(Power::look).await {
                 // Without the note, nobody would hear of a loss of power.
                 Err(error) if is_full(&error) => {
                     tracing::warn!("waits for space on the disk: {}: {error}", dir.display());
@@ -222,7 +229,7 @@ impl Conductor {
             cores.join();
         }
         if let Some(power) = self.power.take() {
-            power.end();
+            power.end().await;
         }
         Ok(())
     }

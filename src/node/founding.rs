@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::decision::{Decision, waits_for};
+use crate::disk::on_disk;
 use crate::found::{Founding, id_of};
 use crate::identity::{self, Identity};
 use crate::member::Member;
@@ -99,7 +100,7 @@ pub(crate) async fn found(
             }
             Decision::Agree(founded) => {
                 member = member.of(&founded);
-                member.save(dir)?;
+                member.write_down(dir).await?;
                 founding.agree(founded);
                 about.send_replace(founding.about().clone());
                 continue;
@@ -116,7 +117,8 @@ pub(crate) async fn found(
                 let mut members = founded.members.iter();
                 let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
                 member.replaces |= founding.comes_back() && !is_new;
-                return settle(dir, member.of(&founded), founded.cluster);
+                let (dir, member) = (dir.to_owned(), member.of(&founded));
+                return on_disk(move || settle(&dir, member, founded.cluster)).await;
             }
             Decision::Refuse(why) => return Err(why),
         }

@@ -1,7 +1,8 @@
 //! A node: from a configuration to cores that serve, and back to a clean end.
 //!
 //! The housekeeping thread conducts the boot, watches the heartbeats, answers HTTP and hears
-//! signals. It never touches a core's state: cores and conductor talk over channels.
+//! signals. It never touches a core's state: cores and conductor talk over channels. Once it answers
+//! HTTP, it leaves all work on files to other threads.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -13,6 +14,7 @@ mod checks;
 mod conduct;
 mod cores;
 mod decision;
+mod disk;
 mod facts;
 mod foreign;
 mod found;

@@ -17,6 +17,7 @@ use corelog_cluster::{ClusterId, LEVEL, LEVELS};
 use corelog_peers::{Founded, Introduced};
 use serde::{Deserialize, Serialize};
 
+use crate::disk::on_disk;
 use crate::roll::Roll;
 use crate::sealed::{seal, unseal_at};
 
@@ -240,6 +241,12 @@ impl Member {
     pub(crate) fn save(&self, dir: &Path) -> Result<(), String> {
         let shown = dir.join(NAME);
         write(dir, NAME, &Stored::from(self)).map_err(|e| format!("write {}: {e}", shown.display()))
+    }
+
+    /// As [`Member::save`], for the housekeeping thread; see [`on_disk`].
+    pub(crate) async fn write_down(&self, dir: &Path) -> Result<(), String> {
+        let (member, dir) = (self.clone(), dir.to_owned());
+        on_disk(move || member.save(&dir)).await
     }
 }
 

@@ -11,6 +11,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use crate::disk::on_disk;
+
 const NAME: &str = "boot";
 /// Another one after each boot. Containers are told that of their machine.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -20,6 +24,8 @@ pub(crate) struct Power {
     /// The present boot.
     boot: String,
     was_lost: bool,
+    /// The write that says that the loss is made up for.
+    writing: Option<JoinHandle<()>>,
 }
 
 impl Power {
@@ -45,9 +51,10 @@ impl Power {
             path,
             boot: boot.to_owned(),
             was_lost: before.as_ref().is_some_and(|b| b != boot.as_bytes()),
+            writing: None,
         };
         if before.is_none()
-            && let Err(error) = power.write()
+            && let Err(error) = write(&power.path, boot)
         {
             // A part of it would be taken for another boot's name.
             let _ = fs::remove_file(&power.path);
@@ -58,59 +65,86 @@ impl Power {
         Ok(power)
     }
 
-    /// A part of the name is another boot's, too.
-    fn write(&self) -> io::Result<()> {
-        let mut file = File::create(&self.path)?;
-        file.write_all(self.boot.as_bytes())?;
-        file.sync_all()
-    }
-
     /// Until all copies are whole.
     pub(crate) fn was_lost(&self) -> bool {
         self.was_lost
     }
 
-    /// All copies are whole. If that cannot be written, the next start takes them for less.
+    /// All copies are whole. Another thread writes that. If it cannot, the next start takes them for less.
     pub(crate) fn is_made_up_for(&mut self) {
-        if std::mem::take(&mut self.was_lost)
-            && let Err(error) = self.write()
-        {
-            tracing::warn!("write {}: {error}", self.path.display());
+        if std::mem::take(&mut self.was_lost) {
+            let (path, boot) = (self.path.clone(), self.boot.clone());
+            self.writing = Some(spawn_blocking(move || {
+                if let Err(error) = write(&path, &boot) {
+                    tracing::warn!("write {}: {error}", path.display());
+                }
+            }));
+        }
+    }
+
+    async fn written(&mut self) {
+        if let Some(writing) = self.writing.take() {
+            writing.await.expect("the write does not panic");
         }
     }
 
     /// All logs are flushed and closed.
-    pub(crate) fn end(self) {
+    pub(crate) async fn end(mut self) {
+        // A write that came later would make the file again.
+        self.written().await;
+        let path = self.path.clone();
         if !self.was_lost
-            && let Err(error) = fs::remove_file(&self.path)
+            && let Err(error) = on_disk(|| fs::remove_file(path)).await
         {
             tracing::warn!("remove {}: {error}", self.path.display());
         }
     }
 }
 
+/// A part of the name is another boot's, too.
+fn write(path: &Path, boot: &str) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(boot.as_bytes())?;
+    file.sync_all()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::hung::Hung;
 
-    #[test]
-    fn a_loss_is_known_until_it_is_made_up_for() {
+    #[tokio::test]
+    async fn a_loss_is_known_until_it_is_made_up_for() {
         let dir = tempfile::tempdir().unwrap();
         let start = |boot| Power::under(boot, dir.path()).unwrap();
         assert!(!start("a").was_lost(), "the first start");
         assert!(!start("a").was_lost(), "killed");
-        start("a").end();
+        start("a").end().await;
         assert!(!start("b").was_lost(), "stopped");
         assert!(start("c").was_lost(), "without power");
         assert!(start("c").was_lost(), "killed before the copies were whole");
-        start("c").end();
+        start("c").end().await;
         assert!(start("c").was_lost(), "stopped before that");
         let mut power = start("c");
         power.is_made_up_for();
+        power.written().await;
         assert!(!power.was_lost() && !start("c").was_lost());
-        power.end();
+        power.end().await;
         assert!(!start("d").was_lost());
         fs::write(dir.path().join(NAME), "").unwrap();
         assert!(start("d").was_lost(), "cut short");
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_does_not_hold_the_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(NAME);
+        Power::under("a", dir.path()).unwrap();
+        let mut power = Power::under("b", dir.path()).unwrap();
+        let hung = Hung::at(path.clone());
+        power.is_made_up_for();
+        hung.release();
+        power.end().await;
+        assert!(!path.exists());
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::cores::Plan;
+use crate::disk::on_disk;
 
 /// How often `/ready` changes its words.
 const TELL_EVERY: Duration = Duration::from_millis(100);
@@ -96,7 +97,8 @@ async fn answer(plan: Arc<Plan>) {
 }
 
 async fn tell(plan: Arc<Plan>, board: Arc<Board>, waits: watch::Receiver<Option<String>>) {
-    let all = journal_bytes(&plan.dir.join("journal"));
+    let folder = plan.dir.join("journal");
+    let all = on_disk(move || journal_bytes(&folder)).await;
     let mut said = (String::new(), Instant::now());
     loop {
         let recovered = plan.recovered.load(Ordering::Relaxed);

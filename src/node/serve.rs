@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::io::{self, Write};
+use std::mem::ManuallyDrop;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -23,6 +24,7 @@ use crate::checks::{
 };
 use crate::conduct::Conductor;
 use crate::cores::Plan;
+use crate::disk::on_disk;
 use crate::facts::local;
 use crate::foreign::check_owner;
 use crate::founding::{Waiting, look_for_others};
@@ -55,7 +57,8 @@ pub fn serve(settings: &Settings) -> Result<(), String> {
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
     let descriptors = check_host(settings)?;
-    let _lock = lock(&settings.data)?;
+    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    let _lock = ManuallyDrop::new(lock(&settings.data)?);
     let _latency = Hold::take(settings.latency)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -110,7 +113,9 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
         None => open_http(settings, &board).await?,
     };
     let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
-    let options = look_at_disk(settings, cores)?;
+    let copy = settings.clone();
+    let looked = on_disk(move || look_at_disk(&copy, cores));
+    let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board);
     let (mut plan, desk, identity, member) = signals.unless(joined).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);

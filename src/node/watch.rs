@@ -74,7 +74,8 @@ pub(crate) async fn watch(
     let attending = attend(directories, secret, &desk);
     let (told, mut heard) = mpsc::channel(1);
     let mut watch = Watch {
-        plan: &plan,
+        dir: &plan.dir,
+        name: plan.node.peers.as_ref().map(ToString::to_string),
         directories,
         secret,
         identity,
@@ -87,13 +88,14 @@ pub(crate) async fn watch(
         older: BTreeMap::new(),
     };
     watch.look_after_all();
+    // One piece of news at a time: the next one waits until the last one is written down.
     let watching = async {
         loop {
             let out = tokio::select! {
-                Some(heard) = heard.recv() => watch.hear(heard),
+                Some(heard) = heard.recv() => watch.hear(heard).await,
                 Ok(()) = roll.changed() => {
                     let roll = roll.borrow_and_update().clone();
-                    watch.keep_up(roll)
+                    watch.keep_up(roll).await
                 }
             };
             if let Some(why) = out {
@@ -108,7 +110,9 @@ pub(crate) async fn watch(
 }
 
 struct Watch<'a> {
-    plan: &'a Plan,
+    dir: &'a Path,
+    /// By which others know this node.
+    name: Option<String>,
     directories: &'a Directories,
     secret: &'a Secret,
     identity: Identity,
@@ -153,7 +157,7 @@ impl Watch<'_> {
     }
 
     /// Gives why this directory is out, if it is.
-    fn hear(&mut self, heard: Heard) -> Option<String> {
+    async fn hear(&mut self, heard: Heard) -> Option<String> {
         match news(self.identity, &self.member, &heard) {
             News::Nothing => {
                 self.meet(&heard.says);
@@ -162,7 +166,7 @@ impl Watch<'_> {
             News::Back(incarnation) => {
                 // From here on the old directory is out, so that nothing comes of it while this is written.
                 if self.directories.replace(heard.node, incarnation) {
-                    let noted = note(&self.plan.dir, &mut self.member, heard.node, incarnation);
+                    let noted = note(self.dir, &mut self.member, heard.node, incarnation).await;
                     if let Err(why) = noted {
                         tracing::warn!("a member that has lost its data has to wait: {why}");
                         return None;
@@ -188,7 +192,7 @@ impl Watch<'_> {
                  one, or empty this one, and the other nodes give it their records",
                 self.identity.node,
                 self.identity.cluster,
-                self.plan.dir.display()
+                self.dir.display()
             )),
             News::Removed => Some(self.removed()),
             News::WentOn(cluster) => {
@@ -222,13 +226,12 @@ impl Watch<'_> {
     }
 
     /// Takes over what the metadata says of the members. Gives why this directory is out, if it is.
-    fn keep_up(&mut self, roll: Roll) -> Option<String> {
+    async fn keep_up(&mut self, roll: Roll) -> Option<String> {
         let me = self.identity.node.0;
         if roll.members.iter().all(|member| member.node != me) {
             return Some(self.removed());
         }
-        let name = self.plan.node.peers.as_ref().map(ToString::to_string);
-        let next = self.member.clone().keep_up(&roll, name);
+        let next = self.member.clone().keep_up(&roll, self.name.clone());
         if next != self.member {
             for (one, other, what) in [
                 (&next, &self.member, "a node has joined the cluster"),
@@ -246,7 +249,7 @@ impl Watch<'_> {
             {
                 self.directories.admit(peer.replica.node, peer.incarnation);
             }
-            if let Err(why) = next.save(&self.plan.dir) {
+            if let Err(why) = next.write_down(self.dir).await {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }
             self.member = next;
@@ -343,14 +346,19 @@ fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
 }
 
 /// Writes down with which directory another member takes part. Durable when it returns.
-fn note(dir: &Path, member: &mut Member, node: NodeId, incarnation: u64) -> Result<(), String> {
+async fn note(
+    dir: &Path,
+    member: &mut Member,
+    node: NodeId,
+    incarnation: u64,
+) -> Result<(), String> {
     let mut noted = member.clone();
     for peer in noted.all_mut() {
         if peer.replica.node == node {
             peer.incarnation = incarnation;
         }
     }
-    noted.save(dir)?;
+    noted.write_down(dir).await?;
     *member = noted;
     Ok(())
 }
@@ -358,3 +366,7 @@ fn note(dir: &Path, member: &mut Member, node: NodeId, incarnation: u64) -> Resu
 #[cfg(test)]
 #[path = "watch_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "watch_disk_test.rs"]
+mod disk_tests;
