@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::Failure;
-use corelog_node::{Given, KEYS, Settings, serve};
+use corelog_node::{End, Given, KEYS, Settings, serve};
 
 /// Run a broker. Settings come from defaults, then --config FILE, then the environment
 /// (CORELOG_KAFKA__LISTEN is kafka.listen), then flags; a later one wins.
@@ -97,7 +97,13 @@ impl Serve {
         };
         match serve(&settings) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(why) => Failure::refused(why).tell(),
+            Err(End::Failed(why)) => Failure::refused(why).tell(),
+            Err(End::Removed(words)) => {
+                let _ = writeln!(io::stderr(), "corelog: {words}");
+                ExitCode::SUCCESS
+            }
+            // systemd takes exit code 0 for a failure if the service was never ready, and would start it again.
+            Err(End::StaysRemoved(words)) => Failure::usage(words).tell(),
         }
     }
 

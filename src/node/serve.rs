@@ -25,6 +25,7 @@ use crate::checks::{
 use crate::conduct::Conductor;
 use crate::cores::Plan;
 use crate::disk::on_disk;
+use crate::end::End;
 use crate::facts::local;
 use crate::foreign::check_owner;
 use crate::founding::{Waiting, look_for_others};
@@ -38,7 +39,7 @@ use crate::recovery::Recovery;
 use crate::roll::{Clerk, Desk};
 use crate::watch::watch;
 use crate::watchdog::Watchdog;
-use crate::{among, belong, notify, roll};
+use crate::{among, belong, notify, removal, roll};
 
 /// How often figures and heartbeats are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -50,8 +51,8 @@ const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
 /// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
 ///
 /// # Errors
-/// Why it could not start, or what failed, in words that say what to do.
-pub fn serve(settings: &Settings) -> Result<(), String> {
+/// Why it has ended by itself, or what failed.
+pub fn serve(settings: &Settings) -> Result<(), End> {
     settings.check()?;
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
@@ -83,17 +84,12 @@ fn tell_panics() {
     }
 }
 
-async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
+async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let started = Instant::now();
     let mut signals = Signals::new()?;
     tokio::spawn(notify::ready_in_time());
-    let cpus = place_cores(
-        &settings.cores,
-        &corelog_rt::allowed_cpus(),
-        corelog_rt::cpus_in_time(),
-    )?;
-    let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
-    let past = past(&settings.data, settings.node_id)?;
+    let (cpus, cores) = cpus(&settings)?;
+    let past = past_unless_removed(&settings)?;
     let names = belong::names(&settings, &past)?;
     let board = Arc::new(Board::new());
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
@@ -127,9 +123,9 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
     let mut watching = pin!(watch(conductor.plan(), identity, member.clone(), desk));
     let booted = async {
         tokio::select! {
-            booted = conductor.boot() => booted,
-            why = look_for_others(identity, &member, &secret, &waits) => Err(why),
-            why = &mut watching => Err(why),
+            booted = conductor.boot() => booted.map_err(End::Failed),
+            why = look_for_others(identity, &member, &secret, &waits) => Err(End::Failed(why)),
+            end = &mut watching => Err(end.at_start()),
         }
     };
     signals.unless(booted).await??;
@@ -139,16 +135,42 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
     let _ = greet(settings, &conductor.plan(), own.as_ref(), started.elapsed());
     notify::ready();
     let ended = tokio::select! {
-        ended = serve_until(&mut signals, &mut conductor, &board) => ended,
-        why = watching => Err(why),
+        ended = serve_until(&mut signals, &mut conductor, &board) => ended.map_err(End::Failed),
+        end = watching => Err(end),
     };
+    let drained = drain(&mut signals, &mut conductor, &board).await;
+    door.abort();
+    ended.and(drained.map_err(End::Failed))
+}
+
+/// The CPU of each core, and how many cores there are.
+fn cpus(settings: &Settings) -> Result<(Vec<Option<usize>>, u16), String> {
+    let allowed = corelog_rt::allowed_cpus();
+    let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
+    let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
+    Ok((cpus, cores))
+}
+
+fn past_unless_removed(settings: &Settings) -> Result<Past, End> {
+    match past(&settings.data, settings.node_id)? {
+        Past::Member(identity, _) if removal::is_noted(&settings.data, identity) => {
+            Err(End::StaysRemoved(removal::words(identity)))
+        }
+        past => Ok(past),
+    }
+}
+
+/// Stops the cores. A signal ends the process at once.
+async fn drain(
+    signals: &mut Signals,
+    conductor: &mut Conductor,
+    board: &Board,
+) -> Result<(), String> {
     board.set_unready(Some("stopping".into()));
     let drained = tokio::select! {
         drained = tokio::time::timeout(DRAIN_MAX, conductor.stop()) => drained,
         () = signals.next() => std::process::exit(1),
     };
-    door.abort();
-    ended?;
     drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))?
 }
 

@@ -17,10 +17,12 @@ use tokio::time::sleep;
 
 use crate::callers::{attend, knows};
 use crate::cores::Plan;
+use crate::end::End;
 use crate::founding::ask;
 use crate::identity::Identity;
 use crate::member::{Member, Peer};
 use crate::recover::went_on;
+use crate::removal;
 use crate::roll::{Desk, Roll};
 use crate::way::Ways;
 
@@ -56,12 +58,7 @@ enum News {
 }
 
 /// Runs until it is dropped, unless this data directory is out; then it says so.
-pub(crate) async fn watch(
-    plan: Arc<Plan>,
-    identity: Identity,
-    member: Member,
-    desk: Desk,
-) -> String {
+pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, desk: Desk) -> End {
     let Some(Ways {
         secret,
         directories,
@@ -157,7 +154,7 @@ impl Watch<'_> {
     }
 
     /// Gives why this directory is out, if it is.
-    async fn hear(&mut self, heard: Heard) -> Option<String> {
+    async fn hear(&mut self, heard: Heard) -> Option<End> {
         match news(self.identity, &self.member, &heard) {
             News::Nothing => {
                 self.meet(&heard.says);
@@ -187,14 +184,14 @@ impl Watch<'_> {
                 }
                 None
             }
-            News::Out => Some(format!(
+            News::Out => Some(End::Failed(format!(
                 "node {} of cluster {} has another data directory since {} was in use: start it from that \
                  one, or empty this one, and the other nodes give it their records",
                 self.identity.node,
                 self.identity.cluster,
                 self.dir.display()
-            )),
-            News::Removed => Some(self.removed()),
+            ))),
+            News::Removed => Some(self.removed().await),
             News::WentOn(cluster) => {
                 if self.went_on.insert(heard.node) {
                     let (node, name) = (heard.node.0, heard.says.name);
@@ -226,10 +223,15 @@ impl Watch<'_> {
     }
 
     /// Takes over what the metadata says of the members. Gives why this directory is out, if it is.
-    async fn keep_up(&mut self, roll: Roll) -> Option<String> {
+    async fn keep_up(&mut self, roll: Roll) -> Option<End> {
         let me = self.identity.node.0;
         if roll.members.iter().all(|member| member.node != me) {
-            return Some(self.removed());
+            // Metadata from before this node was let in lack it too, and a removal is for good.
+            let me = self.member.me();
+            if me.is_some_and(|me| me.replica.id >= roll.next_replica) {
+                return None;
+            }
+            return Some(self.removed().await);
         }
         let next = self.member.clone().keep_up(&roll, self.name.clone());
         if next != self.member {
@@ -271,12 +273,9 @@ impl Watch<'_> {
         self.directories.found(founded);
     }
 
-    fn removed(&self) -> String {
-        format!(
-            "node {} was removed from cluster {}: to let it join again as a new node, start it with an empty \
-             --data DIR and --join",
-            self.identity.node, self.identity.cluster
-        )
+    async fn removed(&self) -> End {
+        removal::note(self.dir, self.identity).await;
+        End::Removed(removal::words(self.identity))
     }
 }
 

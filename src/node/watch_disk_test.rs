@@ -137,3 +137,15 @@ async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
     let written = Member::load(node.dir.path()).unwrap().unwrap();
     assert_eq!(written.voters[0].incarnation, back);
 }
+
+#[tokio::test]
+async fn a_removal_is_a_planned_end_and_is_written_down() {
+    let node = Node::new();
+    let mut watch = node.watch();
+    let before_it_joined = roll(&[1], 2);
+    assert_eq!(watch.keep_up(before_it_joined).await, None);
+    assert!(!removal::is_noted(node.dir.path(), watch.identity));
+    let end = watch.keep_up(roll(&[1], 3)).await;
+    assert!(matches!(end, Some(End::Removed(_))), "{end:?}");
+    assert!(removal::is_noted(node.dir.path(), watch.identity));
+}

@@ -112,12 +112,22 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     nodes[1].join(&name);
     nodes[1].is_ready();
     until(&nodes[0].kafka(), &["cluster", "remove", "2"]);
-    for _ in 0..2 {
-        nodes[1].says("node 2 was removed from cluster");
-        assert_eq!(nodes[1].ends(), Some(1));
-        nodes[1].join(&name);
-    }
-    nodes[1].kill();
+    let ends_with = |node: &mut Node, code| {
+        node.says("node 2 was removed from cluster");
+        assert_eq!(node.ends(), Some(code));
+    };
+    // The unit in `tuning` starts a node again after neither of these codes.
+    ends_with(&mut nodes[1], 0);
+    // A node that was down when it was removed hears of it from a member.
+    fs::remove_file(nodes[1].data().join("removed")).unwrap();
+    nodes[1].join(&name);
+    ends_with(&mut nodes[1], 2);
+    // From then on it needs no member for that.
+    nodes[0].stop();
+    nodes[1].join(&name);
+    ends_with(&mut nodes[1], 2);
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
     nodes[1].lose_data();
     nodes[1].join(&name);
     nodes[1].is_ready();

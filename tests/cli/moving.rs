@@ -30,7 +30,7 @@ fn nodes_are_drained_and_removed_while_a_producer_writes() {
     assert!(out.ends_with("node 3 has left the cluster\n"), "{out}");
     // Node 3 is told so, and ends.
     let mut removed = nodes.remove(2);
-    assert_eq!(removed.ends(), Some(1));
+    assert_eq!(removed.ends(), Some(0));
     writer.write();
     assert_eq!(
         until_healthy(&brokers),
@@ -87,7 +87,7 @@ fn a_cluster_of_three_becomes_a_single_node() {
             out.ends_with(&format!("node {id} has left the cluster\n")),
             "{out}"
         );
-        assert_eq!(leaving.ends(), Some(1));
+        assert_eq!(leaving.ends(), Some(0));
         // It gets as many copies as there are nodes.
         ok(&["topic", "create", &format!("new-{left}")], "");
     }
