@@ -18,7 +18,7 @@ const GROWTH: usize = 8;
 /// How long a node is left alone: twice as long each time.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// Nothing counts any more that was so long ago.
+/// A node is forgotten so long after it last got something, or after its pause has ended if that is later.
 const MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
@@ -54,7 +54,8 @@ impl Returns {
         self.0.retain(|node, taker| {
             let is_able = by_node.contains_key(node);
             taker.able_since.take_if(|_| !is_able);
-            is_able || now.since(taker.given_at) < MEMORY
+            // The copies on a full disk lag now and then. That must not end a pause, nor make the next one short.
+            is_able || now < taker.given_at.max(taker.paused_until) + MEMORY
         });
         let given = by_node.into_iter().flat_map(|(node, whole)| {
             let taker = self.0.entry(node).or_default();
@@ -139,5 +140,21 @@ mod tests {
         returns.look(Monotonic(0) + Duration::from_secs(1_000), Vec::new());
         let later = counts(&mut returns, 2_000, 5, |given| given..10);
         assert_eq!(later, [0, 0, 0, 1, 8]);
+    }
+
+    /// A node of an older version doesn't say that its disk is full.
+    #[test]
+    fn a_node_whose_copies_lag_now_and_then_keeps_its_longest_pause() {
+        let mut returns = Returns::default();
+        let tried = (1..4 * 3600).filter(|second| {
+            let now = Monotonic(0) + Duration::from_secs(*second);
+            let lags = second % 30 >= 20;
+            let groups = if lags { 0..0 } else { 0..100 };
+            !returns.look(now, whole(2, groups)).is_empty()
+        });
+        let tried: Vec<u64> = tried.filter(|second| *second > 3600).collect();
+        assert!(tried.len() > 10, "it is still tried: {tried:?}");
+        let is_long = |pair: &[u64]| pair[1] - pair[0] >= PAUSE_MAX.as_secs();
+        assert!(tried.windows(2).all(is_long), "{tried:?}");
     }
 }
