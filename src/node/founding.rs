@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::decision::{Decision, waits_for};
+use crate::disk::on_disk;
 use crate::found::{Founding, id_of};
 use crate::identity::{self, Identity};
 use crate::member::Member;
@@ -99,7 +100,7 @@ pub(crate) async fn found(
             }
             Decision::Agree(founded) => {
                 member = member.of(&founded);
-                member.save(dir)?;
+                member.write_down(dir).await?;
                 founding.agree(founded);
                 about.send_replace(founding.about().clone());
                 continue;
@@ -116,7 +117,8 @@ pub(crate) async fn found(
                 let mut members = founded.members.iter();
                 let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
                 member.replaces |= founding.comes_back() && !is_new;
-                return settle(dir, member.of(&founded), founded.cluster);
+                let (dir, member) = (dir.to_owned(), member.of(&founded));
+                return on_disk(move || settle(&dir, member, founded.cluster)).await;
             }
             Decision::Refuse(why) => return Err(why),
         }
@@ -146,7 +148,7 @@ fn settle(dir: &Path, member: Member, cluster: [u8; 16]) -> Result<(Identity, Me
 }
 
 /// Says for whom a start waits: `/ready` at once, and the log if it lasts.
-struct Waiting<'a> {
+pub(crate) struct Waiting<'a> {
     board: &'a Board,
     why: String,
     /// When the log says it.
@@ -154,7 +156,7 @@ struct Waiting<'a> {
 }
 
 impl<'a> Waiting<'a> {
-    fn new(board: &'a Board) -> Self {
+    pub(crate) fn new(board: &'a Board) -> Self {
         Self {
             board,
             why: String::new(),
@@ -162,7 +164,7 @@ impl<'a> Waiting<'a> {
         }
     }
 
-    fn say(&mut self, why: String) {
+    pub(crate) fn say(&mut self, why: String) {
         if why != self.why {
             self.board.set_unready(Some(why.clone()));
             self.why = why;

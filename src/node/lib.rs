@@ -1,7 +1,8 @@
 //! A node: from a configuration to cores that serve, and back to a clean end.
 //!
 //! The housekeeping thread conducts the boot, watches the heartbeats, answers HTTP and hears
-//! signals. It never touches a core's state: cores and conductor talk over channels.
+//! signals. It never touches a core's state: cores and conductor talk over channels. Once it answers
+//! HTTP, it leaves all work on files to other threads.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -13,6 +14,8 @@ mod checks;
 mod conduct;
 mod cores;
 mod decision;
+mod disk;
+mod end;
 mod facts;
 mod foreign;
 mod found;
@@ -35,6 +38,7 @@ mod power;
 mod recover;
 mod recovery;
 mod rejoin;
+mod removal;
 mod roll;
 mod sealed;
 mod serve;
@@ -45,6 +49,7 @@ mod watchdog;
 mod way;
 
 pub use cores::Figures;
+pub use end::End;
 pub use given::{Explained, Given, explain};
 pub use latency::LatencyChoice;
 pub use name::Name;

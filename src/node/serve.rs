@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::io::{self, Write};
+use std::mem::ManuallyDrop;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -19,12 +20,15 @@ use tokio::task::JoinHandle;
 use crate::Settings;
 use crate::checks::{
     check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
+    wait_for_http_port,
 };
 use crate::conduct::Conductor;
 use crate::cores::Plan;
+use crate::disk::on_disk;
+use crate::end::End;
 use crate::facts::local;
 use crate::foreign::check_owner;
-use crate::founding::look_for_others;
+use crate::founding::{Waiting, look_for_others};
 use crate::identity::{Identity, Past, lock, past};
 use crate::latency::Hold;
 use crate::member::{Member, replicas};
@@ -35,7 +39,7 @@ use crate::recovery::Recovery;
 use crate::roll::{Clerk, Desk};
 use crate::watch::watch;
 use crate::watchdog::Watchdog;
-use crate::{among, belong, notify, roll};
+use crate::{among, belong, notify, removal, roll};
 
 /// How often figures and heartbeats are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -47,14 +51,15 @@ const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
 /// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
 ///
 /// # Errors
-/// Why it could not start, or what failed, in words that say what to do.
-pub fn serve(settings: &Settings) -> Result<(), String> {
+/// Why it has ended by itself, or what failed.
+pub fn serve(settings: &Settings) -> Result<(), End> {
     settings.check()?;
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
     let descriptors = check_host(settings)?;
-    let _lock = lock(&settings.data)?;
+    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    let _lock = ManuallyDrop::new(lock(&settings.data)?);
     let _latency = Hold::take(settings.latency)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -79,37 +84,34 @@ fn tell_panics() {
     }
 }
 
-async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
+async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let started = Instant::now();
     let mut signals = Signals::new()?;
     tokio::spawn(notify::ready_in_time());
-    let cpus = place_cores(
-        &settings.cores,
-        &corelog_rt::allowed_cpus(),
-        corelog_rt::cpus_in_time(),
-    )?;
-    let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
-    let past = past(&settings.data, settings.node_id)?;
+    let (cpus, cores) = cpus(&settings)?;
+    let past = past_unless_removed(&settings)?;
     let names = belong::names(&settings, &past)?;
-    let placed = among::place(&mut settings, &past, &names);
+    let board = Arc::new(Board::new());
+    // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
+    let early = match among::seeks(&past, &names) {
+        true => Some(open_http(&settings, &board).await?),
+        false => None,
+    };
+    let mut waiting = Waiting::new(&board);
+    let placed = among::place(&mut settings, &past, &names, |why| waiting.say(why));
     let own = signals.unless(placed).await??;
     let others = belong::others(&settings, &past);
     settings.check()?;
     let settings = &settings;
     let (own, _ports) = hold_all(settings, own, cores).await?;
-    let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
-    if !settings.data.join("placement").exists() {
-        let space = corelog_rt::space(&settings.data);
-        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
-        check_space(settings, cores, space.free_bytes)?;
-    }
-    let board = Arc::new(Board::new());
-    let door = open_http(settings, &board).await?;
-    let commit = commit_mode(settings)?;
-    let options = corelog_rt::Options {
-        spin: settings.spin,
-        commit,
+    let door = match early {
+        Some(door) => door,
+        None => open_http(settings, &board).await?,
     };
+    let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
+    let copy = settings.clone();
+    let looked = on_disk(move || look_at_disk(&copy, cores));
+    let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board);
     let (mut plan, desk, identity, member) = signals.unless(joined).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
@@ -121,9 +123,9 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
     let mut watching = pin!(watch(conductor.plan(), identity, member.clone(), desk));
     let booted = async {
         tokio::select! {
-            booted = conductor.boot() => booted,
-            why = look_for_others(identity, &member, &secret, &waits) => Err(why),
-            why = &mut watching => Err(why),
+            booted = conductor.boot() => booted.map_err(End::Failed),
+            why = look_for_others(identity, &member, &secret, &waits) => Err(End::Failed(why)),
+            end = &mut watching => Err(end.at_start()),
         }
     };
     signals.unless(booted).await??;
@@ -133,16 +135,42 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), String> {
     let _ = greet(settings, &conductor.plan(), own.as_ref(), started.elapsed());
     notify::ready();
     let ended = tokio::select! {
-        ended = serve_until(&mut signals, &mut conductor, &board) => ended,
-        why = watching => Err(why),
+        ended = serve_until(&mut signals, &mut conductor, &board) => ended.map_err(End::Failed),
+        end = watching => Err(end),
     };
+    let drained = drain(&mut signals, &mut conductor, &board).await;
+    door.abort();
+    ended.and(drained.map_err(End::Failed))
+}
+
+/// The CPU of each core, and how many cores there are.
+fn cpus(settings: &Settings) -> Result<(Vec<Option<usize>>, u16), String> {
+    let allowed = corelog_rt::allowed_cpus();
+    let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
+    let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
+    Ok((cpus, cores))
+}
+
+fn past_unless_removed(settings: &Settings) -> Result<Past, End> {
+    match past(&settings.data, settings.node_id)? {
+        Past::Member(identity, _) if removal::is_noted(&settings.data, identity) => {
+            Err(End::StaysRemoved(removal::words(identity)))
+        }
+        past => Ok(past),
+    }
+}
+
+/// Stops the cores. A signal ends the process at once.
+async fn drain(
+    signals: &mut Signals,
+    conductor: &mut Conductor,
+    board: &Board,
+) -> Result<(), String> {
     board.set_unready(Some("stopping".into()));
     let drained = tokio::select! {
         drained = tokio::time::timeout(DRAIN_MAX, conductor.stop()) => drained,
         () = signals.next() => std::process::exit(1),
     };
-    door.abort();
-    ended?;
     drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))?
 }
 
@@ -168,6 +196,7 @@ async fn hold_all(
 
 /// Answers HTTP until it is aborted.
 async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle<()>, String> {
+    wait_for_http_port(settings).await?;
     let listener = http::listen(settings.http_listen).await;
     let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
     let (board, wait) = (Arc::clone(board), settings.http_wait);
@@ -265,6 +294,19 @@ impl Signals {
             pending::<()>().await;
         }
     }
+}
+
+/// How the cores are to run on this disk, if it has room for a first start.
+fn look_at_disk(settings: &Settings, cores: u16) -> Result<corelog_rt::Options, String> {
+    if !settings.data.join("placement").exists() {
+        let space = corelog_rt::space(&settings.data);
+        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
+        check_space(settings, cores, space.free_bytes)?;
+    }
+    Ok(corelog_rt::Options {
+        spin: settings.spin,
+        commit: commit_mode(settings)?,
+    })
 }
 
 /// What the disk is faster with. It is found once and kept beside the data; removing the file
