@@ -16,6 +16,7 @@ mod group;
 mod health;
 mod input;
 mod leaving;
+mod listing;
 mod load;
 mod may_stop;
 mod member;

@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::ChildStdout;
 
-use super::founding::{Node, cluster};
+use super::founding::{Node, cluster, nodes};
+use super::until::{json, until, until_it, until_json};
 use super::*;
 
 /// Records between two harms.
@@ -139,6 +140,74 @@ fn a_topic_with_three_copies_outlives_each_node() {
     expected.sort_unstable();
     assert_eq!(read, expected);
     nodes.iter_mut().for_each(Node::stop);
+}
+
+const LIST: [&str; 2] = ["group", "list"];
+
+/// Makes ten groups. Gives their names, in order.
+fn make_groups(brokers: &str) -> Vec<String> {
+    until(brokers, &["topic", "create", "orders"]);
+    let groups: Vec<String> = (0..10).map(|n| format!("group-{n}")).collect();
+    for group in &groups {
+        let seek = ["group", "seek", group, "--to", "start", "-t", "orders"];
+        until(brokers, &seek);
+    }
+    until_healthy(brokers);
+    groups
+}
+
+#[track_caller]
+fn check_each_lists(nodes: &[Node], groups: &[String]) {
+    for node in nodes {
+        until_json(&node.kafka(), &LIST, |listed| {
+            let listed = listed.as_array().unwrap().iter();
+            listed.map(|one| one["group"].as_str().unwrap()).eq(groups)
+        });
+    }
+}
+
+/// Kills the node that has the first group. Others have groups too.
+fn kill_a_coordinator(nodes: &mut Vec<Node>) {
+    let listed = json(&nodes[0].kafka(), &LIST);
+    let listed = listed.as_array().unwrap();
+    let first = &listed[0]["coordinator"];
+    let is_spread = listed.iter().any(|one| one["coordinator"] != *first);
+    assert!(is_spread, "one node has them all: {listed:?}");
+    let at = nodes.iter().position(|node| *first == node.identity().1);
+    nodes.remove(at.unwrap()).kill();
+}
+
+#[test]
+fn each_node_lists_all_groups_also_after_a_kill() {
+    let (mut nodes, _, brokers) = cluster(3);
+    let groups = make_groups(&brokers);
+    check_each_lists(&nodes, &groups);
+    kill_a_coordinator(&mut nodes);
+    check_each_lists(&nodes, &groups);
+}
+
+/// While a partition of the offsets elects, no broker has its groups. With one copy, this state lasts.
+#[test]
+fn a_list_of_groups_says_when_some_may_be_missing() {
+    let (mut nodes, join) = nodes(3);
+    for node in &mut nodes {
+        let name = node.name();
+        let mut arguments = vec!["--join", &join, "--listen-peers", &name];
+        arguments.extend(["-s", "broker.default.replication.factor=1"]);
+        arguments.extend(["-s", "broker.offsets.topic.replication.factor=1"]);
+        node.start(&arguments);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    until_healthy(&nodes[0].kafka());
+    let groups = make_groups(&nodes[0].kafka());
+    check_each_lists(&nodes, &groups);
+    kill_a_coordinator(&mut nodes);
+    let missing = "groups may be missing: nobody leads __consumer_offsets-";
+    let (code, out, error) = until_it(&nodes[0].kafka(), &LIST, |(code, _, error)| {
+        *code == 0 || error.contains(missing)
+    });
+    assert_eq!(code, 4, "{out}{error}");
+    assert!(out.contains("group-") && !out.contains(&groups[0]), "{out}");
 }
 
 /// A majority holds the records, so consumers get them. Their producer has asked for three disks.

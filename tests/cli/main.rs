@@ -16,6 +16,7 @@ mod service;
 mod settings;
 mod shares;
 mod unheard;
+mod until;
 
 use std::collections::BTreeMap;
 use std::fs;
