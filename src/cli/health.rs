@@ -286,6 +286,7 @@ mod tests {
     fn each_reason_is_told_once() {
         let health = ClusterHealth {
             nodes: vec![node(1, true), node(2, false), node(3, true)],
+            active: Vec::new(),
             partitions: 9,
             leaderless: 1,
             under_replicated: 7,
@@ -320,6 +321,7 @@ mod tests {
     fn partitions_that_are_not_named_are_counted() {
         let mut health = ClusterHealth {
             nodes: vec![node(1, true), node(3, true)],
+            active: Vec::new(),
             partitions: 9_000,
             leaderless: 70,
             under_replicated: 5_000,

@@ -69,7 +69,9 @@ impl Look {
             is_own && one.adding.contains(&node)
         };
         let is_quiet = quiet >= QUIET_LOOKS;
-        if is_quiet && leaves.is_empty() && self.moves.iter().any(takes) {
+        // The broker that answers may not have heard of the drain yet, so its word counts only after quiet looks.
+        let is_active = self.health.active.contains(&node);
+        if is_quiet && leaves.is_empty() && (is_active || self.moves.iter().any(takes)) {
             return Stage::Undrained;
         }
         if known.holds == 0 {
@@ -141,7 +143,7 @@ impl Look {
     }
 }
 
-/// Brokers don't tell which nodes are drained.
+/// Brokers of earlier versions don't tell which nodes are drained.
 const AMBIGUOUS: &str =
     "no other node takes them: all others are drained, or somebody has undrained this one";
 

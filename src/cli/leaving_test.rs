@@ -120,3 +120,12 @@ fn somebody_may_undrain_the_node_meanwhile() {
     assert_eq!(idle.stage(NODE, 0, u32::MAX), Stage::Moves(1));
     assert_eq!(idle.stage(NODE, QUIET_LOOKS, u32::MAX), Stage::Undrained);
 }
+
+#[test]
+fn a_node_that_keeps_its_partitions_is_known_to_be_undrained() {
+    let mut kept = look(&[], 1);
+    topic(&mut kept, &[&[2]]);
+    kept.health.active = vec![NodeId(1), NODE];
+    assert_eq!(kept.stage(NODE, 0, 1), Stage::Moves(1));
+    assert_eq!(kept.stage(NODE, QUIET_LOOKS, 1), Stage::Undrained);
+}

@@ -178,7 +178,10 @@ impl fmt::Display for Pace {
                     seconds @ 120..7200 => format!("{} min", seconds / 60),
                     seconds => format!("{} h", seconds / 3600),
                 };
-                write!(f, "{} MiB/s, done in {time}", mib(rate))
+                match rate < 1 << 20 {
+                    true => write!(f, "{} KiB/s, done in {time}", rate.div_ceil(1 << 10)),
+                    false => write!(f, "{} MiB/s, done in {time}", mib(rate)),
+                }
             }
         }
     }
@@ -246,6 +249,7 @@ mod tests {
         };
         check(0, 9, "nearly done");
         check(5 << 20, 0, "5 MiB to copy");
+        check(4 << 20, 200 << 10, "200 KiB/s, done in 20 s");
         check(300 << 20, 100 << 20, "100 MiB/s, done in 3 s");
         check(24_000 << 20, 100 << 20, "100 MiB/s, done in 4 min");
     }

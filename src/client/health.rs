@@ -9,6 +9,8 @@ use crate::{Client, Error, TopicFilter};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterHealth {
     pub nodes: Vec<NodeHealth>,
+    /// The nodes that take partitions, because nobody has drained them. Empty where brokers don't tell.
+    pub active: Vec<NodeId>,
     pub partitions: u32,
     /// Partitions that nobody leads.
     pub leaderless: u32,
@@ -84,8 +86,10 @@ impl ClusterHealth {
                 })
                 .collect(),
         });
+        let active = told.nodes.iter().filter(|node| node.is_active);
         Self {
             nodes: nodes.collect(),
+            active: active.map(|node| NodeId(node.node_id)).collect(),
             partitions: count(told.partitions),
             leaderless: count(told.leaderless),
             under_replicated: count(told.under_replicated),

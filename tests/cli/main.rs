@@ -15,6 +15,7 @@ mod rejoin;
 mod service;
 mod settings;
 mod shares;
+mod throttled;
 mod unheard;
 mod until;
 

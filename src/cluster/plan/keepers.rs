@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use corelog_base::{Member, NodeId};
 
 use super::cluster::check_level;
-use super::steps::Silence;
+use super::steps::{Silence, take_back};
 use crate::record::{Node, NodeState, Record};
 use crate::{Error, Image, Kind};
 
@@ -113,7 +113,7 @@ fn may_go(image: &Image, node: &Node, voters: &[Member]) -> bool {
         && moves().all(|member| member.node != node.id)
 }
 
-/// The record that drains a node, takes it back, or lets it leave.
+/// The records that drain a node, take it back, or let it leave.
 ///
 /// # Errors
 /// `InvalidRequest`, with what stands against it.
@@ -181,10 +181,18 @@ pub fn plan_node_state(
             ));
         }
     }
-    Ok(vec![Record::Node(Node {
+    Ok(set_state(image, silence, node, state))
+}
+
+fn set_state(image: &Image, silence: &Silence, node: &Node, state: NodeState) -> Vec<Record> {
+    let mut records = vec![Record::Node(Node {
         state,
         ..node.clone()
-    })])
+    })];
+    if state == NodeState::Active {
+        records.extend(take_back(image, silence, node.id));
+    }
+    records
 }
 
 /// A node that was let in, and has never come. It has nothing but its place.

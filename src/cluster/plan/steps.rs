@@ -155,6 +155,32 @@ fn drain(hosts: &mut Hosts<'_>, image: &Image, silence: &Silence, room: usize) {
     }
 }
 
+/// The records that let a node keep the partitions that its drain has put on their way. Those of a node that can't be
+/// reached go on, because they lack a copy without the new one.
+pub(super) fn take_back(image: &Image, silence: &Silence, node: NodeId) -> Vec<Record> {
+    if silence.now.contains(&node) {
+        return Vec::new();
+    }
+    let mut hosts = Hosts::new(image, &silence.now);
+    for (topic, partition, moving) in image.moves() {
+        let there: Vec<NodeId> = partition.replicas.iter().map(|r| r.node).collect();
+        let mut nodes = nodes_of(partition);
+        if moving.reason != MoveReason::Drain || !there.contains(&node) || nodes.contains(&node) {
+            continue;
+        }
+        // Other new copies stay: they replace another drained node, or somebody has asked for more copies.
+        let new = nodes.iter_mut().filter(|new| !there.contains(new));
+        let Some(spared) = new.min_by_key(|new| !silence.now.contains(new)) else {
+            continue;
+        };
+        *spared = node;
+        // The preferred leader is the one from before the drain.
+        nodes.sort_by_key(|id| there.iter().position(|t| t == id).unwrap_or(there.len()));
+        hosts.go(topic.id, partition, &nodes, MoveReason::Drain);
+    }
+    hosts.into_records()
+}
+
 /// Internal topics have as many copies as new topics get.
 fn copy(hosts: &mut Hosts<'_>, image: &Image, _: &Silence, room: usize) {
     let wanted = usize::from(image.broker_settings().replication_default).min(COPIES_MAX);

@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 use crate::{
     NewPartitions, Node, Reassignment, plan_add_partitions, plan_copies, plan_create_topic,
-    plan_moved, plan_reassign,
+    plan_moved, plan_node_state, plan_reassign,
 };
 
 /// A node comes, with a replica of the metadata.
@@ -90,6 +90,50 @@ fn a_cluster_that_is_in_order_moves_nothing() {
             );
         }
     }
+}
+
+/// Drains nodes until their first partitions are on their way, and takes node 2 back.
+fn undrain(image: &mut Image, drained: &[i32], silent: &[i32]) {
+    for n in drained {
+        set_state(image, *n, NodeState::Draining);
+    }
+    let records = moves(image, &Silence::default());
+    let _ = apply(image, &records);
+    assert!(leaving(image, 2) > 0);
+    let silence = Silence {
+        now: silent.iter().copied().map(NodeId).collect(),
+        ..Silence::default()
+    };
+    let records = plan_node_state(image, &silence, NodeId(2), NodeState::Active).unwrap();
+    let _ = apply(image, &records);
+}
+
+/// How many partitions are on their way from a node to others.
+fn leaving(image: &Image, n: i32) -> usize {
+    let has = |members: &[Member]| members.iter().any(|member| member.node == NodeId(n));
+    let moves = image.moves();
+    let leaving = moves.filter(|(_, p, moving)| has(&p.replicas) && !has(&moving.target));
+    leaving.count()
+}
+
+#[test]
+fn an_undrained_node_keeps_what_was_on_its_way() {
+    for replication in 1..=3 {
+        let mut image = filled(4, replication);
+        let before = held(&image);
+        undrain(&mut image, &[2], &[]);
+        assert_eq!(arrive(&mut image), 0, "nothing is copied");
+        assert_eq!(held(&image), before);
+    }
+    // The drain of another node goes on.
+    let mut image = filled(5, 3);
+    undrain(&mut image, &[1, 2], &[]);
+    assert_eq!(leaving(&image, 2), 0);
+    assert!(leaving(&image, 1) > 0);
+    // Partitions of a node that is away need their new copies.
+    let mut image = filled(4, 3);
+    undrain(&mut image, &[2], &[2]);
+    assert_eq!(leaving(&image, 2), MOVES_MAX);
 }
 
 #[test]

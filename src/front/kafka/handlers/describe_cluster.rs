@@ -1,6 +1,7 @@
 //! DescribeCluster.
 
 use corelog_broker::Behind;
+use corelog_cluster::NodeState;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ClusterHealth, ClusterHealthCopy, ClusterHealthNode, ClusterHealthPartition,
@@ -81,6 +82,7 @@ fn health(found: &corelog_broker::ClusterHealth) -> ClusterHealth<'_> {
         since_ms: node.since.map_or(-1, |since| since.0),
         leads: count(node.leads),
         holds: count(node.holds),
+        is_active: node.node.state == NodeState::Active,
     });
     let copy = |copy: &Behind| ClusterHealthCopy {
         node_id: copy.node.0,

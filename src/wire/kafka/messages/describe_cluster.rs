@@ -59,6 +59,10 @@ message! {
         since_ms: i64 [0..] = -1,
         leads: i32 [0..],
         holds: i32 [0..],
+        @tagged {
+            /// It takes partitions: nobody has drained it. Earlier versions don't tell.
+            0: is_active: bool [0..],
+        }
     }
 
     ClusterHealthPartition<'a> {
