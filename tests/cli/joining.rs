@@ -3,28 +3,14 @@
 use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use super::founding::{Node, nodes};
+use super::until::{WAIT_MAX, json, until, until_it, until_json};
 use super::{run, scratch};
-
-/// Ample on a busy machine; nothing waits for it to pass.
-const WAIT_MAX: Duration = Duration::from_secs(120);
-
-/// Runs a command until it succeeds. Gives what it prints.
-#[track_caller]
-fn until(address: &str, command: &[&str]) -> String {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        let (code, out, why) = run(address, command, "");
-        if code == 0 {
-            return out;
-        }
-        assert!(Instant::now() < deadline, "{command:?}: {out}{why}");
-    }
-}
 
 #[track_caller]
 fn produce(address: &str, topic: &str, count: usize) {
@@ -146,16 +132,22 @@ fn a_node_that_cannot_be_reached_is_told() {
     assert!(!nodes[1].has("node.json"));
 }
 
-/// It is started as anybody would start a single one, and goes on serving.
-#[test]
-fn a_single_node_becomes_a_cluster_of_three_under_load() {
-    let (mut nodes, join) = nodes(3);
-    let name = nodes[0].name();
-    nodes[0].start(&["--listen-peers", &name]);
-    nodes[0].is_ready();
-    let cluster = nodes[0].identity().0;
-    until(&nodes[0].kafka(), &["topic", "create", "orders", "-p", "2"]);
-    let address = nodes[0].kafka();
+/// The data directory that a released version has left when it was stopped.
+pub(super) fn released(version: &str) -> TempDir {
+    let dir = scratch();
+    let root = env!("CARGO_MANIFEST_DIR");
+    let archive = format!("{root}/tests/released/{version}.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.args(["xzf", &archive, "--strip-components=1", "-C"]);
+    let unpacked = tar.arg(dir.path()).arg("stopped").status();
+    assert!(unpacked.unwrap().success());
+    dir
+}
+
+/// Lets others join the first node, gives these topics three copies, and kills the first node once all copies are
+/// there. A producer writes to `orders` until just before the kill. Gives how many records it has written.
+fn grow_and_lose_the_first(nodes: &mut [Node], join: &str, topics: &[&str]) -> usize {
+    let (address, cluster) = (nodes[0].kafka(), nodes[0].identity().0);
     let ends = AtomicBool::new(false);
     // Where a node fails to join, the writer must end all the same.
     let deadline = Instant::now() + WAIT_MAX;
@@ -169,29 +161,65 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
             written
         });
         for node in &mut nodes[1..] {
-            node.join(&join);
+            node.join(join);
         }
         for node in &nodes[1..] {
             node.says("joined the cluster");
             node.is_ready();
             assert_eq!(node.identity().0, cluster);
         }
+        let alter = [&["topic", "alter", "--replicas", "3"], topics].concat();
+        until(&address, &alter);
+        // Nobody has asked for copies of the offsets.
+        let describe = [&["topic", "describe", "__consumer_offsets"], topics].concat();
+        until_json(&address, &describe, has_three_copies);
         ends.store(true, Ordering::Relaxed);
         writing.join().unwrap()
     });
-    assert_eq!(consume(&nodes[2].kafka(), "orders"), written);
     // Soon all of them decide about the metadata, so each may fail.
-    while nodes.iter().any(|node| node.voters() < 3) {
-        assert!(Instant::now() < deadline, "others get no vote");
-        until(&nodes[1].kafka(), &["cluster", "health"]);
-    }
-    let create = ["topic", "create", "safe", "-p", "1", "-r", "3"];
-    until(&nodes[1].kafka(), &create);
-    produce(&nodes[1].kafka(), "safe", 10);
-    assert_eq!(consume(&nodes[2].kafka(), "safe"), 10);
+    until_it(&address, &["cluster", "may-stop", "1"], |(code, ..)| {
+        *code == 0 && nodes.iter().all(|node| node.voters() == 3)
+    });
     nodes[0].kill();
-    produce(&nodes[2].kafka(), "safe", 10);
-    assert_eq!(consume(&nodes[1].kafka(), "safe"), 20);
+    written
+}
+
+fn has_three_copies(topics: &Value) -> bool {
+    let topics = topics.as_array().unwrap().iter();
+    let mut partitions = topics.flat_map(|topic| topic["partitions"].as_array().unwrap());
+    partitions.all(|partition| partition["in_sync"].as_array().unwrap().len() == 3)
+}
+
+/// Topic, partition and committed offset of all that these groups have read.
+fn offsets(address: &str, groups: &[&str]) -> Vec<[Value; 3]> {
+    let described = json(address, &[&["group", "describe"], groups].concat());
+    let groups = described.as_array().unwrap().iter();
+    let rows = groups.flat_map(|group| group["partitions"].as_array().unwrap());
+    rows.map(|row| ["topic", "partition", "committed"].map(|name| row[name].clone()))
+        .collect()
+}
+
+/// It is started as anybody would start a single one, and goes on serving.
+#[test]
+fn a_single_node_becomes_a_cluster_of_three_under_load() {
+    let (mut nodes, join) = nodes(3);
+    let (name, first) = (nodes[0].name(), nodes[0].kafka());
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
+    until(&first, &["topic", "create", "orders", "-p", "2"]);
+    produce(&first, "orders", 100);
+    until(&first, &["consume", "orders", "-g", "readers", "-n", "70"]);
+    let committed = offsets(&first, &["readers"]);
+    let read = committed.iter().filter_map(|[.., offset]| offset.as_i64());
+    assert_eq!(read.sum::<i64>(), 70);
+
+    let written = 100 + grow_and_lose_the_first(&mut nodes, &join, &["orders"]);
+    let (second, third) = (nodes[1].kafka(), nodes[2].kafka());
+    assert_eq!(consume(&third, "orders"), written);
+    assert_eq!(offsets(&second, &["readers"]), committed);
+    until(&second, &["topic", "create", "safe", "-p", "1", "-r", "3"]);
+    produce(&third, "safe", 10);
+    assert_eq!(consume(&second, "safe"), 10);
     nodes[0].start(&[]);
     nodes[0].is_ready();
 }
@@ -200,25 +228,35 @@ fn a_single_node_becomes_a_cluster_of_three_under_load() {
 #[test]
 fn a_node_with_the_data_of_the_first_release_grows() {
     let (mut nodes, join) = nodes(3);
-    let dir = scratch();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/c3bd72d.tar.gz");
-    let mut tar = Command::new("tar");
-    tar.args(["xzf", archive, "--strip-components=1", "-C"]);
-    let unpacked = tar.arg(dir.path()).arg("stopped").status();
-    assert!(unpacked.unwrap().success());
-    nodes[0].put_data(dir);
-    let name = nodes[0].name();
+    nodes[0].put_data(released("c3bd72d"));
+    let (name, first) = (nodes[0].name(), nodes[0].kafka());
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
-    for node in &mut nodes[1..] {
-        node.join(&join);
-    }
-    nodes[1..].iter().for_each(Node::is_ready);
-    assert_eq!(consume(&nodes[2].kafka(), "bulk"), 255);
-    let cluster = nodes[0].identity().0;
-    assert!(nodes.iter().all(|node| node.identity().0 == cluster));
+    let listed = json(&first, &["topic", "list"]);
+    let listed = listed.as_array().unwrap().iter();
+    let topics: Vec<&str> = listed.map(|t| t["name"].as_str().unwrap()).collect();
+    // Values may be no text, so their lengths stand for them. `orders` is counted, because it gets more records.
+    let mut read = vec!["consume", "-e", "-f", "%t %p %o %d %K %V %H\\n"];
+    read.extend(topics.iter().filter(|topic| **topic != "orders"));
+    let records = |address: &str| {
+        let mut lines: Vec<String> = until(address, &read).lines().map(String::from).collect();
+        lines.sort_unstable();
+        lines
+    };
+    let count_orders = ["consume", "orders", "-e", "-f", "%o\\n"];
+    let orders = |address: &str| until(address, &count_orders).lines().count();
+    let groups = ["classic", "classic-static", "consumer"];
+    let (had, had_orders, committed) = (records(&first), orders(&first), offsets(&first, &groups));
+    assert_eq!(had.iter().filter(|r| r.starts_with("bulk ")).count(), 255);
+    assert_eq!(committed.len(), 7);
+
+    let written = grow_and_lose_the_first(&mut nodes, &join, &topics);
+    let (second, third) = (nodes[1].kafka(), nodes[2].kafka());
+    let has = records(&third);
+    assert!(has == had, "{} records, not {}", has.len(), had.len());
+    assert_eq!(orders(&second), had_orders + written);
+    assert_eq!(offsets(&second, &groups), committed);
     // It goes back to the others, and they know each other.
-    nodes[0].kill();
     nodes[0].start(&[]);
     nodes[0].is_ready();
 }
