@@ -18,6 +18,7 @@ mod shares;
 mod throttled;
 mod unheard;
 mod until;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,0 +1,76 @@
+//! A cluster keeps the level of an earlier version until somebody finalizes the next one.
+
+use super::failover::until_healthy;
+use super::founding::{Node, nodes};
+use super::joining::released;
+use super::until::{json, until, until_it, until_json};
+use super::*;
+
+/// Of the version that has written the data.
+const LEVEL_BEFORE: i64 = 3;
+const SHOW: [&str; 2] = ["cluster", "upgrade"];
+const FINALIZE: [&str; 3] = ["cluster", "upgrade", "finalize"];
+
+/// What tells a version whether it may start on the node's data.
+fn level_on_disk(node: &Node) -> Value {
+    let member = fs::read_to_string(node.data().join("member.json")).unwrap();
+    serde_json::from_str::<Value>(&member).unwrap()["level"].clone()
+}
+
+/// Each node comes to this level, and writes it down.
+#[track_caller]
+fn check_level(nodes: &[Node], level: &Value) {
+    for node in nodes {
+        until_json(&node.kafka(), &SHOW, |told| {
+            told["level"] == *level && level_on_disk(node) == *level
+        });
+    }
+}
+
+#[test]
+fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
+    let (mut nodes, join) = nodes(3);
+    nodes[0].put_data(released("e170bba"));
+    let (name, first) = (nodes[0].name(), nodes[0].kafka());
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
+    nodes[1..].iter_mut().for_each(|node| node.join(&join));
+    nodes[1..].iter().for_each(Node::is_ready);
+    until(&first, &["topic", "alter", "orders", "--replicas", "3"]);
+    // By now all three decide about the metadata.
+    until(&first, &["cluster", "may-stop", "3"]);
+    until_json(&first, &SHOW, |told| {
+        told["forbids"].is_null() && nodes.iter().all(|node| node.voters() == 3)
+    });
+    check_level(&nodes, &LEVEL_BEFORE.into());
+    let next = json(&first, &SHOW)["next"].clone();
+    assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
+    let told = until(&first, &SHOW);
+    assert!(told.contains("Each node can still go back"), "{told}");
+
+    // A node that is away may come back with the version before.
+    nodes[2].kill();
+    let away = format!("node {} can't be reached", nodes[2].identity().1);
+    until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
+    let (code, _, error) = until_it(&first, &FINALIZE, |(code, _, error)| {
+        *code == 0 || error.contains(&away)
+    });
+    assert_eq!(code, 1, "{error}");
+    nodes[2].join(&join);
+    nodes[2].is_ready();
+    check_level(&nodes, &LEVEL_BEFORE.into());
+
+    let said = until(&first, &FINALIZE);
+    assert_eq!(said, format!("the cluster has level {next}\n"));
+    check_level(&nodes, &next);
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(|node| node.join(&join));
+    nodes.iter().for_each(Node::is_ready);
+    check_level(&nodes, &next);
+    let told = until(&first, &SHOW);
+    assert!(told.contains("the highest that its nodes know"), "{told}");
+    until_healthy(&first);
+    let read = until(&nodes[2].kafka(), &["consume", "orders", "-e"]);
+    assert_eq!(read, "a\nb\nc\n");
+    nodes.iter_mut().for_each(Node::stop);
+}
