@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use super::blocks::{SECTOR, flip};
 use super::nodes::{Work, rounds};
-use crate::cluster::Cluster;
-use crate::image::{Findings, list};
+use crate::cluster::{Cluster, Node};
+use crate::image::{Findings, copy, list};
 use crate::metrics::figures;
 use crate::{Bench, Run, Setup, Style, pause, remove};
 
@@ -28,6 +28,10 @@ const LEADS_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long a node may take to look at all that it has.
 const SEARCHED_WITHIN: Duration = Duration::from_secs(60);
+/// How long it may take after that to get its damaged records back.
+const MENDED_WITHIN: Duration = Duration::from_secs(60);
+/// Between two looks at the disk of a node that runs.
+const VERIFY_EVERY: Duration = Duration::from_secs(1);
 
 /// A few flips on any node.
 ///
@@ -53,7 +57,7 @@ async fn flips(
     run: &mut Run,
     choose: impl Fn(&mut Run, usize) -> (usize, usize),
 ) -> Result<(), String> {
-    let (mut flips, mut refused, mut led) = (0, 0, 0);
+    let (mut flips, mut hit, mut refused, mut led) = (0, 0, 0, 0);
     rounds(run, Work::Records, async |run, cluster, bench| {
         let written = bench.write(Style::Idempotent, RECORDS, run.random.next_u64());
         written.await.map_err(|e| format!("write: {e}"))?;
@@ -69,6 +73,7 @@ async fn flips(
         flip_some(run, cluster, node, count, bench)?;
         flips += count;
         let node = &mut cluster.nodes[node];
+        hit += u64::from(Findings::of(&node.setup).is_ok_and(|found| !found.lost.is_empty()));
         node.start()?;
         if let Err(why) = node.ready().await {
             bench.fault(format!("not started: {why}"));
@@ -79,12 +84,14 @@ async fn flips(
             refused += 1;
         }
         searched(&node.setup).await?;
+        mended(node, bench).await?;
         // What it leads is read from its disk.
         led += u64::from(leads(node.setup.address(), bench).await?);
         Ok(())
     })
     .await?;
     run.note("flips", flips);
+    run.note("rounds that damaged records", hit);
     run.note("starts refused", refused);
     run.note("rounds in which it led again", led);
     Ok(())
@@ -102,6 +109,29 @@ async fn searched(setup: &Setup) -> Result<(), String> {
             return Err(format!("{} has not looked at all of its disk", setup.host));
         }
         pause(LOOK_EVERY).await;
+    }
+}
+
+/// Waits until `log verify` misses no record on the node's disk. It reads a copy, which is made while the node stands
+/// still: a new start would begin the search for damage again.
+async fn mended(node: &Node, bench: &Bench) -> Result<(), String> {
+    let mut copied = node.setup.clone();
+    copied.data.set_extension("copy");
+    let since = Instant::now();
+    loop {
+        node.signal("STOP", bench);
+        let made = copy(&node.setup.data, &copied.data);
+        node.signal("CONT", bench);
+        // The kernel ends the node's last writes and removals while the copy is made, so a look may fail.
+        let left = match made.and_then(|()| Findings::of(&copied)) {
+            Ok(found) if found.lost.is_empty() => return remove(&copied.data),
+            Ok(found) => found.text,
+            Err(why) => why,
+        };
+        if since.elapsed() > MENDED_WITHIN {
+            return Err(format!("{} stays damaged: {left}", node.setup.host));
+        }
+        pause(VERIFY_EVERY).await;
     }
 }
 

@@ -147,6 +147,13 @@ async fn nodes_that_stand_still_acknowledge_nothing_that_is_lost() {
     assert!(finish(run).counts.acknowledged > 100);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn flipped_bits_of_one_node_are_mended_from_the_others() {
+    let mut run = run("nodes-flips", 1);
+    scenarios::nodes_flips(&mut run).await.unwrap();
+    assert!(finish(run).counts.acknowledged > 100);
+}
+
 /// It needs networks of its own, and so a process of its own.
 #[test]
 fn nodes_that_do_not_hear_each_other_lose_nothing() {
