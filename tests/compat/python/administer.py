@@ -1,4 +1,4 @@
-"""librdkafka's admin client, call by call: administer.py BOOTSTRAP."""
+"""librdkafka's admin client, call by call: administer.py BOOTSTRAP, which names all brokers."""
 
 import sys
 
@@ -61,9 +61,10 @@ def configs(admin):
     assert not said["retention.ms"].is_default and said["segment.bytes"].is_default
 
 
-def cluster(admin):
+def cluster(admin, bootstrap):
     said = admin.describe_cluster(include_authorized_operations=True).result(30)
-    assert len(said.nodes) == 1 and said.cluster_id and said.authorized_operations, said
+    assert {f"{node.host}:{node.port}" for node in said.nodes} == set(bootstrap.split(",")), said
+    assert said.cluster_id and said.authorized_operations, said
     assert admin.describe_user_scram_credentials().result(30) == {}
     fails(admin.describe_user_scram_credentials(["u"]), KafkaError.RESOURCE_NOT_FOUND)
     place = TopicPartition(TOPIC, 0)
@@ -102,7 +103,7 @@ def main(bootstrap):
     admin = AdminClient({"bootstrap.servers": bootstrap})
     topics(admin)
     configs(admin)
-    cluster(admin)
+    cluster(admin, bootstrap)
     records(admin, bootstrap)
     groups(admin)
     only(admin.delete_topics([TOPIC]))

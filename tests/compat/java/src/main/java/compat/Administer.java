@@ -33,18 +33,20 @@ import org.apache.kafka.common.quota.ClientQuotaFilter;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Every call of Kafka's admin client that a broker without authentication answers: BOOTSTRAP. */
+/** Every call of Kafka's admin client that a broker without authentication answers: BOOTSTRAP, which names all brokers. */
 public final class Administer {
   private static final String ONE = "admin-one";
   private static final String TWO = "admin-two";
   private final String bootstrap;
   private final Admin admin;
+  private final List<Integer> brokers;
   private final int broker;
 
   private Administer(String bootstrap, Admin admin) throws Exception {
     this.bootstrap = bootstrap;
     this.admin = admin;
-    this.broker = get(admin.describeCluster().nodes()).iterator().next().id();
+    this.brokers = get(admin.describeCluster().nodes()).stream().map(Node::id).toList();
+    this.broker = brokers.get(0);
   }
 
   public static void main(String[] args) throws Exception {
@@ -99,12 +101,12 @@ public final class Administer {
     Uuid id = get(created.topicId(ONE));
     fails(admin.createTopics(List.of(one)).all(), TopicExistsException.class);
     fails(admin.createTopics(List.of(new NewTopic("no good", 1, (short) 1))).all(), InvalidTopicException.class);
-    fails(admin.createTopics(List.of(new NewTopic("many", 1, (short) 3))).all(), InvalidReplicationFactorException.class);
+    fails(admin.createTopics(List.of(new NewTopic("many", 1, (short) (brokers.size() + 1)))).all(), InvalidReplicationFactorException.class);
     fails(admin.createTopics(List.of(new NewTopic("wrong", 1, (short) 1).configs(Map.of("no.such", "1")))).all(), InvalidConfigurationException.class);
     fails(admin.createTopics(List.of(new NewTopic("away", Map.of(0, List.of(broker + 7))))).all(), InvalidReplicaAssignmentException.class);
     TopicDescription said = get(admin.describeTopics(List.of(ONE)).allTopicNames()).get(ONE);
     check(said.partitions().size() == 3 && said.topicId().equals(id), said);
-    check(said.partitions().get(2).leader().id() == broker, said);
+    check(said.partitions().get(2).leader().equals(said.partitions().get(2).replicas().get(0)), said);
     check(get(admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).allTopicIds()).get(id).name().equals(ONE), "by id");
     fails(admin.describeTopics(List.of("none")).allTopicNames(), UnknownTopicOrPartitionException.class);
     get(admin.createPartitions(Map.of(ONE, NewPartitions.increaseTo(4))).all());
@@ -136,7 +138,7 @@ public final class Administer {
     Collection<ConfigResource> listed = get(admin.listConfigResources().all());
     check(listed.contains(topic) && listed.contains(own), listed);
     listed = get(admin.listConfigResources(Set.of(ConfigResource.Type.BROKER), new ListConfigResourcesOptions()).all());
-    check(Set.copyOf(listed).equals(Set.of(own)), listed);
+    check(listed.contains(own) && listed.size() == brokers.size(), listed);
     check(get(admin.listConfigResources(Set.of(ConfigResource.Type.CLIENT_METRICS), new ListConfigResourcesOptions()).all()).isEmpty(), "no client metrics are configured");
   }
 
@@ -149,22 +151,29 @@ public final class Administer {
     return get(admin.describeConfigs(List.of(resource)).all()).get(resource).get(name).value();
   }
 
+  /** The broker that has the only copy of a partition of ONE. */
+  private int holder(int partition) throws Exception {
+    TopicDescription said = get(admin.describeTopics(List.of(ONE)).allTopicNames()).get(ONE);
+    return said.partitions().get(partition).replicas().get(0).id();
+  }
+
   private void cluster() throws Exception {
     DescribeClusterOptions options = new DescribeClusterOptions().includeAuthorizedOperations(true);
     DescribeClusterResult said = admin.describeCluster(options);
     check(get(said.clusterId()).length() == 22, get(said.clusterId()));
-    check(get(said.controller()).id() == broker && get(said.nodes()).size() == 1, "nodes");
+    check(brokers.contains(get(said.controller()).id()) && get(said.nodes()).size() == bootstrap.split(",").length, "nodes");
     check(!get(said.authorizedOperations()).isEmpty(), "operations");
     FeatureMetadata features = get(admin.describeFeatures().featureMetadata());
     check(features.finalizedFeatures().get("transaction.version").maxVersionLevel() == 2, features);
     QuorumInfo quorum = get(admin.describeMetadataQuorum().quorumInfo());
-    check(quorum.leaderId() == broker && quorum.voters().size() == 1, quorum);
-    check(quorum.voters().get(0).logEndOffset() >= quorum.highWatermark() && quorum.highWatermark() > 0, quorum);
-    Map<Integer, Map<String, LogDirDescription>> dirs = get(admin.describeLogDirs(List.of(broker)).allDescriptions());
-    LogDirDescription dir = dirs.get(broker).values().iterator().next();
+    check(brokers.contains(quorum.leaderId()) && quorum.voters().size() == brokers.size(), quorum);
+    var leader = quorum.voters().stream().filter(voter -> voter.replicaId() == quorum.leaderId()).findAny();
+    check(leader.orElseThrow().logEndOffset() >= quorum.highWatermark() && quorum.highWatermark() > 0, quorum);
+    Map<Integer, Map<String, LogDirDescription>> dirs = get(admin.describeLogDirs(brokers).allDescriptions());
+    LogDirDescription dir = dirs.get(holder(3)).values().iterator().next();
     check(dir.error() == null && dir.replicaInfos().containsKey(new TopicPartition(ONE, 3)), dir);
     check(dir.totalBytes().orElse(0) > 0 && dir.usableBytes().orElse(0) > 0, dir);
-    TopicPartitionReplica replica = new TopicPartitionReplica(ONE, 0, broker);
+    TopicPartitionReplica replica = new TopicPartitionReplica(ONE, 0, holder(0));
     check(get(admin.describeReplicaLogDirs(List.of(replica)).all()).get(replica).getCurrentReplicaLogDir() != null, "a replica's folder");
     check(get(admin.describeClientQuotas(ClientQuotaFilter.all()).entities()).isEmpty(), "quotas");
     check(get(admin.describeUserScramCredentials().all()).isEmpty(), "users");
@@ -328,7 +337,7 @@ public final class Administer {
     check(elected.get(zero).orElse(null) instanceof ElectionNotNeededException, elected);
     check(get(admin.electLeaders(ElectionType.PREFERRED, null).partitions()).isEmpty(), "all have their leaders");
     check(get(admin.listPartitionReassignments().reassignments()).isEmpty(), "none is under way");
-    get(admin.alterPartitionReassignments(Map.of(zero, Optional.of(new NewPartitionReassignment(List.of(broker))))).all());
+    get(admin.alterPartitionReassignments(Map.of(zero, Optional.of(new NewPartitionReassignment(List.of(holder(0)))))).all());
     fails(admin.alterPartitionReassignments(Map.of(zero, Optional.empty())).all(), NoReassignmentInProgressException.class);
     fails(admin.alterPartitionReassignments(Map.of(zero, Optional.of(new NewPartitionReassignment(List.of(broker + 7))))).all(), InvalidReplicaAssignmentException.class);
   }
