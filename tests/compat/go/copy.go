@@ -13,9 +13,9 @@ import (
 // offsets that it read.
 func transactionalCopy(bootstrap, from, to, group, id string) error {
 	for {
-		err := copySession(bootstrap, from, to, group, id)
-		// Whatever it was: begin again from the committed offsets, under a higher epoch.
-		fmt.Println("again", err)
+		report(copySession(bootstrap, from, to, group, id))
+		// Begin again from the committed offsets, under a higher epoch.
+		fmt.Println("again")
 		time.Sleep(200 * time.Millisecond)
 	}
 }
@@ -42,6 +42,7 @@ func copySession(bootstrap, from, to, group, id string) error {
 	ctx := context.Background()
 	for {
 		fetches := session.PollRecords(ctx, 40)
+		reportFetches(fetches)
 		if fetches.NumRecords() == 0 {
 			continue
 		}
@@ -53,6 +54,7 @@ func copySession(bootstrap, from, to, group, id string) error {
 			copied := &kgo.Record{Topic: to, Partition: record.Partition, Value: record.Value}
 			session.Produce(ctx, copied, promise.Promise())
 		}
+		report(promise.Err())
 		commit := promise.Err() == nil
 		committed, err := session.End(ctx, kgo.TransactionEndTry(commit))
 		if err != nil {

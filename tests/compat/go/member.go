@@ -36,12 +36,13 @@ func member(bootstrap, topic, group, protocol string) error {
 	defer stop()
 	for ctx.Err() == nil {
 		fetches := client.PollRecords(ctx, 50)
+		reportFetches(fetches)
 		for _, record := range fetches.Records() {
 			fmt.Println(string(record.Value))
 			// If this fails, another member reads the record again, or the commit below covers it.
-			_ = client.CommitRecords(context.Background(), record)
+			report(client.CommitRecords(context.Background(), record))
 		}
-		_ = client.CommitUncommittedOffsets(context.Background())
+		report(client.CommitUncommittedOffsets(context.Background()))
 		client.AllowRebalance()
 	}
 	client.CloseAllowingRebalance()

@@ -2,13 +2,16 @@
 
     copy_in_transactions.py BOOTSTRAP FROM TO GROUP ID
 
-Each transaction has the offsets that it read. Prints a line a transaction.
+Each transaction has the offsets that it read. Prints a line a transaction, and reports errors as
+errors.py says.
 """
 
 import sys
 import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+from errors import report
 
 
 def copy(bootstrap, source, target, group, name):
@@ -34,7 +37,10 @@ def copy(bootstrap, source, target, group, name):
         consumer.subscribe([source])
         count = 0
         while True:
-            messages = [m for m in consumer.consume(40, 0.2) if m.error() is None]
+            messages = consumer.consume(40, 0.2)
+            for error in filter(None, (message.error() for message in messages)):
+                report(error)
+            messages = [message for message in messages if message.error() is None]
             if not messages:
                 continue
             producer.begin_transaction()
@@ -49,7 +55,7 @@ def copy(bootstrap, source, target, group, name):
                 # Given up after all was written: read again, and not seen twice.
                 producer.flush(10)
                 producer.abort_transaction(30)
-                raise KafkaException("aborted on purpose")
+                return
             producer.commit_transaction(30)
             print("copied", len(messages), flush=True)
     finally:
@@ -61,6 +67,7 @@ if __name__ == "__main__":
         try:
             copy(*sys.argv[1:])
         except KafkaException as lost:
-            # Whatever it was: begin again from the committed offsets, under a higher epoch.
-            print("again", lost, flush=True)
-            time.sleep(0.2)
+            report(lost.args[0])
+        # Begin again from the committed offsets, under a higher epoch.
+        print("again", flush=True)
+        time.sleep(0.2)

@@ -5,28 +5,49 @@ import subprocess
 import threading
 import time
 
+from confluent_kafka import Producer
+
+import errors
 from clients import HERE, java, run
 
 PARTITIONS = 6
 RECORDS = 1200
 # How long members may take to read everything once the last record is there.
 PATIENCE_SECONDS = 90
+# Longer than it takes to kill and start each node of a cluster.
+TRICKLE_SECONDS = 8
 
 
 class Member:
     """A process that prints a line for each record that it reads, and then commits it."""
 
     def __init__(self, command):
-        self.seen = []
+        # The lines of its output, and of its standard error.
+        self.seen, self.said = [], []
         self.process = subprocess.Popen(
-            command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+            command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, errors="replace"
         )
-        self.reader = threading.Thread(target=self.read, daemon=True)
-        self.reader.start()
+        self.readers = [
+            threading.Thread(target=self.read, args=pair, daemon=True)
+            for pair in [(self.process.stdout, self.seen), (self.process.stderr, self.said)]
+        ]
+        for reader in self.readers:
+            reader.start()
 
-    def read(self):
-        for line in self.process.stdout:
-            self.seen.append(line.strip())
+    @staticmethod
+    def read(output, lines):
+        for line in output:
+            lines.append(line.strip())
+
+    def read_rest(self):
+        for reader in self.readers:
+            reader.join(10)
+
+    def check_runs(self):
+        if (code := self.process.poll()) is not None:
+            self.read_rest()
+            said = "\n".join(self.said[-30:])
+            raise AssertionError(f"a member has ended by itself with {code}:\n{said}")
 
     def stop(self):
         self.process.terminate()
@@ -34,7 +55,7 @@ class Member:
             self.process.wait(30)
         except subprocess.TimeoutExpired:
             self.kill()
-        self.reader.join(10)
+        self.read_rest()
 
     def kill(self):
         self.process.kill()
@@ -64,6 +85,33 @@ def produce_lines(context, topic, values):
         run([*kcat, "-X", "acks=all", "-X", "enable.idempotence=true"], input=lines)
 
 
+def restart_and_produce(context, topic, first, count):
+    """In a cluster the records trickle in during the kills, so that members are at work then."""
+    if context.options.nodes == 1:
+        context.broker.restart()
+        return produce(context, topic, first, count)
+    config = {"bootstrap.servers": context.bootstrap, "enable.idempotence": True, "log_level": 0}
+    producer, outcomes, restarted = Producer(config), [], threading.Event()
+
+    def delivered(error, _message):
+        outcomes.append(error)
+
+    def trickle():
+        for value in range(first, first + count):
+            producer.produce(topic, str(value), partition=value % PARTITIONS, on_delivery=delivered)
+            restarted.wait(TRICKLE_SECONDS / count)
+
+    thread = threading.Thread(target=trickle)
+    thread.start()
+    try:
+        context.broker.restart()
+    finally:
+        restarted.set()
+        thread.join()
+    producer.flush(PATIENCE_SECONDS)
+    assert outcomes == [None] * count, f"{len(outcomes)} of {count} are answered: {set(outcomes)}"
+
+
 def tool(context, *arguments):
     name = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
     return run([*java(name, "--bootstrap-server", context.bootstrap), *arguments]).decode()
@@ -84,25 +132,28 @@ def live(context, members, group, read_all=True):
         time.sleep(4)
         running.append(Member(commands[2]))
         time.sleep(4)
-        context.broker.restart()
-        produce(context, topic, RECORDS // 3, RECORDS // 3)
+        restart_and_produce(context, topic, RECORDS // 3, RECORDS // 3)
         time.sleep(4)
+        running[1].check_runs()
         running[1].kill()
         produce(context, topic, 2 * RECORDS // 3, RECORDS // 3)
         deadline = time.monotonic() + PATIENCE_SECONDS
         while time.monotonic() < deadline:
             seen = {value for member in running for value in list(member.seen)}
+            running[0].check_runs()
+            running[2].check_runs()
             if seen >= wanted:
                 break
             time.sleep(0.2)
         seen = [value for member in running for value in list(member.seen)]
         missing = wanted - set(seen)
         assert not missing, f"{members}: {len(missing)} records were not read: {sorted(missing)[:5]}"
-        return topic, seen
     finally:
         for member in running:
             if member.process.poll() is None:
                 member.stop()
+    errors.check(context, running, errors.OF_GROUPS if read_all else errors.OF_SHARE_GROUPS)
+    return topic, seen
 
 
 def check_committed(context, group, topic):

@@ -1,13 +1,15 @@
 """A member of a group, through librdkafka, until SIGTERM: member.py BOOTSTRAP TOPIC GROUP PROTOCOL.
 
 Prints a line a record, before its offset is committed. PROTOCOL is consumer, or the assignor of the
-classic protocol.
+classic protocol. Errors are reported as errors.py says.
 """
 
 import signal
 import sys
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
+
+from errors import report
 
 
 def main(bootstrap, topic, group, protocol):
@@ -30,7 +32,9 @@ def main(bootstrap, topic, group, protocol):
     while not stopped or behind:
         message = consumer.poll(0.2)
         try:
-            if message is not None and not message.error():
+            if message is not None and message.error():
+                report(message.error())
+            elif message is not None:
                 print(message.value().decode(), flush=True)
                 consumer.commit(message, asynchronous=False)
             elif behind:
@@ -40,6 +44,8 @@ def main(bootstrap, topic, group, protocol):
             # The partition is another member's now, which reads the record again. Or the group
             # rebalances, and this member keeps it: then nobody gets the record again.
             behind = error.args[0].code() != KafkaError._NO_OFFSET
+            if behind:
+                report(error.args[0])
     consumer.close()
 
 

@@ -20,7 +20,7 @@ TOOL = "org.apache.kafka.tools.streams.StreamsGroupCommand"
 def until(member, condition, what):
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not condition():
-        assert member.process.poll() is None, f"{what}: ended, {member.seen[-3:]}"
+        member.check_runs()
         assert time.monotonic() < deadline, f"{what}: {member.seen[-3:]}"
         time.sleep(0.2)
 

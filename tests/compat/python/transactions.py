@@ -4,8 +4,9 @@ import os
 import re
 import time
 
+import errors
 from clients import HERE, java, run
-from groups import PARTITIONS, Member, produce
+from groups import PARTITIONS, Member, produce, restart_and_produce
 
 RECORDS = 3000
 PATIENCE_SECONDS = 90
@@ -53,9 +54,9 @@ def copy_with(context, client, group):
     running = [Member(command) for command in commands]
     try:
         time.sleep(3)
-        context.broker.restart()
-        produce(context, source, RECORDS // 3, RECORDS // 3)
+        restart_and_produce(context, source, RECORDS // 3, RECORDS // 3)
         time.sleep(1)
+        running[0].check_runs()
         running[0].kill()
         # The same id again: it fences what the killed one has left open.
         running.append(Member(commands[0]))
@@ -63,10 +64,13 @@ def copy_with(context, client, group):
         time.sleep(2)
         context.broker.restart()
         check_exactly_once(context, target, wanted)
+        for member in running[1:]:
+            member.check_runs()
     finally:
         for member in running:
             if member.process.poll() is None:
                 member.kill()
+    errors.check(context, running, errors.OF_TRANSACTIONS)
     lines = [line for member in running for line in member.seen]
     copied = sum(line.startswith("copied") for line in lines)
     assert copied > 2, f"{client} copied in {copied} transactions: {lines[-3:]}"

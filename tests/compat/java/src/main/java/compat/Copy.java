@@ -26,11 +26,12 @@ public final class Copy {
       try {
         copy(args[0], args[1], args[2], args[3], args[4]);
       } catch (KafkaException lost) {
-        // Whatever it was: begin again from the committed offsets, under a higher epoch.
-        System.out.println("again " + lost);
-        System.out.flush();
-        Thread.sleep(200);
+        Report.error(lost);
       }
+      // Begin again from the committed offsets, under a higher epoch.
+      System.out.println("again");
+      System.out.flush();
+      Thread.sleep(200);
     }
   }
 
@@ -73,7 +74,7 @@ public final class Copy {
           // Given up after all was written: read again, and not seen twice.
           producer.flush();
           producer.abortTransaction();
-          throw new KafkaException("aborted on purpose");
+          return;
         }
         producer.commitTransaction();
         System.out.println("copied " + records.count());

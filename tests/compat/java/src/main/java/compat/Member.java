@@ -75,6 +75,7 @@ public final class Member {
             // The partition is another member's now, which reads the record again. Or the group
             // rebalances, and this member keeps it: then nobody gets the record again.
             behind = true;
+            Report.error(lost);
           }
         }
         if (behind) {
@@ -83,6 +84,7 @@ public final class Member {
             behind = false;
           } catch (KafkaException again) {
             // The rebalance ends with one of the next polls.
+            Report.error(again);
           }
         }
       }
@@ -106,7 +108,7 @@ public final class Member {
         }
         System.out.flush();
         // What is not taken is given again.
-        consumer.commitSync();
+        consumer.commitSync().values().forEach(error -> error.ifPresent(Report::error));
       }
     }
   }

@@ -1,0 +1,54 @@
+"""The errors that applications get from their clients, and which of them Apache Kafka causes too.
+
+A member writes a line `error NAME DETAILS` to its standard error for each one, and goes on. NAME is
+Kafka's name of the error code, or the client's own name where there is no code. A client's log is
+not looked at: it tells of what the client has got over by itself.
+"""
+
+import collections
+import sys
+
+# A group rebalances, because a member comes or goes, or because its coordinator has moved.
+REBALANCE = {
+    "REBALANCE_IN_PROGRESS",
+    "ILLEGAL_GENERATION",
+    "UNKNOWN_MEMBER_ID",
+    "STALE_MEMBER_EPOCH",
+    # Java's name for the last three.
+    "CommitFailedException",
+}
+# A coordinator's broker has died, and the client has given up before the next one was there.
+COORDINATOR = {"NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"}
+# Acknowledgements of a share consumer belong to a session with the leader, and die with it.
+SHARE_SESSION = {
+    "SHARE_SESSION_NOT_FOUND",
+    "INVALID_SHARE_SESSION_EPOCH",
+    "NOT_LEADER_OR_FOLLOWER",
+    "DisconnectException",
+}
+# What librdkafka and franz-go say of a connection to a broker that has died.
+CONNECTION = {"_TRANSPORT", "_WAIT_COORD", "net.OpError"}
+
+OF_GROUPS = REBALANCE | COORDINATOR | CONNECTION
+OF_SHARE_GROUPS = SHARE_SESSION
+# Nothing fences a copier that runs, and none of its transactions takes long enough to be aborted.
+OF_TRANSACTIONS = REBALANCE | CONNECTION
+
+
+def report(error):
+    """For the members that use librdkafka: `error` is a KafkaError."""
+    print("error", error.name(), error.str(), file=sys.stderr, flush=True)
+
+
+def check(context, members, allowed):
+    """Prints how often each error came. Fails if one is not allowed, and other nodes were there."""
+    lines = [line for member in members for line in list(member.said) if line.startswith("error ")]
+    counts = collections.Counter(line.split()[1] for line in lines)
+    examples = {line.split()[1]: line for line in lines}
+    for name, count in sorted(counts.items()):
+        print(f"     {count} times: {examples[name][:200]}", flush=True)
+    if context.options.nodes == 1:
+        # While the only broker is away, any call may run out of time.
+        return
+    wrong = [line for name, line in examples.items() if name not in allowed]
+    assert not wrong, "errors that Kafka would not show:\n" + "\n".join(wrong)
