@@ -15,7 +15,10 @@ mod rejoin;
 mod service;
 mod settings;
 mod shares;
+mod throttled;
 mod unheard;
+mod until;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fs;
