@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{Founded, Introduced, Refusal};
 
 use crate::Settings;
 use crate::belong::last;
 use crate::decision::waits_for;
-use crate::founding::ask;
+use crate::founding::{Unanswered, ask};
 use crate::identity::{Identity, Past};
 use crate::member::Member;
 use crate::name::Name;
@@ -64,9 +64,14 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
         Found::Here(own) => return Ok(Found::Here(own)),
         Found::Elsewhere(why) => why,
     };
-    let mut silent = Vec::new();
+    let (mut silent, mut is_wrong) = (Vec::new(), true);
     for name in names {
         let answer = ask(&name.to_string(), &settings.secret()).await;
+        is_wrong &= matches!(
+            answer,
+            Err(Unanswered::Refused(Refusal::Secret | Refusal::Stranger))
+        );
+        let answer = answer.map_err(|why| why.to_string());
         let founded = answer.and_then(|says| says.founded.ok_or("has no cluster yet".into()));
         let members = match founded {
             Ok(founded) => founded.members,
@@ -85,6 +90,13 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
         }
         settings.join = members;
         return Ok(Found::Here(own));
+    }
+    // No waiting mends that.
+    if let Some((name, why)) = silent.first().filter(|_| is_wrong) {
+        return Err(format!(
+            "this node can't join {name}: {why}. Name a member's port for peers in --join, and give all nodes the \
+             same cluster.secret"
+        ));
     }
     let silent = silent.iter().map(|(name, why)| (name, &**why));
     let waits = waits_for(silent).expect("there are names, and none has led to a cluster");
@@ -157,7 +169,7 @@ mod tests {
     use super::*;
     use corelog_base::NodeId;
     use corelog_peers::Secret;
-    use tokio::net::TcpSocket;
+    use tokio::net::{TcpListener, TcpSocket};
     use tokio::sync::watch;
 
     use crate::founding::{answer_all, introduce};
@@ -202,6 +214,22 @@ mod tests {
             () = member => unreachable!("it is pending"),
         };
         assert_eq!(settings.join, [names[0].clone(), own.name]);
+    }
+
+    #[tokio::test]
+    async fn a_blank_node_with_another_secret_does_not_wait() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listen = listener.local_addr().unwrap();
+        let (names, name) = ([Name::of(listen)], Name::of(listen));
+        let about = introduce(&Own { name, listen }, &Member::new(), &names, 1);
+        let (_tell, about) = watch::channel(about);
+        tokio::spawn(answer_all(listener, Secret::new("another one"), about));
+        let mut settings = Settings::default();
+        settings.set("peers.listen", "127.0.0.1:1").unwrap();
+        let (past, say) = (Past::Blank(Member::new()), |why| panic!("{why}"));
+        let placed = place(&mut settings, &past, &names, say).await;
+        let why = placed.map(drop).unwrap_err();
+        assert!(why.contains("different values of cluster.secret"), "{why}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! and written. A start of a member looks for the others in the same way, to tell whom it waits for.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use corelog_base::{Random, entropy, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
-use corelog_peers::{HEAD_BYTES, Introduction, Question, Secret, answer};
+use corelog_peers::{HEAD_BYTES, Introduction, Question, Refusal, Secret, answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -199,6 +200,7 @@ async fn ask_again(
             Some(Call { me, .. }) => put(&name, &secret, |question| question.call(&me)).await,
             None => ask(&name, &secret).await,
         };
+        let answer = answer.map_err(|why| why.to_string());
         if heard.send((name.clone(), answer)).await.is_err() {
             return;
         }
@@ -206,9 +208,23 @@ async fn ask_again(
     }
 }
 
-/// # Errors
-/// Why there is no answer, in a few words.
-pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, String> {
+/// Why a node doesn't say who it is. It is shown in a few words.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Unanswered {
+    Refused(Refusal),
+    Silent(String),
+}
+
+impl fmt::Display for Unanswered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(why) => why.fmt(f),
+            Self::Silent(why) => why.fmt(f),
+        }
+    }
+}
+
+pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, Unanswered> {
     put(name, secret, |question| question.encode().to_vec()).await
 }
 
@@ -217,9 +233,9 @@ async fn put(
     name: &str,
     secret: &Secret,
     write: impl FnOnce(&Question) -> Vec<u8>,
-) -> Result<Introduction, String> {
-    let name: Name = name.parse()?;
-    let address = resolve(&name).await?[0];
+) -> Result<Introduction, Unanswered> {
+    let name: Name = name.parse().map_err(Unanswered::Silent)?;
+    let address = resolve(&name).await.map_err(Unanswered::Silent)?[0];
     let mut nonce = [0; 16];
     Random::new(entropy()).fill(&mut nonce);
     let question = Question::new(nonce, secret.clone());
@@ -229,26 +245,26 @@ async fn put(
         write(&question),
     );
     let answered = timeout(ANSWER_MAX, asked).await;
-    answered.unwrap_or_else(|_| Err("no answer".into()))
+    answered.unwrap_or_else(|_| Err(Unanswered::Silent("no answer".into())))
 }
 
 async fn put_at(
     address: SocketAddr,
     question: &Question,
     written: Vec<u8>,
-) -> Result<Introduction, String> {
+) -> Result<Introduction, Unanswered> {
     let told = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::ConnectionRefused => "not started".to_owned(),
-        _ => error.to_string(),
+        std::io::ErrorKind::ConnectionRefused => Unanswered::Silent("not started".to_owned()),
+        _ => Unanswered::Silent(error.to_string()),
     };
     let mut stream = TcpStream::connect(address).await.map_err(told)?;
     stream.write_all(&written).await.map_err(told)?;
     let mut head = [0; HEAD_BYTES];
     stream.read_exact(&mut head).await.map_err(told)?;
-    let length = question.length(&head).map_err(|e| e.to_string())?;
+    let length = question.length(&head).map_err(Unanswered::Refused)?;
     let mut json = vec![0; length];
     stream.read_exact(&mut json).await.map_err(told)?;
-    question.read(&head, &json).map_err(|e| e.to_string())
+    question.read(&head, &json).map_err(Unanswered::Refused)
 }
 
 /// Answers other nodes until it is dropped.
