@@ -17,7 +17,10 @@ from matrix import parser_of
 from report import median
 
 KINDS = {"corelog": CorelogNode, "kafka": KafkaNode}
-PARTS = ["rates", "kill", "hang", "restart", "disk", "grow"]
+# What is done to both kinds of cluster, and what to a cluster of corelog that is made for it.
+COMPARED = ["rates", "kill", "hang", "restart"]
+ALONE = ["disk", "grow"]
+PARTS = COMPARED + ALONE
 SIZE = 1000
 # So many partitions have the topics that are measured by their rate, or filled.
 FEW = 6
@@ -25,6 +28,7 @@ FEW = 6
 FEW_COPIED = ["--partitions", str(FEW), "--replicas", "3", "--warmup", "8s"]
 BATCHES = ["--rate", "max", "--batch", "100", "--connections", "6", "--in-flight", "8", "--mode", "produce"]
 SINGLE = ["--rate", "max", "--connections", "48", "--in-flight", "16", "--mode", "produce"]
+WARM_UP = ["--warmup", "30s"]
 FILL_RATE = 100_000
 # Nothing else tells a client that a node hangs. It waits twice as long, because the broker may wait, too.
 IMPATIENT = ["--request-timeout", "250ms"]
@@ -93,13 +97,14 @@ def steady(options, partitions):
 
 
 def rates(cluster, options):
+    # First, while nothing is left over from other loads. Kafka works on one request of a connection at a time, so only
+    # a client that gathers records into batches gets this rate from it.
+    load = Load(cluster, options, "steady", [*steady(options, FEW), "--replicas", "3", *WARM_UP], options.seconds)
+    load.result()
+    yield f"p99 at {options.rate} records/s, ms", load.p99_ms()
     for what, arguments in [("batches of 100", BATCHES), ("single records", SINGLE)]:
         load = Load(cluster, options, what.split()[0], [*arguments, *FEW_COPIED], options.seconds)
         yield f"{what}, records/s", load.result()["rate_per_s"]
-    at_rate = ["--rate", str(options.rate), "--mode", "produce", *FEW_COPIED]
-    load = Load(cluster, options, "steady", at_rate, options.seconds)
-    load.result()
-    yield f"p99 at {options.rate} records/s, ms", load.p99_ms()
 
 
 def many(cluster, options):
@@ -183,24 +188,33 @@ def felt(cluster, options, what, work):
     yield f"{what}: errors", errors(result)
 
 
-def disk(cluster, options):
-    """A node loses its disk, and is started with the same command."""
-    written = fill(cluster, options, 3)
-    cluster.wait_until_whole()
-    node = cluster.nodes[0]
+def disk(options):
+    """A node has lost its disk, and is started with the same command."""
+    cluster = Cluster(CorelogNode, options)
+    lost, what = cluster.nodes[0], "a new disk"
+    if options.repair_rate:
+        what += f" at {options.repair_rate} MB/s"
+        for node in cluster.nodes:
+            node.settings = ["-s", f"broker.follower.replication.throttled.rate={options.repair_rate * 10**6}"]
 
-    def lose():
-        node.process.kill()
-        node.process.wait()
-        node.clear()
-        node.spawn()
-        node.wait_until_ready()
+    def refill():
+        lost.spawn()
+        lost.wait_until_ready()
         cluster.wait(cluster.is_healthy, "not whole")
 
-    for what, value in felt(cluster, options, "rm -rf of a node", lose):
-        yield what, value
-        if what.endswith(": seconds"):
-            yield "rm -rf of a node: MB/s copied", written / 1e6 / value
+    try:
+        cluster.start()
+        written = fill(cluster, options, 3)
+        cluster.wait_until_whole()
+        # All nodes share one disk here, which takes its time to give up the files.
+        lost.process.kill()
+        lost.stop()
+        for figure, value in felt(cluster, options, what, refill):
+            yield figure, value
+            if figure.endswith(": seconds"):
+                yield f"{what}: MB/s copied", written / 1e6 / value
+    finally:
+        cluster.stop()
 
 
 def grow(options):
@@ -234,8 +248,8 @@ def turn(kind, options):
     cluster = Cluster(KINDS[kind], options)
     try:
         cluster.start()
-        for part in PARTS:
-            if part in options.parts and part != "grow":
+        for part in COMPARED:
+            if part in options.parts:
                 yield from globals()[part](cluster, options)
     finally:
         cluster.stop()
@@ -270,13 +284,14 @@ def main():
     parser.add_argument("--partitions", type=int, default=1000, help="that each node leads when it is harmed")
     parser.add_argument("--rate", type=int, default=1000, help="records per second of steady loads")
     parser.add_argument("--megabytes", type=int, default=1000, help="that are copied to new disks")
+    parser.add_argument("--repair-rate", type=int, default=0, help="MB/s that a new disk may get; 0 is no limit")
     options = parser.parse_args()
     os.makedirs(options.build, exist_ok=True)
     rows = []
     for round_ in range(options.rounds):
-        turns = [(kind, turn(kind, options)) for kind in options.only]
-        if "grow" in options.parts and "corelog" in options.only:
-            turns.append(("corelog", grow(options)))
+        turns = [(kind, turn(kind, options)) for kind in options.only if set(COMPARED) & set(options.parts)]
+        if "corelog" in options.only:
+            turns += [("corelog", globals()[part](options)) for part in ALONE if part in options.parts]
         for kind, values in turns:
             try:
                 for what, value in values:

@@ -16,15 +16,19 @@ WHOLE_SECONDS = 300
 
 
 class CorelogNode(Corelog):
-    """With one core. Every record is flushed by two nodes before it is acknowledged."""
+    """Every record is flushed by two nodes before it is acknowledged.
+
+    It has two cores, as a node of Kafka has: with one, all three nodes would be pinned to the same CPU.
+    """
 
     def __init__(self, options):
         super().__init__(options, "disk")
         self.peers = f"127.0.0.1:{self.port + 2}"
         self.joining = []
+        self.settings = []
 
     def command(self):
-        return self.serve("1", "--listen-native", "off", "--listen-peers", self.peers, *self.joining)
+        return self.serve("2", "--listen-native", "off", "--listen-peers", self.peers, *self.joining, *self.settings)
 
     def in_cluster(self, nodes):
         names = ",".join(node.peers for node in nodes)
