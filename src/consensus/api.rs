@@ -296,6 +296,8 @@ pub struct Standing {
     /// Its node was lost then and is there again, and it has not held all that was committed since, or has said
     /// nothing yet. It may be in sync all the same: a connection may have been lost only.
     pub back_since: Option<Monotonic>,
+    /// Its node is lost, or it has not answered this leader yet. It counts as in sync for a while all the same.
+    pub is_away: bool,
     /// It has forgotten records, and holds them not yet again.
     pub has_forgotten: bool,
     /// Some of its records are damaged.

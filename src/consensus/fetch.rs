@@ -53,7 +53,7 @@ impl Fetches {
 }
 
 impl Engine {
-    /// The node of a follower whose next entry is this one.
+    /// The node of a follower whose next entry is this one. Voters come first.
     pub(crate) fn awaits(&self, index: LogIndex) -> Option<NodeId> {
         let mut followers = self.followers();
         let found = followers.find(|(_, progress)| progress.next_idx == index.0);
@@ -63,8 +63,8 @@ impl Engine {
     /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.
     pub(crate) fn are_underway(&self, entries: &Range<LogIndex>) -> bool {
         let (first, end) = (entries.start.0, entries.end.0);
-        let mut heard = self.followers().filter(|(peer, _)| !peer.is_silent);
-        heard.any(|(_, progress)| match progress.state {
+        let mut there = self.followers().filter(|(peer, _)| peer.is_there());
+        there.any(|(_, progress)| match progress.state {
             ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
             // A probe is sent again until it is answered, so its first entry stays the next one.
             _ => progress.next_idx == first,

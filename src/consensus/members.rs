@@ -66,6 +66,11 @@ impl Peer {
         }
     }
 
+    /// Its node can be reached, as far as this leader knows.
+    pub(crate) fn is_there(&self) -> bool {
+        self.is_back || !self.is_silent
+    }
+
     /// How long it may say nothing.
     fn within(&self, (time, patience): Time) -> Duration {
         match self.is_silent {
@@ -403,10 +408,10 @@ impl Members {
             Standing {
                 member: peer.member,
                 behind_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.led_since)),
-                back_since: peer.lost.filter(|lost| {
-                    let is_there = peer.is_back || !peer.is_silent;
-                    is_there && caught_up.is_none_or(|at| at <= *lost)
-                }),
+                back_since: peer
+                    .lost
+                    .filter(|lost| peer.is_there() && caught_up.is_none_or(|at| at <= *lost)),
+                is_away: peer.member.id != self.me && !peer.is_there(),
                 has_forgotten: !peer.memory.is_whole(),
                 is_damaged: self.is_damaged(peer.member.id),
                 is_stuck: match peer.member.id == self.me {

@@ -16,14 +16,20 @@ use crate::job::CatchupJob;
 
 pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: CatchupJob) {
     let (group, bytes_max) = (job.group, u64::from(job.bytes_max));
-    let mut turn = pace::turn(here, group, bytes_max).await;
+    let mut turn = None;
+    if way(here, &job).is_some_and(|way| way.may_wait) {
+        turn = Some(pace::turn(here, group, bytes_max).await);
+    }
+    // Meanwhile a majority may have come to need the copy.
     let Some(way) = way(here, &job) else {
         return give(here, &job, Vec::new());
     };
     here.windows.with(|all| all.enter(way, bytes_max)).await;
     let entries = read(here, &job).await;
     let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-    turn.used(bytes);
+    if let Some(turn) = &mut turn {
+        turn.used(bytes);
+    }
     let sent = entries.last().map(|last| Flight {
         group,
         entries: job.from..last.index.next(),
@@ -46,7 +52,8 @@ pub(super) fn go_on<R: Runtime>(here: &Core<R>) {
 /// Called by the clock.
 pub(super) fn tick<R: Runtime>(here: &Core<R>) {
     let produced_bytes = here.shard.with(|shard| shard.counters.produced_bytes);
-    here.windows.with(|all| all.tick(produced_bytes));
+    here.windows
+        .with(|all| all.tick(here.rt.now(), produced_bytes));
     go_on(here);
 }
 
@@ -57,7 +64,7 @@ fn way<R: Runtime>(here: &Core<R>, job: &CatchupJob) -> Option<Way> {
     }
     here.shard.with(|shard| {
         let node = shard.consensus.awaits(job.group, job.from)?;
-        let may_wait = pace::may_wait(shard, job.group);
+        let may_wait = pace::may_wait(shard, job.group, node);
         Some(Way { node, may_wait })
     })
 }

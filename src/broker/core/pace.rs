@@ -211,9 +211,9 @@ fn rates<R: Runtime>(here: &Core<R>, group: GroupId) -> Vec<(Limited, u64)> {
     rates
 }
 
-/// Whether followers of this partition catch up, and nobody waits for them.
-pub(super) fn may_wait<R: Runtime>(shard: &Shard<R>, group: GroupId) -> bool {
-    catching_up(shard, group).is_some()
+/// Whether this node's copy of a partition catches up, and nobody waits for it.
+pub(super) fn may_wait<R: Runtime>(shard: &Shard<R>, group: GroupId, node: NodeId) -> bool {
+    catching_up(shard, group).is_some_and(|(_, behind)| behind.contains(&node))
 }
 
 /// What each of so many cores may send.
@@ -239,7 +239,11 @@ fn catching_up<R: Runtime>(
         .map(|standing| standing.member.node)
         .collect();
     let roster = shard.consensus.roster(group)?;
-    if are_needed(roster, &behind) {
+    let away = all.iter().filter(|standing| standing.is_away);
+    let late = away
+        .map(|standing| standing.member.node)
+        .chain(behind.iter().copied());
+    if are_needed(roster, &late.collect::<Vec<_>>()) {
         return None;
     }
     behind.extend(roster.learners.iter().map(|learner| learner.node));

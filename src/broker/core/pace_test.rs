@@ -93,6 +93,17 @@ fn a_copy_that_has_lost_its_log_catches_up() {
         }
         let late = here.shard.with(|shard| catching_up(shard, group));
         assert_eq!(late.map(|(_, nodes)| nodes), Some(vec![NodeId(3)]));
+        let may_wait = |node| {
+            here.shard
+                .with(|shard| may_wait(shard, group, NodeId(node)))
+        };
+        assert!(
+            may_wait(3) && !may_wait(2),
+            "one that keeps up is not held back with it"
+        );
+        let node = NodeId(2);
+        here.run(|_, fx| fx.inputs.push(In::Unreachable { node }));
+        assert!(!may_wait(3), "no majority does without it now");
     });
 }
 

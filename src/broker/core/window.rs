@@ -14,8 +14,10 @@ use corelog_rt::oneshot;
 
 /// The window of copies that nobody waits for, while nothing is produced. A flush of so much takes milliseconds.
 const WINDOW_BYTES_MIN: u64 = 1 << 20;
-/// Both windows of a node fit into the queue for its connection.
-const WINDOW_BYTES_MAX: u64 = 8 << 20;
+/// Both windows of a node fit into the queue for its connection, and leave room for what producers write.
+const WINDOW_BYTES_MAX: u64 = 6 << 20;
+/// The reads under way may ask for so much. Each brings one whole batch at least, which may be larger than that.
+const READING_BYTES_MAX: u64 = 1 << 20;
 /// What the smallest flight counts. It bounds their number, because each turn looks at all of them.
 const FLIGHT_BYTES_MIN: u64 = 8 << 10;
 /// Entries count as lost once their node has answered none for so long. On a slow network they may take longer,
@@ -46,16 +48,17 @@ struct Window {
     flights: Vec<Flight>,
     /// When a flight last got its answer.
     answered: Monotonic,
+    /// How long that answer took.
+    answer_time: Duration,
     /// Reads that wait for room, with their sizes. First come, first served.
     waiting: VecDeque<(u64, Sender<()>)>,
 }
 
 impl Window {
     fn land(&mut self, now: Monotonic, is_underway: impl Fn(&Flight) -> bool) {
-        let count = self.flights.len();
-        self.flights.retain(is_underway);
-        if self.flights.len() < count {
-            self.answered = now;
+        let landed = self.flights.extract_if(.., |flight| !is_underway(flight));
+        if let Some(sent) = landed.map(|flight| flight.sent).min() {
+            (self.answered, self.answer_time) = (now, now.since(sent));
         }
         self.flights.retain(|flight| {
             let silence = now.since(flight.sent.max(self.answered));
@@ -63,12 +66,25 @@ impl Window {
         });
     }
 
-    fn admit(&mut self, bytes_max: u64) {
+    /// A copy must gain on the producers, or it never catches up. So its window grows by twice what they write while
+    /// one answer is awaited.
+    fn bytes_max(&self, way: Way, produced: Produced) -> u64 {
+        let more = 2 * produced.within(self.answer_time);
+        match way.may_wait {
+            true => WINDOW_BYTES_MAX.min(WINDOW_BYTES_MIN + more),
+            false => WINDOW_BYTES_MAX,
+        }
+    }
+
+    fn admit(&mut self, way: Way, produced: Produced) {
         let counted = |flight: &Flight| flight.bytes.max(FLIGHT_BYTES_MIN);
         let sent_bytes: u64 = self.flights.iter().map(counted).sum();
+        let room = self.bytes_max(way, produced).saturating_sub(sent_bytes);
         loop {
-            let used = sent_bytes + self.reading_bytes;
-            let fits = |(bytes, _): &mut (u64, _)| used == 0 || used + *bytes <= bytes_max;
+            let reading = self.reading_bytes;
+            let fits = |(bytes, _): &mut (u64, _)| {
+                sent_bytes + reading == 0 || reading + *bytes <= room.min(READING_BYTES_MAX)
+            };
             let Some((bytes, reader)) = self.waiting.pop_front_if(fits) else {
                 return;
             };
@@ -79,58 +95,59 @@ impl Window {
     }
 }
 
+/// What producers write on this core.
+#[derive(Clone, Copy, Default)]
+struct Produced {
+    /// When the total was last looked at, and what it was.
+    total: (Monotonic, u64),
+    bytes_per_ms: u64,
+}
+
+impl Produced {
+    fn within(self, time: Duration) -> u64 {
+        self.bytes_per_ms * time.min(FLIGHT_MAX).as_micros() as u64 / 1_000
+    }
+}
+
 /// Of one core.
 #[derive(Default)]
 pub(crate) struct Windows {
     all: BTreeMap<Way, Window>,
-    /// The bytes that were produced on this core until each of the last three ticks, the latest first.
-    produced_bytes: [u64; 3],
+    produced: Produced,
 }
 
 impl Windows {
     /// Asks for room for a read of so many bytes. Once it is given, [`Windows::leave`] must follow.
     pub(super) fn enter(&mut self, way: Way, bytes: u64) -> Receiver<()> {
         let (sender, receiver) = oneshot();
-        let bytes_max = self.bytes_max()(way);
         let window = self.all.entry(way).or_default();
         window.waiting.push_back((bytes, sender));
-        window.admit(bytes_max);
+        window.admit(way, self.produced);
         receiver
     }
 
     /// A read that had room for so many bytes has ended. What it has sent takes its place.
     pub(super) fn leave(&mut self, way: Way, bytes: u64, sent: Option<Flight>) {
-        let bytes_max = self.bytes_max()(way);
         let window = self.all.entry(way).or_default();
         window.reading_bytes -= bytes;
         window.flights.extend(sent);
-        window.admit(bytes_max);
+        window.admit(way, self.produced);
     }
 
     /// Ends the flights that have their answer, and gives their room to reads that wait.
     pub(super) fn land(&mut self, now: Monotonic, is_underway: impl Fn(&Flight) -> bool) {
-        let bytes_max = self.bytes_max();
         self.all.retain(|way, window| {
             window.land(now, &is_underway);
-            window.admit(bytes_max(*way));
+            window.admit(*way, self.produced);
             window.reading_bytes > 0 || !window.flights.is_empty()
         });
     }
 
-    /// `produced_bytes` is the core's total.
-    pub(super) fn tick(&mut self, produced_bytes: u64) {
-        self.produced_bytes.rotate_right(1);
-        self.produced_bytes[0] = produced_bytes;
-    }
-
-    /// A copy must gain on the producers, or it never catches up. So the window grows by what they have written in
-    /// two ticks: that is enough if an answer takes no longer than these.
-    fn bytes_max(&self) -> impl Fn(Way) -> u64 + use<> {
-        let [latest, _, earliest] = self.produced_bytes;
-        move |way| match way.may_wait {
-            true => WINDOW_BYTES_MAX.min(WINDOW_BYTES_MIN + latest - earliest),
-            false => WINDOW_BYTES_MAX,
-        }
+    /// `total_bytes` is all that was ever produced on this core.
+    pub(super) fn tick(&mut self, now: Monotonic, total_bytes: u64) {
+        let (then, before) = std::mem::replace(&mut self.produced.total, (now, total_bytes));
+        let ms = u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX);
+        self.produced.bytes_per_ms = (total_bytes - before) / ms.max(1);
     }
 }
 

@@ -67,7 +67,7 @@ fn a_slow_node_holds_up_neither_other_nodes_nor_copies_that_are_waited_for() {
         may_wait: false,
         ..way(2)
     };
-    assert_eq!([sent(way(2)), sent(way(3)), sent(needed)], [4, 4, 32]);
+    assert_eq!([sent(way(2)), sent(way(3)), sent(needed)], [4, 4, 24]);
 }
 
 #[test]
@@ -87,14 +87,30 @@ fn small_flights_are_many_and_a_large_one_is_alone() {
     );
 }
 
+/// Consensus asks for 256 KiB, and each batch has 1 MiB.
 #[test]
-fn the_window_grows_with_what_producers_write() {
-    let sent = |produced: &[u64]| {
-        let windows = &mut Windows::default();
-        produced.iter().for_each(|mib| windows.tick(mib << 20));
-        Reads::new(windows, way(2), 100).send(windows, PIECE_BYTES)
+fn large_batches_do_not_overrun_the_window_by_much() {
+    let windows = &mut Windows::default();
+    let needed = Way {
+        may_wait: false,
+        ..way(2)
     };
-    assert_eq!(sent(&[10, 11, 12]), 12);
-    assert_eq!(sent(&[10, 100, 200]), 32);
-    assert_eq!(sent(&[100, 200, 200, 200]), 4);
+    assert_eq!(Reads::new(windows, needed, 100).send(windows, 1 << 20), 8);
+}
+
+#[test]
+fn the_window_grows_with_what_producers_write_while_an_answer_is_awaited() {
+    let sent = |mib_per_second: u64, answer_ms| {
+        let windows = &mut Windows::default();
+        windows.tick(Monotonic(NOW.0 - 1_024_000_000), 0);
+        windows.tick(NOW, (mib_per_second << 20) * 1_024 / 1_000);
+        let mut reads = Reads::new(windows, way(2), 100);
+        reads.send(windows, PIECE_BYTES);
+        windows.land(NOW + Duration::from_millis(answer_ms), |_| false);
+        reads.send(windows, PIECE_BYTES)
+    };
+    assert_eq!(
+        [sent(0, 110), sent(10, 1), sent(10, 110), sent(100, 110)],
+        [4, 4, 12, 24]
+    );
 }
