@@ -307,12 +307,21 @@ impl Members {
             .is_some_and(|peer| peer.memory.is_whole() && matched(node, peer) >= self.ticked.1)
     }
 
+    /// What a member says of its records and its disk. This replica knows that of itself.
+    fn health(&self, id: u64) -> Says {
+        match id == self.me {
+            true => Says {
+                is_damaged: self.is_damaged,
+                is_stuck: self.is_stuck,
+                ..Says::default()
+            },
+            false => self.get(id).map(|peer| peer.says).unwrap_or_default(),
+        }
+    }
+
     /// Whether some records of a member are damaged.
     pub(crate) fn is_damaged(&self, id: u64) -> bool {
-        match id == self.me {
-            true => self.is_damaged,
-            false => self.get(id).is_some_and(|peer| peer.says.is_damaged),
-        }
+        self.health(id).is_damaged
     }
 
     /// Some other voter could take over now, and do what this replica's disk can't do at present.
@@ -409,10 +418,7 @@ impl Members {
                 }),
                 has_forgotten: !peer.memory.is_whole(),
                 is_damaged: self.is_damaged(peer.member.id),
-                is_stuck: match peer.member.id == self.me {
-                    true => self.is_stuck,
-                    false => peer.says.is_stuck,
-                },
+                is_stuck: self.health(peer.member.id).is_stuck,
             }
         })
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use corelog_base::{ProducerId, TopicId};
+use corelog_cluster::{Image, Record};
 use corelog_partition::Partition;
 
 /// How many topics are remembered.
@@ -47,6 +48,14 @@ impl Deleted {
         }
         partition
     }
+}
+
+/// The topic that a record deletes, with its name. `image` is as it was before the record.
+pub(super) fn deleted_by<'a>(record: &Record, image: &'a Image) -> Option<(TopicId, &'a str)> {
+    let Record::TopicDeleted(id) = record else {
+        return None;
+    };
+    Some((*id, &image.topic(*id)?.name))
 }
 
 #[cfg(test)]

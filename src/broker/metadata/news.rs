@@ -7,6 +7,7 @@ use std::sync::Arc;
 use corelog_base::TopicId;
 use corelog_cluster::{Admitted, Change, Image, Record};
 
+use super::deleted::deleted_by;
 use crate::message::{News, Step};
 
 /// What the controller has to tell, in the order of the log.
@@ -48,10 +49,8 @@ impl Fresh {
 impl News {
     fn take(&mut self, image: &mut Image, record: &Record) {
         self.changes.extend(gone_with(image, record));
-        if let Record::TopicDeleted(id) = record
-            && let Some(topic) = image.topic(*id)
-        {
-            self.deleted.push((*id, topic.name.clone()));
+        if let Some((id, name)) = deleted_by(record, image) {
+            self.deleted.push((id, name.to_owned()));
         }
         let change = image.apply(record);
         match record {

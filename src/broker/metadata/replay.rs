@@ -1,9 +1,9 @@
 //! The metadata's log, read at a start.
 
 use corelog_base::{Entry, EntryKind, LogIndex};
-use corelog_cluster::{Image, Record};
+use corelog_cluster::Image;
 
-use super::Deleted;
+use super::deleted::{Deleted, deleted_by};
 
 /// The metadata as the log holds it at a start.
 pub(crate) struct Replay {
@@ -38,10 +38,8 @@ pub(crate) fn apply_entry(
     let records = corelog_cluster::decode(&entry.data)
         .map_err(|error| format!("metadata at index {}: {error}", entry.index))?;
     for record in &records {
-        if let Record::TopicDeleted(id) = record
-            && let Some(topic) = image.topic(*id)
-        {
-            deleted.note(*id, &topic.name);
+        if let Some((id, name)) = deleted_by(record, image) {
+            deleted.note(id, name);
         }
         // Replicas are raised from the whole image.
         let _ = image.apply(record);

@@ -84,6 +84,14 @@ pub(super) fn nodes_of(partition: &Partition) -> Vec<NodeId> {
         .collect()
 }
 
+/// Whether a node has none of a partition's present replicas.
+fn is_new(partition: &Partition, node: NodeId) -> bool {
+    partition
+        .replicas
+        .iter()
+        .all(|replica| replica.node != node)
+}
+
 /// Moves to a node that is lost get another one. Where somebody has asked for this very node, it stays: then the topic
 /// isn't balanced any more.
 fn go_elsewhere(hosts: &mut Hosts<'_>, image: &Image, silence: &Silence, _: usize) {
@@ -91,11 +99,10 @@ fn go_elsewhere(hosts: &mut Hosts<'_>, image: &Image, silence: &Silence, _: usiz
         if moving.reason == MoveReason::Asked && !topic.settings().balances {
             continue;
         }
-        let is_new = |node: &NodeId| partition.replicas.iter().all(|r| r.node != *node);
         let mut nodes = nodes_of(partition);
         let lost = nodes
             .iter()
-            .position(|n| silence.long.contains(n) && is_new(n));
+            .position(|n| silence.long.contains(n) && is_new(partition, *n));
         let Some(at) = lost else {
             continue;
         };
@@ -135,9 +142,8 @@ fn drain(hosts: &mut Hosts<'_>, image: &Image, silence: &Silence, room: usize) {
                 continue;
             }
             // Nobody waits for a copy on a node that is away.
-            let is_new = |node: &NodeId| partition.replicas.iter().all(|r| r.node != *node);
             let leaves = |node: &NodeId| {
-                drained.contains(node) || silence.now.contains(node) && is_new(node)
+                drained.contains(node) || silence.now.contains(node) && is_new(partition, *node)
             };
             for at in 0..nodes.len() {
                 let stay = nodes.iter().filter(|node| !leaves(node));

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use corelog_broker::{Broker, PartitionKey};
 use corelog_coordinator::groups::{Client, Membership, Reply, Request};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
 use corelog_rt::Runtime;
@@ -49,38 +48,31 @@ pub(super) async fn consult<R: Runtime>(
     }
 }
 
-/// Asks every coordinator of groups on this node, and gives the first error, if any.
+/// Asks every coordinator of a kind on this node. Gives their answers, and the last error, if any.
 pub(super) async fn ask_all<R: Runtime>(
     call: &Call<R>,
-    request: &Request,
-) -> (Vec<Reply>, ErrorCode) {
+    kind: Kind,
+    request: &Asked,
+) -> (Vec<Answer>, ErrorCode) {
     let broker = &call.context.broker;
-    let mut replies = Vec::new();
+    let mut answers = Vec::new();
     let mut failed = ErrorCode::NONE;
-    for partition in broker.coordinator_partitions(Kind::Groups) {
-        let request = Asked::Group(request.clone());
-        match broker.coordinate_at(partition, request, ANSWER_MAX).await {
-            Ok(Answer::Group(reply)) => replies.push(reply),
-            Ok(_) => unreachable!("a coordinator of groups answers about groups"),
+    for partition in broker.coordinator_partitions(kind) {
+        let asked = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
+        match asked.await {
+            Ok(answer) => answers.push(answer),
+            // It is this broker's, and doesn't answer yet. The client comes again.
+            Err(Error::NotCoordinator)
+                if broker.leadership(partition).leader == Some(broker.node()) =>
+            {
+                failed = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+            }
             // Another broker's.
-            Err(Error::NotCoordinator) if !leads(broker, partition) => {}
-            Err(error) => failed = of_all(error),
+            Err(Error::NotCoordinator) => {}
+            Err(error) => failed = coordinator_code(error),
         }
     }
-    (replies, failed)
-}
-
-/// Whether this broker has the coordinator that lives in a partition, though it may not answer yet.
-pub(super) fn leads<R: Runtime>(broker: &Broker<R>, partition: PartitionKey) -> bool {
-    broker.leadership(partition).leader == Some(broker.node())
-}
-
-/// What is said of a list that lacks a coordinator of this broker. It comes again.
-pub(super) fn of_all(error: Error) -> ErrorCode {
-    match error {
-        Error::NotCoordinator => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        error => coordinator_code(error),
-    }
+    (answers, failed)
 }
 
 /// The code of a request that succeeds or fails as a whole.

@@ -1,6 +1,7 @@
 //! ListGroups: the groups that this broker coordinates.
 
 use corelog_coordinator::groups::{List, Listed, Reply as Answer, Request};
+use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
@@ -14,11 +15,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),
     };
-    let (replies, error_code) = ask_all(call, &Request::List(list)).await;
+    let list = Asked::Group(Request::List(list));
+    let (replies, error_code) = ask_all(call, Kind::Groups, &list).await;
     let listed: Vec<Listed> = replies
         .into_iter()
         .flat_map(|reply| match reply {
-            Answer::Listed(listed) => listed,
+            AnyAnswer::Group(Answer::Listed(listed)) => listed,
             _ => unreachable!("a list is answered by groups"),
         })
         .collect();

@@ -4,7 +4,7 @@ use corelog_base::ProducerId;
 use corelog_coordinator::transactions::{
     Describe, Described, List, Listed, Reply as Answer, Request, STATES,
 };
-use corelog_coordinator::{Error, Kind, Reply as AnyAnswer, Request as Asked};
+use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsTopicData,
@@ -14,8 +14,8 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{leads, of_all};
-use super::transactions::{ANSWER_MAX, ask};
+use super::groups::ask_all;
+use super::transactions::ask;
 use crate::connection::Reply;
 
 pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
@@ -32,10 +32,16 @@ pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, 
     };
     // Filters of which none is known match nothing.
     let nothing = known.is_empty() && !unknown.is_empty();
-    let (listed, error_code) = match nothing {
+    let list = Asked::Transaction(Request::List(list));
+    let (answers, error_code) = match nothing {
         true => (Vec::new(), ErrorCode::NONE),
-        false => list_all(call, list).await,
+        false => ask_all(call, Kind::Transactions, &list).await,
     };
+    let listed = answers.into_iter().flat_map(|answer| match answer {
+        AnyAnswer::Transaction(Answer::Listed(listed)) => listed,
+        _ => unreachable!("a list is answered by transactions"),
+    });
+    let listed: Vec<Listed> = listed.collect();
     let states = listed
         .iter()
         .map(|listed| ListTransactionsTransactionState {
@@ -49,24 +55,6 @@ pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, 
         transaction_states: states.collect(),
         ..Default::default()
     }))
-}
-
-/// Of every coordinator on this node, and the first error, if any.
-async fn list_all<R: Runtime>(call: &Call<R>, list: List) -> (Vec<Listed>, ErrorCode) {
-    let broker = &call.context.broker;
-    let mut all = Vec::new();
-    let mut failed = ErrorCode::NONE;
-    for partition in broker.coordinator_partitions(Kind::Transactions) {
-        let request = Asked::Transaction(Request::List(list.clone()));
-        match broker.coordinate_at(partition, request, ANSWER_MAX).await {
-            Ok(AnyAnswer::Transaction(Answer::Listed(listed))) => all.extend(listed),
-            Ok(_) => unreachable!("a list is answered by transactions"),
-            // Another broker's.
-            Err(Error::NotCoordinator) if !leads(broker, partition) => {}
-            Err(error) => failed = of_all(error),
-        }
-    }
-    (all, failed)
 }
 
 pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
