@@ -1,15 +1,16 @@
 //! From frames to groups: entries in the order in which they were journaled, and what is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset};
+use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term};
 
 use crate::frame::{EntryHead, MetadataBefore, Payload, Row};
 use crate::group::{newest_members, newest_start};
 use crate::map::term_at;
 use crate::record::{DAMAGE_MAX, GroupRecord};
 use crate::reference::Place;
+use crate::scan_lost::all_after;
 use crate::{DamagedRange, Position, TermStart};
 
 /// A journal entry with its own bytes.
@@ -58,6 +59,8 @@ pub(crate) struct Replayed {
     end_said: u64,
     /// The last frame in which its group record was lost.
     lost_record: u64,
+    /// Where records say that the log ended: the last frame that says it of an index, and the term.
+    ends: BTreeMap<LogIndex, (u64, Term)>,
 }
 
 impl Replayed {
@@ -65,6 +68,7 @@ impl Replayed {
         if record.removed {
             // The group may be made anew.
             self.slots.clear();
+            self.ends.clear();
         }
         if record.removed || record.last.is_some() {
             self.end_said = sequence;
@@ -75,8 +79,56 @@ impl Replayed {
             let next_offset = last.next_offset;
             let lost = (sequence, Slot::Lost { next_offset });
             self.slots.entry(last.index).or_insert(lost);
+            self.ends.insert(last.index, (sequence, last.term));
         }
         self.record = Some((sequence, record));
+    }
+
+    /// Entries that one of the `unknown` frames may have replaced count as lost. No index need be missing then:
+    ///
+    /// ```text
+    /// frame 7         1 2 3      of term 1
+    /// frame 8, lost     2 3      of term 2
+    /// frame 9               4    of term 2
+    /// ```
+    ///
+    /// Nobody knows where the cut was, so all entries behind `settled` and up to 3 are lost.
+    fn lose_replaced(&mut self, settled: LogIndex, unknown: &BTreeSet<u64>) {
+        if unknown.is_empty() {
+            return;
+        }
+        let mut slots = self.slots.range(settled.next()..).rev();
+        let doubted = slots.find(|(_, (sequence, slot))| match slot {
+            Slot::Entry(entry, _) => self.may_be_replaced(entry, *sequence, unknown),
+            Slot::Lost { .. } => false,
+        });
+        let Some(last) = doubted.map(|(index, _)| *index) else {
+            return;
+        };
+        for (_, (_, slot)) in self.slots.range_mut(settled.next()..=last) {
+            if let Slot::Entry(entry, _) = slot {
+                let next_offset = entry.next_offset;
+                *slot = Slot::Lost { next_offset };
+            }
+        }
+    }
+
+    /// Whether another term follows an entry of the frame `sequence`, or stands in its place, behind an unknown frame.
+    /// A log that has an entry has all earlier ones of the same term. So the same term vouches for the entry.
+    fn may_be_replaced(&self, entry: &Entry, sequence: u64, unknown: &BTreeSet<u64>) -> bool {
+        let next = match self.slots.get(&entry.index.next()) {
+            Some((at, Slot::Entry(next, _))) => Some((*at, next.term)),
+            _ => None,
+        };
+        let said = self.ends.get(&entry.index).copied();
+        let others = next.into_iter().chain(said);
+        let others = others.filter(|(_, term)| *term != entry.term);
+        others.map(|(at, _)| at).max().is_some_and(|other| {
+            let ends = self.ends.range(entry.index..).map(|(_, end)| end);
+            let same = ends.filter(|(_, term)| *term == entry.term);
+            let seen = same.map(|(at, _)| *at).fold(sequence, u64::max);
+            unknown.range(seen..).next().is_some_and(|at| *at <= other)
+        })
     }
 }
 
@@ -84,10 +136,10 @@ impl Replayed {
 #[derive(Default)]
 pub(crate) struct Replay {
     pub groups: BTreeMap<GroupId, Replayed>,
-    /// The last frame whose directory is lost: what it held, nobody knows.
-    unknown: u64,
-    /// The same, if it may have held metadata.
-    unknown_metadata: u64,
+    /// The frames whose directories are lost: what they held, nobody knows.
+    unknown: BTreeSet<u64>,
+    /// Those of them that may have held metadata.
+    unknown_metadata: BTreeSet<u64>,
     /// What each good frame says of those before it.
     before: BTreeMap<u64, MetadataBefore>,
 }
@@ -119,15 +171,15 @@ impl Replay {
 
     /// A frame that nothing was found of.
     pub(crate) fn lost(&mut self, sequence: u64) {
-        self.unknown = self.unknown.max(sequence);
+        self.unknown.insert(sequence);
         let next = self.before.range(sequence + 1..).next();
         if !next.is_some_and(|(_, before)| before.is_before(sequence)) {
-            self.unknown_metadata = self.unknown_metadata.max(sequence);
+            self.unknown_metadata.insert(sequence);
         }
     }
 
     pub(crate) fn is_incomplete(&self) -> bool {
-        self.unknown > 0 || self.groups.values().any(|g| g.record.is_none())
+        !self.unknown.is_empty() || self.groups.values().any(|g| g.record.is_none())
     }
 
     fn entries(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
@@ -231,20 +283,26 @@ impl Replay {
         by_map.or_else(by_record).unwrap_or_default()
     }
 
+    /// The frames that may have held anything of a group, and don't say so.
+    fn unknown_to(&self, id: GroupId) -> &BTreeSet<u64> {
+        match id {
+            GroupId::METADATA => &self.unknown_metadata,
+            _ => &self.unknown,
+        }
+    }
+
     /// Whether something of the group may be gone without a trace.
     fn is_suspect(&self, id: GroupId, group: &Replayed) -> bool {
         let record = group.record.as_ref().map_or(0, |r| r.0);
-        let unknown = match id {
-            GroupId::METADATA => self.unknown_metadata,
-            _ => self.unknown,
-        };
+        let unknown = self.unknown_to(id).last().copied().unwrap_or(0);
         let unseen = unknown > 0 && (unknown > group.end_said || record < unknown);
         unseen || group.lost_record > record
     }
 
     /// Takes one group out, as it stands behind `settled` (by its map).
     pub(crate) fn finish(&mut self, id: GroupId, settled: Position) -> Option<Finished> {
-        let group = self.groups.remove(&id)?;
+        let mut group = self.groups.remove(&id)?;
+        group.lose_replaced(settled.index, self.unknown_to(id));
         let suspect = self.is_suspect(id, &group);
         let slots = group.slots.range(..=settled.index);
         let known = slots.filter_map(|(_, (_, slot))| match slot {
@@ -264,7 +322,7 @@ impl Replay {
             // Terms never decrease in a log. So it was cut off by a frame that is lost.
             if let Slot::Entry(entry, _) = slot
                 && entry.term < before.term
-                && *sequence < self.unknown
+                && Some(sequence) < self.unknown.last()
             {
                 continue;
             }
@@ -296,15 +354,7 @@ impl Replay {
             };
         }
         if suspect {
-            let end = finished.damage.last().map_or(before.next_offset, |d| {
-                before.next_offset.max(d.next_offset)
-            });
-            finished.damage.push(DamagedRange {
-                first: before.index.next(),
-                last: LogIndex(u64::MAX),
-                base_offset: end,
-                next_offset: Offset(i64::MAX),
-            });
+            finished.lose_all_after(before);
         }
         Some(finished)
     }
@@ -323,6 +373,15 @@ pub(crate) struct Finished {
 }
 
 impl Finished {
+    /// Anything may have followed `before`.
+    fn lose_all_after(&mut self, before: Position) {
+        let lost = self.damage.last().map(|range| range.next_offset);
+        self.damage.push(DamagedRange {
+            base_offset: lost.map_or(before.next_offset, |end| before.next_offset.max(end)),
+            ..all_after(before)
+        });
+    }
+
     /// Everything after `before` up to `last` is lost; the offset behind it is `next_offset`.
     fn lose(&mut self, before: Position, last: LogIndex, next_offset: Offset) {
         if let Some(range) = self.damage.last_mut()

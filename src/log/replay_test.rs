@@ -167,9 +167,57 @@ fn what_a_lost_frame_has_cut_off_does_not_come_back() {
         vec![
             Content::Good([record(false)].into_iter().chain(old).collect()),
             lost,
-            Content::Good(vec![carried(2, 2), record_at(2)]),
+            Content::Good(vec![carried(1, 1), carried(2, 2), record_in_term_2(2)]),
         ],
-        (vec![(1, 1, 1), (2, 2, 3)], vec![]),
+        (vec![(1, 1, 3), (2, 2, 3)], vec![]),
+    );
+}
+
+/// The same record, where the log ends with an entry of term 2.
+fn record_in_term_2(last: u64) -> JournalEntry {
+    let mut entry = record_at(last);
+    if let Data::Own(data) = &mut entry.data {
+        let mut record = GroupRecord::decode(data).unwrap();
+        record.last.as_mut().unwrap().term = Term(2);
+        *data = Bytes::from(record.encode());
+    }
+    entry
+}
+
+/// Entries 1 to 3 of term 1, a frame of which nothing is left, and one with these entries.
+fn around_a_lost_frame(behind: Vec<JournalEntry>) -> Vec<Content> {
+    let before = vec![record_at(0), entry(1, 1), entry(2, 1), entry(3, 1)];
+    let lost = Content::Partial {
+        entries: vec![],
+        rows: None,
+    };
+    vec![Content::Good(before), lost, Content::Good(behind)]
+}
+
+/// The lost frame had entries 2 and 3 of term 2. So no index is missing.
+#[test]
+fn entries_that_a_lost_frame_may_have_replaced_are_damaged() {
+    check(
+        around_a_lost_frame(vec![entry(4, 2), record_in_term_2(4)]),
+        (vec![(4, 2, 3)], vec![(1, 3)]),
+    );
+    check(
+        around_a_lost_frame(vec![record_in_term_2(3)]),
+        (vec![], vec![(1, 3)]),
+    );
+}
+
+#[test]
+fn entries_that_a_later_frame_vouches_for_outlive_a_lost_frame() {
+    let all = |term| vec![(1, 1, 1), (2, 1, 1), (3, 1, 1), (4, term, 3)];
+    check(
+        around_a_lost_frame(vec![entry(4, 1), record_at(4)]),
+        (all(1), vec![]),
+    );
+    // An election writes the record with the vote first, also that of a lone copy at its start.
+    check(
+        around_a_lost_frame(vec![record_at(3), entry(4, 2), record_in_term_2(4)]),
+        (all(2), vec![]),
     );
 }
 
