@@ -13,7 +13,7 @@ use corelog_consensus::PeerMessage;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{
     Acks, CopyLeft, EpochFound, Fetched, Isolation, Leadership, OffsetFound, OffsetQuery,
-    PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing,
+    PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
 };
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
@@ -137,11 +137,13 @@ impl Request {
             Question::Transaction(group, request) => Request::Coordinate(CoordinateVisit {
                 group,
                 answer: to,
+                verified: Verified::No,
                 request: corelog_coordinator::Request::Transaction(request),
             }),
             Question::Share(group, request) => Request::Coordinate(CoordinateVisit {
                 group,
                 answer: to,
+                verified: Verified::No,
                 request: corelog_coordinator::Request::Share(request),
             }),
             Question::End(group) => Request::Offsets(vec![OffsetItem {
@@ -188,6 +190,8 @@ pub(crate) struct CoordinateVisit {
     pub(crate) group: GroupId,
     pub(crate) answer: ReplyTo,
     pub(crate) request: corelog_coordinator::Request,
+    /// What is known of the transaction, if the request has offsets in one.
+    pub(crate) verified: Verified,
 }
 
 pub(crate) struct ProduceVisit {

@@ -4,7 +4,7 @@
 use corelog_base::{GroupId, LeaderEpoch, Member, Offset};
 use corelog_cluster::Durability;
 use corelog_coordinator::{Producer, Request as Asked, groups};
-use corelog_partition::{Origin, Standing};
+use corelog_partition::Origin;
 use corelog_rt::Runtime;
 
 use crate::api::{Acks, CopyLeft, PartitionSize};
@@ -14,7 +14,7 @@ use crate::job::{FetchJob, HistoryJob, Job, OffsetsJob, Part, Sought};
 use crate::message::{
     CoordinateVisit, FetchReply, FetchVisit, ProduceVisit, Reply, ReplyTo, Request,
 };
-use crate::replica::{Append, Appender, News, Reader, Share};
+use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
 use crate::shard::Shard;
 use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
@@ -111,6 +111,7 @@ fn coordinate<R: Runtime>(
         group,
         answer,
         request,
+        verified,
     } = visit;
     if request.only_reads() && !shard.is_confirmed(group) {
         // Nothing is stored for it, so no commit would show that another node has taken over.
@@ -122,12 +123,11 @@ fn coordinate<R: Runtime>(
         false => shard.check_room(group, fx),
     };
     if let Some(producer) = producer_of(&request)
+        && shard.coordinators.serves(group)
         && let Some(replica) = shard.replicas.get(&group)
-        && replica.partition().standing(producer.id, producer.epoch) == Standing::Fenced
+        && let Err(refusal) = judge_offsets(replica, producer, verified)
     {
-        // The partition would refuse the records, which costs the coordinator its whole state.
-        let refusal = Err(corelog_coordinator::Error::ProducerFenced);
-        return fx.reply(answer, Reply::Coordinated(refusal));
+        return fx.reply(answer, Reply::Coordinated(Err(refusal)));
     }
     let asked = shard.with_coordinator(group, fx, |hosted, cx| {
         hosted.ask(request, answer, room, cx);

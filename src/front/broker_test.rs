@@ -160,6 +160,24 @@ fn offsets_behind_their_marker_cost_no_other_group() {
     });
 }
 
+#[test]
+fn offsets_behind_a_marker_of_their_own_epoch_open_no_transaction() {
+    check(|node| async move {
+        let broker = node.broker(0);
+        let key = broker.coordinator_partition(Kind::Groups, "group").await;
+        let (key, producer) = (key.unwrap(), PRODUCER);
+        // The transaction was verified before this marker came.
+        end(&node, "group", producer).await.unwrap();
+        let commit = commit("group", 7);
+        let late = TransactionalCommit { producer, commit };
+        let late = broker.commit_offsets(key, late, Verified::After(None), PATIENCE);
+        assert_eq!(late.await, Err(Refusal::NotInTransaction));
+        // The producer's next transaction decides nothing about them.
+        end(&node, "group", producer).await.unwrap();
+        assert_eq!(committed(&node, "group").await, None);
+    });
+}
+
 async fn produce(
     node: &Node,
     topic: TopicId,

@@ -59,6 +59,13 @@ pub enum Verified {
     ByEpoch,
 }
 
+impl Verified {
+    /// Whether a transaction may start in a partition where `ended` is its producer's last marker.
+    pub fn may_open(self, ended: Option<Offset>) -> bool {
+        self == Self::ByEpoch || self == Self::After(ended)
+    }
+}
+
 /// How the epoch of a marker follows on the epoch of the transaction that it ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkerEpoch {
@@ -196,13 +203,10 @@ impl Producer {
 
     fn judge_transaction(&self, batch: &Sequenced, verified: Verified) -> Verdict {
         let open = self.transaction.is_some() && self.epoch == batch.epoch;
-        match (batch.transactional, verified) {
-            (false, _) if open => Verdict::OutsideTransaction,
-            (false, _) => Verdict::Append,
-            (true, _) if open => Verdict::Append,
-            (true, Verified::ByEpoch) => Verdict::Append,
-            (true, Verified::After(ended)) if ended == self.ended => Verdict::Append,
-            (true, Verified::After(_) | Verified::No) => Verdict::Unverified,
+        match batch.transactional {
+            false if open => Verdict::OutsideTransaction,
+            true if !open && !verified.may_open(self.ended) => Verdict::Unverified,
+            _ => Verdict::Append,
         }
     }
 

@@ -112,11 +112,7 @@ impl Producers {
                 };
                 producer.judge(batch, verified, lost)
             }
-            None if batch.transactional
-                && !matches!(verified, Verified::After(None) | Verified::ByEpoch) =>
-            {
-                Verdict::Unverified
-            }
+            None if batch.transactional && !verified.may_open(None) => Verdict::Unverified,
             None if batch.base_sequence <= 0 || was_forgotten() => Verdict::Append,
             // Its first batch was refused, and comes again before this one.
             None => Verdict::Gap,

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_cluster::TopicSpec;
+use corelog_coordinator::groups::{self, TransactionalCommit};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
 use corelog_rt::Runtime;
 
 use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{Leadership, PartitionKey};
+use crate::api::{Leadership, PartitionKey, Verified};
 use crate::core::{led_elsewhere, peers, route};
 use crate::message::{CoordinateVisit, Reply, Request};
 use crate::remote::{Answer as Told, Question};
@@ -37,7 +38,8 @@ impl<R: Runtime> Broker<R> {
         self.coordinate_at(partition, request, limit).await
     }
 
-    /// Asks the coordinator that lives in a partition of an internal topic.
+    /// Asks the coordinator that lives in a partition of an internal topic. Offsets in a transaction are guarded by
+    /// their producer's epoch alone: see [`Broker::commit_offsets`].
     ///
     /// # Errors
     /// As [`Broker::coordinate`].
@@ -45,6 +47,36 @@ impl<R: Runtime> Broker<R> {
         &self,
         partition: PartitionKey,
         request: Asked,
+        limit: Duration,
+    ) -> Result<Answer> {
+        self.visit(partition, request, Verified::ByEpoch, limit)
+            .await
+    }
+
+    /// Gives a group's offsets in a transaction to the coordinator that lives in `partition`. `verified` is what the
+    /// transaction's coordinator has said, as for a produced batch.
+    ///
+    /// # Errors
+    /// `NotInTransaction` if the transaction has ended in the partition since; those of [`Broker::coordinate`].
+    pub async fn commit_offsets(
+        &self,
+        partition: PartitionKey,
+        commit: TransactionalCommit,
+        verified: Verified,
+        limit: Duration,
+    ) -> Result<groups::Reply> {
+        let request = Asked::Group(groups::Request::TransactionalCommit(commit));
+        match self.visit(partition, request, verified, limit).await? {
+            Answer::Group(reply) => Ok(reply),
+            _ => unreachable!("a coordinator of groups answers about groups"),
+        }
+    }
+
+    async fn visit(
+        &self,
+        partition: PartitionKey,
+        request: Asked,
+        verified: Verified,
         limit: Duration,
     ) -> Result<Answer> {
         let here = &self.0;
@@ -69,6 +101,7 @@ impl<R: Runtime> Broker<R> {
             group,
             answer,
             request,
+            verified,
         };
         let taken = here.ask(core, Request::Coordinate(visit)).await;
         match taken.await {

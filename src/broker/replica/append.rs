@@ -112,6 +112,13 @@ impl Batches {
         !self.held.is_empty()
     }
 
+    /// Whether a marker of this producer is among those that are held.
+    pub(super) fn hold_marker_of(&self, producer: ProducerId) -> bool {
+        let is_marker = |held: &&Append| matches!(held.origin, Origin::Marker(..));
+        let mut markers = self.held.iter().filter(is_marker);
+        markers.any(|marker| marker.header.producer_id == producer)
+    }
+
     /// Takes those that were held, for who appends something before them.
     pub(super) fn take_held(&mut self) -> Vec<Append> {
         std::mem::take(&mut self.held)

@@ -9,6 +9,7 @@ mod careful;
 mod commit;
 mod cx;
 mod lead;
+mod offsets;
 mod pass;
 mod read;
 // The replica itself: the others are what it does.
@@ -29,6 +30,7 @@ pub(crate) use append::{Append, Appender, heard_of_ids};
 pub(crate) use commit::{confirm, say_start, settle};
 pub(crate) use cx::{Cx, News, Outside, ReadRange};
 pub(crate) use lead::rest;
+pub(crate) use offsets::judge_offsets;
 pub(crate) use pass::{begin_pass, end_pass, is_quiet};
 pub(crate) use read::{Named, ReadAside, Reader, Share};
 pub(crate) use replica::{Assignment, Replica, followed, overhear};

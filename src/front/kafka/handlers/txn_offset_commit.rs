@@ -1,11 +1,10 @@
 //! TxnOffsetCommit: offsets of a group that count once a transaction is committed.
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
-use corelog_coordinator::groups::{
-    Commit, CommitPartition, CommitTopic, Request as GroupRequest, TransactionalCommit,
-};
+use corelog_broker::{PartitionKey, Standing, StandingPart, Verified};
+use corelog_coordinator::groups::{Commit, CommitPartition, CommitTopic, TransactionalCommit};
 use corelog_coordinator::transactions::{Add, Protocol, Reply as Answer, Request, Verify};
-use corelog_coordinator::{Error, Producer};
+use corelog_coordinator::{Error, Kind, Producer};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
@@ -14,8 +13,8 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{ask, codes, membership};
-use super::transactions::{ask as ask_transaction, offsets_partition, producer};
+use super::groups::{codes, membership};
+use super::transactions::{ANSWER_MAX, ask as ask_transaction, offsets_partition, producer};
 use crate::connection::Reply;
 
 /// From this version on, the offsets' partition joins the transaction by itself (KIP-890).
@@ -23,6 +22,13 @@ const IMPLICIT_VERSION_MIN: i16 = 5;
 
 /// From this version on, clients know what a group of KIP-848 refuses by (KIP-1319).
 const EPOCHS_VERSION_MIN: i16 = 6;
+
+/// The offsets' partition is in a producer's transaction.
+struct Joined {
+    producer: Producer,
+    partition: PartitionKey,
+    verified: Verified,
+}
 
 /// A producer that meets a code that it does not know is of no use any more. Older ones know this one:
 /// they abort, and go on.
@@ -33,6 +39,9 @@ fn known_to(version: i16, code: ErrorCode) -> ErrorCode {
         {
             ErrorCode::ILLEGAL_GENERATION
         }
+        ErrorCode::TRANSACTION_ABORTABLE if version < IMPLICIT_VERSION_MIN => {
+            ErrorCode::INVALID_TXN_STATE
+        }
         code => code,
     }
 }
@@ -42,7 +51,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let count = request.topics.iter().map(|topic| topic.partitions.len());
     let count = count.sum();
     let codes = match join(call, &request).await {
-        Ok(producer) => commit(call, &request, producer).await,
+        Ok(joined) => commit(call, &request, joined).await,
         Err(code) => vec![code; count],
     };
     let mut codes = codes.into_iter();
@@ -64,14 +73,41 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-/// The offsets' partition is in the transaction.
+/// What counts as verified if the transaction's coordinator agrees. The partition is asked before that coordinator, so
+/// that it can tell a marker that comes in between.
+async fn standing<R: Runtime>(
+    call: &Call<R>,
+    key: PartitionKey,
+    producer: Producer,
+) -> Result<Verified, ErrorCode> {
+    if call.version >= IMPLICIT_VERSION_MIN {
+        return Ok(Verified::ByEpoch);
+    }
+    let part = StandingPart {
+        key,
+        producer: producer.id,
+        epoch: producer.epoch,
+    };
+    match call.context.broker.standings(vec![part]).await.pop() {
+        Some(Ok(Standing::Closed { ended })) => Ok(Verified::After(ended)),
+        Some(Ok(Standing::Open | Standing::Fenced)) => Ok(Verified::No),
+        // The group's coordinator lives where the partition is led.
+        Some(Err(_)) | None => Err(ErrorCode::NOT_COORDINATOR),
+    }
+}
+
+/// Asks the transaction's coordinator whether the offsets' partition is in the transaction, or tells it so.
 async fn join<R: Runtime>(
     call: &Call<R>,
     request: &TxnOffsetCommitRequest<'_>,
-) -> Result<Producer, ErrorCode> {
+) -> Result<Joined, ErrorCode> {
     let producer = producer(request.producer_id, request.producer_epoch);
     let partitions = offsets_partition(&call.context, request.group_id).await;
     let partitions = partitions.map_err(coordinator_code)?;
+    let broker = &call.context.broker;
+    let partition = broker.coordinator_partition(Kind::Groups, request.group_id);
+    let partition = partition.await.map_err(coordinator_code)?;
+    let verified = standing(call, partition, producer).await?;
     let id = request.transactional_id.to_owned();
     let asked = match call.version {
         IMPLICIT_VERSION_MIN.. => Request::Add(Add {
@@ -99,7 +135,11 @@ async fn join<R: Runtime>(
         Err(error) => Some(error),
     };
     match refused {
-        None => Ok(producer),
+        None => Ok(Joined {
+            producer,
+            partition,
+            verified,
+        }),
         Some(Error::NotInTransaction) if !implicit => Err(ErrorCode::INVALID_TXN_STATE),
         // Retriable for older clients too.
         Some(Error::ConcurrentTransactions) if !implicit => {
@@ -112,7 +152,11 @@ async fn join<R: Runtime>(
 async fn commit<R: Runtime>(
     call: &Call<R>,
     request: &TxnOffsetCommitRequest<'_>,
-    producer: Producer,
+    Joined {
+        producer,
+        partition,
+        verified,
+    }: Joined,
 ) -> Vec<ErrorCode> {
     let mut outcomes = Vec::new();
     let mut topics = Vec::new();
@@ -153,9 +197,12 @@ async fn commit<R: Runtime>(
         retention_ms: None,
         topics,
     };
-    let asked = GroupRequest::TransactionalCommit(TransactionalCommit { producer, commit });
-    let answer = ask(call, request.group_id, asked).await;
-    let codes = codes(answer, count).into_iter();
+    let (broker, commit) = (
+        &call.context.broker,
+        TransactionalCommit { producer, commit },
+    );
+    let answer = broker.commit_offsets(partition, commit, verified, ANSWER_MAX);
+    let codes = codes(answer.await.map_err(coordinator_code), count).into_iter();
     let mut codes = codes.map(|code| known_to(call.version, code));
     let outcomes = outcomes.into_iter();
     outcomes
