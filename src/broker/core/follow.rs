@@ -11,8 +11,8 @@ use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
-use super::rescue;
 use super::survive::survive;
+use super::{only_voter, rescue};
 use crate::Error;
 use crate::api::PartitionKey;
 use crate::coordinators::label;
@@ -390,6 +390,10 @@ pub(super) fn bring_up<R: Runtime>(
         return false;
     }
     shard.replicas.insert(group, Box::new(replica));
+    if let Some(found) = found.filter(|found| placed.may_be_only_voter(found)) {
+        only_voter::begin(shard, placed, found, fx);
+        return true;
+    }
     let is_lost = found.is_none() && copies == 1 && shard.boot.may_be_replaced();
     let anew = is_lost.then(|| {
         let partition = label(&shard.image, placed.key);

@@ -89,7 +89,7 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
     Bench { here, sent }
 }
 
-fn member(node: i32) -> Member {
+pub(super) fn member(node: i32) -> Member {
     Member {
         node: NodeId(node),
         id: u64::from(node.unsigned_abs()),

@@ -44,6 +44,8 @@ pub(crate) struct Boot {
     lost: Lost,
     /// What the scan found for this core, until the metadata says what it is.
     stashed: BTreeMap<GroupId, Stashed>,
+    /// Damaged copies that don't know yet whether another copy has a vote: see `core/only_voter.rs`.
+    pub(crate) unsure: BTreeSet<GroupId>,
     /// The metadata is known up to an entry of its present leader.
     is_known: bool,
     /// And every replica that it names was raised.
@@ -64,6 +66,7 @@ impl Boot {
             metadata_learners,
             lost,
             stashed: BTreeMap::new(),
+            unsure: BTreeSet::new(),
             is_known: false,
             complete: false,
             raising: BTreeMap::new(),

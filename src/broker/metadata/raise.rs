@@ -23,8 +23,8 @@ pub(crate) struct Placed {
     pub(crate) replicas: Vec<Member>,
     /// What its members shall be, while they change.
     pub(crate) wish: Option<Wish>,
-    /// How many may be members now.
-    members: usize,
+    /// All on other nodes that may be members now.
+    pub(crate) others: Vec<Member>,
     /// The id that this replica had before it went on alone: see [`Partition::heir`].
     survives: Option<u64>,
 }
@@ -53,7 +53,7 @@ impl Placed {
             me: *me,
             replicas: partition.replicas.clone(),
             wish,
-            members: partition.members().count(),
+            others: partition.members().filter(|m| *m != me).copied().collect(),
             survives: partition.heir(site.node).and_then(|_| {
                 let before = partition.replicas.iter().find(|m| m.node == site.node);
                 before.map(|member| member.id)
@@ -101,7 +101,7 @@ impl Placed {
             return 1;
         }
         let said = found.and_then(copies_said);
-        said.map_or(self.members, |said| said.max(self.members))
+        said.unwrap_or(0).max(1 + self.others.len())
     }
 
     /// Whether what the log has of this replica is damaged, and no other one has a vote beside it.
@@ -116,7 +116,19 @@ impl Placed {
             .iter()
             .all(|lost| lost.last <= found.settled.index);
         // The log may end before a change of members that is over by now.
-        self.members == 1 || is_settled && voters_elsewhere(found, self.me.node) == 0
+        self.others.is_empty() || is_settled && voters_elsewhere(found, self.me.node) == 0
+    }
+
+    /// Whether what the log has of this replica is damaged, and only the others know whether they have a vote.
+    pub(crate) fn may_be_only_voter(&self, found: &RestoredGroup) -> bool {
+        let is_first = self.is_first_alone() && !self.survives();
+        !found.damage.is_empty() && is_first && !self.is_damaged_voter(found)
+    }
+
+    /// The same place without the others, because none of them has a vote.
+    pub(crate) fn alone(self) -> Self {
+        let others = Vec::new();
+        Self { others, ..self }
     }
 
     /// Whether the metadata has no other replica than the one here, but for those that are being added.
@@ -346,7 +358,7 @@ mod tests {
             me: member(101),
             replicas: Vec::new(),
             wish: Some(wish.clone()),
-            members: 1,
+            others: Vec::new(),
             survives: None,
         };
         assert_eq!(placed.wish_for(1), None);
@@ -370,7 +382,7 @@ mod tests {
             me: member(1),
             replicas: vec![member(1)],
             wish: None,
-            members: 3,
+            others: vec![member(2), member(3)],
             survives: None,
         };
         let mut found = empty_log(GroupId(7), key, Term(1));
@@ -408,10 +420,10 @@ mod tests {
         say(&mut found, &[1], &[]);
         found.damage[0].last = LogIndex(u64::MAX);
         assert_eq!(placed.copies(Some(&found)), 3);
-        placed.members = 1;
+        let others = std::mem::take(&mut placed.others);
         assert_eq!(placed.copies(Some(&found)), 1);
         placed.replicas = (1..=3).map(member).collect();
-        placed.members = 3;
+        placed.others = others;
         found.damage[0].last = LogIndex(2);
         assert_eq!(placed.copies(Some(&found)), 3);
     }

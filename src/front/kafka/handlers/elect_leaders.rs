@@ -214,7 +214,7 @@ fn tell(left: &Leaderless) -> String {
     if let Some(node) = left.silent.first() {
         return format!(
             "node {node} is there, but doesn't say what it has: ask again soon. If it runs an older version of corelog, \
-             start the newer one there; if it is lost, too, stop it"
+             start the newer one there; if its copy is damaged, see its log; if it is lost, too, stop it"
         );
     }
     let lost: Vec<String> = left.lost.iter().map(ToString::to_string).collect();
