@@ -4,7 +4,7 @@
 use corelog_base::{GroupId, LeaderEpoch, Member, Offset};
 use corelog_cluster::Durability;
 use corelog_coordinator::{Producer, Request as Asked, groups};
-use corelog_partition::{Origin, Standing};
+use corelog_partition::Origin;
 use corelog_rt::Runtime;
 
 use crate::api::{Acks, CopyLeft, PartitionSize};
@@ -14,7 +14,7 @@ use crate::job::{FetchJob, HistoryJob, Job, OffsetsJob, Part, Sought};
 use crate::message::{
     CoordinateVisit, FetchReply, FetchVisit, ProduceVisit, Reply, ReplyTo, Request,
 };
-use crate::replica::{Append, Appender, News, Reader, Share};
+use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
 use crate::shard::Shard;
 use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
@@ -111,6 +111,7 @@ fn coordinate<R: Runtime>(
         group,
         answer,
         request,
+        verified,
     } = visit;
     if request.only_reads() && !shard.is_confirmed(group) {
         // Nothing is stored for it, so no commit would show that another node has taken over.
@@ -122,12 +123,11 @@ fn coordinate<R: Runtime>(
         false => shard.check_room(group, fx),
     };
     if let Some(producer) = producer_of(&request)
+        && shard.coordinators.serves(group)
         && let Some(replica) = shard.replicas.get(&group)
-        && replica.partition().standing(producer.id, producer.epoch) == Standing::Fenced
+        && let Err(refusal) = judge_offsets(replica, producer, verified)
     {
-        // The partition would refuse the records, which costs the coordinator its whole state.
-        let refusal = Err(corelog_coordinator::Error::ProducerFenced);
-        return fx.reply(answer, Reply::Coordinated(refusal));
+        return fx.reply(answer, Reply::Coordinated(Err(refusal)));
     }
     let asked = shard.with_coordinator(group, fx, |hosted, cx| {
         hosted.ask(request, answer, room, cx);
@@ -294,9 +294,15 @@ pub(crate) fn epoch_at<R: Runtime>(shard: &Shard<R>, id: GroupId, offset: Offset
 ///
 /// # Errors
 /// `TimedOut` while this node starts: its copies are not all up, and a missing one may have most. The same of
-/// another core, because who asks may not know yet on how many cores this node runs.
+/// another core, because who asks may not know yet on how many cores this node runs. The same of a damaged copy
+/// that is, or may be, the only one with a vote: a learner with fewer records must not take its place.
 fn remains<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Result<Option<CopyLeft>> {
-    match shard.boot.is_complete() && shard.site.owns(id) {
+    let is_read_only = shard.replicas.get(&id).is_some_and(|replica| {
+        let leads = replica.partition().leading().is_some();
+        leads && replica.assigned.is_lone() && replica.check_health().is_err()
+    });
+    let may_have_most = is_read_only || shard.boot.unsure.contains(&id);
+    match shard.boot.is_complete() && shard.site.owns(id) && !may_have_most {
         true => Ok(copy_left(shard, id)),
         false => Err(Error::TimedOut),
     }
