@@ -28,6 +28,8 @@ pub struct DiskFaults {
     pub capacity_bytes: Option<u64>,
     /// So many more seem to be free: a quota keeps them from this process.
     pub withheld_bytes: u64,
+    /// The file system is so much larger, and files of other programs fill that part.
+    pub foreign_bytes: u64,
     /// This operation fails once, at its n-th time.
     pub breaks: Option<(Site, u64)>,
     /// A disk that lies: a commit or a flush returns Ok at once and keeps nothing.
@@ -206,7 +208,7 @@ impl Disk {
             .sum();
         Space {
             free_bytes: total_bytes.saturating_sub(used) + self.faults.withheld_bytes,
-            total_bytes: total_bytes + self.faults.withheld_bytes,
+            total_bytes: total_bytes + self.faults.withheld_bytes + self.faults.foreign_bytes,
         }
     }
 

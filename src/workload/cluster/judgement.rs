@@ -1,15 +1,16 @@
 //! What must hold once the cluster is healed and nobody writes any more.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_broker::PartitionKey;
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::checker::check;
-use corelog_sim::history::{Action, History, Operation, Outcome, View};
+use corelog_sim::history::{Action, History, Key, Outcome, Value, View};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN};
-use super::node::Node;
+use super::node::{Handle, Node};
 use super::passing::Passed;
 
 /// Enough to see a pattern.
@@ -26,6 +27,8 @@ impl Cluster {
             let hearing = node.hears_that_all_is_well(&self.rt);
             let is_well = timeout(&self.rt, HEALED_WITHIN, hearing).await.is_ok();
             assert!(is_well, "node {} hears of {:?}", node.id, node.health());
+            let sharing = timeout(&self.rt, HEALED_WITHIN, self.shares_image(node)).await;
+            assert!(sharing.is_ok(), "node {} has several images", node.id);
         }
         if shop.rots {
             let mending = self.nodes[0].is_mended(&self.rt);
@@ -59,6 +62,15 @@ impl Cluster {
         }
     }
 
+    /// Waits until all cores of a node look at the same image of the metadata in memory. A new one may be on its way.
+    async fn shares_image(&self, node: &Node) {
+        let address = |broker: &Handle| broker.image(|image| std::ptr::from_ref(image).addr());
+        let differ = |pair: &[Handle]| address(&pair[0]) != address(&pair[1]);
+        while node.brokers().windows(2).any(differ) {
+            self.rt.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     /// Some node that is a member.
     fn witness(&self) -> &Node {
         let mut members = self.nodes.iter().filter(|node| node.is_member());
@@ -84,29 +96,45 @@ impl Cluster {
 
     /// Every record that is there was given to some member of the share group.
     fn check_shared(&self, shop: &Shop) {
-        shop.history.with(|history| {
-            let last = |operation: &Operation| match (&operation.action, &operation.completed) {
-                (Action::FinalRead { key, view }, Some((_, Outcome::Read { records }))) => {
-                    (*view == View::All).then(|| (*key, records.clone()))
-                }
-                _ => None,
+        for key in shop.all_keys().into_iter().filter(|key| shop.keeps(*key)) {
+            let last = |view| shop.history.with(|history| last_read(history, key, view));
+            // Each copy is compacted by itself. So the group may have read a copy that had lost a replaced or aborted
+            // record, and the last read another copy that still has it.
+            let owed = match shop.is_compacted(key) && self.nodes.len() > 1 {
+                true => latest_of_keys(last(View::Committed)),
+                false => last(View::All),
             };
-            for (key, records) in history.operations().iter().filter_map(last) {
-                let is_missing = |offset: &i64| {
-                    !self
-                        .deliveries
-                        .with(|deliveries| deliveries.was_delivered(key, *offset))
-                };
-                let offsets = records.into_iter().map(|(offset, _)| offset);
-                let missing: Vec<i64> = offsets.filter(is_missing).collect();
-                let is_whole = missing.is_empty() || !shop.keeps(key);
-                assert!(
-                    is_whole,
-                    "{key:?}: nobody of the share group got {missing:?}"
-                );
-            }
-        });
+            let is_missing = |offset: &i64| {
+                !self
+                    .deliveries
+                    .with(|deliveries| deliveries.was_delivered(key, *offset))
+            };
+            let offsets = owed.into_iter().map(|(offset, _)| offset);
+            let missing: Vec<i64> = offsets.filter(is_missing).collect();
+            assert!(
+                missing.is_empty(),
+                "{key:?}: nobody of the share group got {missing:?}"
+            );
+        }
     }
+}
+
+/// The records of a partition in the end, with their offsets.
+fn last_read(history: &History, key: Key, view: View) -> Vec<(i64, Value)> {
+    let mut all = history.operations().iter();
+    let read = all.rfind(|operation| operation.action == Action::FinalRead { key, view });
+    match read.and_then(|read| read.completed.as_ref()) {
+        Some((_, Outcome::Read { records })) => records.clone(),
+        _ => panic!("{key:?} was not read in the end"),
+    }
+}
+
+/// The records that no compaction removes.
+fn latest_of_keys(records: Vec<(i64, Value)>) -> Vec<(i64, Value)> {
+    let keyed = records
+        .into_iter()
+        .map(|record| (record.1.record_key(), record));
+    keyed.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 /// # Panics

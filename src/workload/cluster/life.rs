@@ -7,10 +7,11 @@ use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, Random};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
-use corelog_sim::history::{Counts, History, Key, Process, View};
+use corelog_sim::history::{Action, Counts, History, Key, Operation, Outcome};
 use corelog_sim::{Host, Sim, SimRuntime};
 
-use super::client::{self, Deliveries, Shop};
+use super::client::{Deliveries, Shop};
+use super::crowd::{self, Client, Work};
 use super::members::{Membership, keep_house};
 use super::nemesis::{Harm, Nemesis};
 use super::node::{Directory, Handle, Node};
@@ -29,6 +30,8 @@ pub struct Report {
     pub epochs: usize,
     /// Passes of compaction since the nodes' last starts.
     pub passes: u64,
+    /// Transactions whose producers were told that they are committed.
+    pub transactions: usize,
 }
 
 /// What was changed beside the harm, in counts.
@@ -121,45 +124,6 @@ pub fn run(seed: u64, setting: &Setting) -> Report {
     report
 }
 
-/// What a client does all the time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Work {
-    Produce,
-    /// Produce with numbered batches.
-    Number,
-    Consume(View),
-    Trim,
-    /// Commit offsets.
-    Commit,
-    Transact,
-    Share,
-}
-
-const ANYWHERE: [Work; 6] = [
-    Work::Produce,
-    Work::Number,
-    Work::Number,
-    Work::Consume(View::All),
-    Work::Consume(View::Committed),
-    Work::Trim,
-];
-
-/// Some of these use a lone node besides: coordinators live there only.
-const LONE: [Work; 6] = [
-    Work::Number,
-    Work::Commit,
-    Work::Transact,
-    Work::Transact,
-    Work::Share,
-    Work::Share,
-];
-
-struct Client {
-    process: Process,
-    work: Work,
-    ended: Receiver<()>,
-}
-
 type Leaders = Shared<BTreeMap<(PartitionKey, LeaderEpoch), NodeId>>;
 
 pub(super) struct Cluster {
@@ -217,7 +181,8 @@ impl Cluster {
         }
         let keys = self.found().await;
         let shop = self.shop(keys.clone(), setting.rots);
-        let clients = self.open(&shop);
+        let works = crowd::choose(&setting, &mut self.random);
+        let clients = self.open(&shop, works);
         self.rt.spawn(watch(shop.clone(), self.leaders.clone()));
         // What one disk has lost and another one damaged, nobody may have.
         let keeps_disks = setting.rots || setting.moves && self.random.chance(500);
@@ -232,6 +197,7 @@ impl Cluster {
             wounded_max: setting.wounded_max(),
             topics: self.topics.clone(),
             history: self.history.clone(),
+            stops: Vec::new(),
         };
         let harm = nemesis.rage(setting.duration).await;
         shop.ending.with(|ending| *ending = true);
@@ -250,7 +216,7 @@ impl Cluster {
         self.report(harm, changed)
     }
 
-    fn shop(&self, keys: Vec<PartitionKey>, rots: bool) -> Shop {
+    pub(super) fn shop(&self, keys: Vec<PartitionKey>, rots: bool) -> Shop {
         Shop {
             rt: self.rt.clone(),
             nodes: self.nodes.clone(),
@@ -265,7 +231,7 @@ impl Cluster {
         }
     }
 
-    async fn all_ready(&self) {
+    pub(super) async fn all_ready(&self) {
         for node in &self.nodes {
             let ready = timeout(&self.rt, HEALED_WITHIN, node.ready(&self.rt)).await;
             assert!(ready.is_ok(), "node {} never gets ready", node.id);
@@ -292,6 +258,10 @@ impl Cluster {
 
     fn report(&self, harm: Harm, changed: Changed) -> Report {
         let sim = self.rt.sim();
+        let is_commit = |operation: &&Operation| {
+            let is_done = matches!(operation.completed, Some((_, Outcome::Done)));
+            is_done && matches!(operation.action, Action::End { committed, .. } if committed)
+        };
         self.history.with(|history| {
             for operation in history.operations() {
                 let completed = operation.completed.as_ref().map_or(0, |c| c.0.0);
@@ -304,12 +274,9 @@ impl Cluster {
                 changed,
                 epochs: self.leaders.with(|leaders| leaders.len()),
                 passes: self.nodes.iter().map(Node::passes).sum(),
+                transactions: history.operations().iter().filter(is_commit).count(),
             }
         })
-    }
-
-    fn is_lone(&self) -> bool {
-        self.nodes.len() == 1
     }
 
     /// The topic of each key. The history hears which ones are compacted.
@@ -353,7 +320,7 @@ impl Cluster {
     }
 
     /// Asks one node after the other until the one that decides has answered.
-    async fn admin(&self, request: AdminRequest) -> AdminReply {
+    pub(super) async fn admin(&self, request: AdminRequest) -> AdminReply {
         let limit = Duration::from_secs(10);
         for round in 0..500 {
             let node = &self.nodes[round % self.nodes.len()];
@@ -396,56 +363,16 @@ impl Cluster {
     }
 
     /// Runs a task on the clients' machine. It tells how it has ended.
-    fn follow<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> Receiver<T> {
+    pub(super) fn follow<T: 'static>(
+        &self,
+        task: impl Future<Output = T> + 'static,
+    ) -> Receiver<T> {
         let (tx, rx) = oneshot();
         self.rt.spawn(async move {
             // Nobody may wait for it.
             let _ = tx.send(task.await);
         });
         rx
-    }
-
-    fn open(&mut self, shop: &Shop) -> Vec<Client> {
-        let mut works = ANYWHERE.to_vec();
-        if self.is_lone() {
-            // Each seed has its own mixture: what one kind of client does may hide what another finds.
-            works.extend(LONE.iter().filter(|_| self.random.chance(500)));
-        }
-        let mut clients = Vec::new();
-        for (process, work) in (0..).map(Process).zip(works) {
-            let random = Random::new(self.random.next_u64());
-            let (shop, deliveries) = (shop.clone(), self.deliveries.clone());
-            let ended = self.follow(async move {
-                match work {
-                    Work::Produce => client::produce(shop, process, random).await,
-                    Work::Number => client::produce_idempotently(shop, process, random).await,
-                    Work::Consume(view) => client::consume(shop, process, view, random).await,
-                    Work::Trim => client::trim(shop, process, random).await,
-                    Work::Commit => client::commit(shop, process, random).await,
-                    Work::Transact => client::transact(shop, process, random).await,
-                    Work::Share => client::share(shop, process, deliveries, random).await,
-                }
-            });
-            clients.push(Client {
-                process,
-                work,
-                ended,
-            });
-        }
-        clients
-    }
-
-    /// Waits until they have come to their end.
-    async fn join(&self, clients: Vec<Client>) {
-        for client in clients {
-            let ended = timeout(&self.rt, HEALED_WITHIN, client.ended).await;
-            let (process, work) = (client.process, client.work);
-            let is_done = ended == Ok(Some(()));
-            assert!(
-                is_done,
-                "{process:?} gets no answer after healing: {work:?}"
-            );
-        }
     }
 }
 

@@ -3,7 +3,9 @@
 //! Property: the history has no anomaly ([`corelog_sim::checker`]), no two nodes lead a partition in one
 //! epoch, and once everything is healed, every partition takes and gives records again.
 
+mod absence;
 mod client;
+mod crowd;
 mod cut;
 mod hang;
 mod judgement;
@@ -13,9 +15,11 @@ mod nemesis;
 mod node;
 mod operator;
 mod passing;
+mod stop;
 mod topics;
 mod way;
 
+pub use absence::absence;
 pub use cut::cut;
 pub use hang::hang;
 pub use life::{Changed, Report, Setting, run};

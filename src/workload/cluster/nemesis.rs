@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use corelog_base::Random;
-use corelog_rt::{Runtime, Shared};
+use corelog_rt::local::Receiver;
+use corelog_rt::{Runtime, Shared, oneshot};
 use corelog_sim::history::History;
 use corelog_sim::{SimRuntime, Weather};
 
@@ -35,6 +36,8 @@ pub(super) struct Nemesis {
     pub wounded_max: usize,
     pub topics: Vec<Topic>,
     pub history: Shared<History>,
+    /// Each tells when the stop of a node has ended.
+    pub stops: Vec<Receiver<()>>,
 }
 
 impl Nemesis {
@@ -53,6 +56,10 @@ impl Nemesis {
             }
         }
         self.heal();
+        for stop in std::mem::take(&mut self.stops) {
+            stop.await;
+            self.start_all();
+        }
         self.harm
     }
 
@@ -123,9 +130,9 @@ impl Nemesis {
                 let slowness = 1 + self.random.below(40) as u32;
                 node.host.disk(|disk| disk.faults.slowness = slowness);
             }
-            10 if self.nodes.len() == 1 => {
+            10 => {
                 let node = self.some_node();
-                self.stop(&node).await;
+                self.stop(node).await;
             }
             11..=12 => {
                 let node = self.some_node();
@@ -139,18 +146,37 @@ impl Nemesis {
         }
     }
 
-    /// In order. What is on its way gets its answer first.
-    async fn stop(&mut self, node: &Node) {
-        if !node.is_serving() {
+    /// In order. What is on its way gets its answer first. In a cluster the harm goes on meanwhile, because a node
+    /// that hands over depends on the others.
+    async fn stop(&mut self, node: Node) {
+        if !node.may_stop() {
             return;
         }
         self.harm.stops += 1;
-        node.stop(&self.rt).await;
-        self.note(End::Stop);
-        if self.random.chance(300) {
-            node.host.power_loss();
+        let loses_power = self.random.chance(300);
+        let cores = self.cores_of_next_start();
+        let rt = self.rt.clone();
+        let stopping = async move {
+            if !node.stop(&rt).await {
+                return;
+            }
+            if loses_power {
+                node.host.power_loss();
+            }
+            if let Some(cores) = cores {
+                node.start(cores, &rt);
+            }
+        };
+        if self.nodes.len() == 1 {
+            stopping.await;
+            return self.note(End::Stop);
         }
-        self.start_later(node);
+        let (tx, rx) = oneshot();
+        self.stops.push(rx);
+        self.rt.spawn(async move {
+            stopping.await;
+            tx.send(()).expect("the nemesis waits for every stop");
+        });
     }
 
     /// The wall clock jumps: by a little, or by weeks, as where a host has started without the time.
@@ -209,12 +235,16 @@ impl Nemesis {
         }
     }
 
-    /// Most nodes come back soon; some wait until all are started.
     fn start_later(&mut self, node: &Node) {
-        if self.random.chance(700) {
-            let cores = 1 + self.random.below(3) as u16;
+        if let Some(cores) = self.cores_of_next_start() {
             node.start(cores, &self.rt);
         }
+    }
+
+    /// Most nodes come back soon. None for a node that waits until all are started.
+    fn cores_of_next_start(&mut self) -> Option<u16> {
+        let is_soon = self.random.chance(700);
+        is_soon.then(|| 1 + self.random.below(3) as u16)
     }
 
     fn start_all(&mut self) {

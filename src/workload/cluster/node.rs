@@ -14,6 +14,7 @@ use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{Host, SimRuntime};
 
 use super::members::Membership;
+use super::stop::Course;
 use super::way::{Way, incarnation, name};
 use crate::placement::{DIR, Failed, find, small_options};
 
@@ -21,9 +22,8 @@ const REGISTER_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) type Handle = Broker<SimRuntime>;
 
-/// How long the start of a lone node may take, and its stop, in simulated time.
+/// How long the start of a lone node may take, in simulated time.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The brokers of the nodes that are up, by node and core. What routers between nodes know.
 pub(super) type Directory = Shared<Vec<Vec<Handle>>>;
@@ -36,9 +36,11 @@ pub(super) struct Node {
     nodes: usize,
     /// How many cores it runs on; kept between lives.
     cores: Rc<Cell<u16>>,
-    started: Rc<Cell<bool>>,
+    pub course: Rc<Cell<Course>>,
+    /// Of each core, while its process runs.
+    pub ways: Shared<Vec<Way>>,
     /// How often its process was started.
-    life: Rc<Cell<u64>>,
+    pub life: Rc<Cell<u64>>,
     /// Its disk is not the first.
     replaced: Rc<Cell<bool>>,
     /// Without its disk, or what was not flushed there, until the others have sent it again.
@@ -91,7 +93,8 @@ impl Node {
             directory,
             nodes,
             cores: Rc::new(Cell::new(1)),
-            started: Rc::new(Cell::new(false)),
+            course: Rc::new(Cell::new(Course::Down)),
+            ways: Shared::new(Vec::new()),
             life: Rc::new(Cell::new(0)),
             replaced: Rc::new(Cell::new(false)),
             wounded: Rc::new(Cell::new(false)),
@@ -132,7 +135,7 @@ impl Node {
 
     /// Its process runs, whether it serves already or not.
     pub(super) fn is_started(&self) -> bool {
-        self.started.get()
+        self.course.get() != Course::Down
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -141,7 +144,8 @@ impl Node {
 
     /// Takes the node off the map, before its process ends.
     pub(super) fn mark_down(&self) {
-        self.started.set(false);
+        self.course.set(Course::Down);
+        drop(self.ways.with(std::mem::take));
         let gone = self
             .directory
             .with(|nodes| std::mem::take(&mut nodes[self.id.0 as usize]));
@@ -178,7 +182,7 @@ impl Node {
             return;
         }
         self.cores.set(cores);
-        self.started.set(true);
+        self.course.set(Course::Up);
         self.ready.set(false);
         self.life.set(self.life.get() + 1);
         if self.is_lone() {
@@ -201,31 +205,9 @@ impl Node {
     async fn watch_start(self, driver: SimRuntime) {
         let life = self.life.get();
         driver.sleep(READY_WITHIN).await;
-        let is_same = self.started.get() && self.life.get() == life;
+        let is_same = self.is_started() && self.life.get() == life;
         let is_late = is_same && !self.is_serving();
         assert!(!is_late, "node {} does not get ready", self.id);
-    }
-
-    /// In order, as by SIGTERM. Then its process is gone.
-    pub(super) async fn stop(&self, driver: &SimRuntime) {
-        let brokers = self
-            .directory
-            .with(|nodes| std::mem::take(&mut nodes[self.id.0 as usize]));
-        let stopping = brokers.into_iter().map(|broker| {
-            let rt = broker.runtime().clone();
-            on(&rt, async move {
-                broker.hand_over().await;
-                broker.drain().await;
-                broker.close().await
-            })
-        });
-        for stopped in stopping.collect::<Vec<_>>() {
-            let stopped = timeout(driver, STOPPED_WITHIN, stopped).await;
-            let is_sound = matches!(stopped, Ok(Some(Ok(()))));
-            assert!(is_sound, "node {} does not stop: {stopped:?}", self.id);
-        }
-        self.mark_down();
-        self.host.kill();
     }
 
     fn is_faulty(&self) -> bool {
@@ -277,6 +259,7 @@ impl Node {
         }
         self.directory
             .with(|nodes| nodes[self.id.0 as usize] = brokers.clone());
+        self.ways.with(|known| known.clone_from(&ways));
         for (core, way) in (0..).map(CoreId).zip(ways) {
             let rt = self.host.runtime(core);
             rt.spawn(async move { way.attach() });
@@ -359,6 +342,9 @@ impl Node {
             ("log.cleaner.backoff.ms", "0"),
             // Longer than clocks jump: a producer that is forgotten may write something twice.
             ("producer.id.expiration.ms", "2073600000"),
+            // A run ends only when the share group has got back what its members have left.
+            ("group.share.record.lock.duration.ms", "3000"),
+            ("group.share.min.record.lock.duration.ms", "3000"),
             ("corelog.durability", "memory"),
         ] {
             local.set(name, value).expect("a value of the table");
@@ -373,7 +359,7 @@ impl Node {
         }
     }
 
-    fn brokers(&self) -> Vec<Handle> {
+    pub(super) fn brokers(&self) -> Vec<Handle> {
         self.directory
             .with(|nodes| nodes[self.id.0 as usize].clone())
     }
@@ -419,6 +405,9 @@ impl Node {
 
     /// The broker of some core, if the node serves.
     pub(super) fn broker(&self, random: u64) -> Option<Handle> {
+        if self.course.get() == Course::Closing {
+            return None;
+        }
         self.directory.with(|nodes| {
             let brokers = &nodes[self.id.0 as usize];
             let core = random % (brokers.len() as u64).max(1);
@@ -464,7 +453,7 @@ async fn all_flushed(brokers: &[Handle]) -> bool {
 }
 
 /// Runs a future on a core; None if the core's process ends before it has.
-fn on<T: 'static, F: Future<Output = T> + 'static>(
+pub(super) fn on<T: 'static, F: Future<Output = T> + 'static>(
     rt: &SimRuntime,
     future: F,
 ) -> impl Future<Output = Option<T>> + use<T, F> {

@@ -9,6 +9,7 @@ use corelog_broker::AdminRequest;
 use corelog_cluster::{
     ConfigChange, ConfigOperation, ConfigResource, Image, NodeState, Reassignment,
 };
+use corelog_coordinator::Kind;
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::SimRuntime;
 
@@ -73,13 +74,34 @@ impl Operator {
         if members.len() <= MEMBERS_MIN {
             return;
         }
-        let copies = (members.len() - 1) as u16;
-        let topics = self.topics.iter().map(|topic| (topic.clone(), copies));
-        let request = AdminRequest::SetCopies(topics.collect());
-        self.ask(request).await;
         let node = members[self.random.below(members.len() as u64) as usize];
+        let copies = (members.len() - 1) as u16;
+        let internal = self.internal_topics_above(copies);
+        if !internal.is_empty() {
+            // Else the cluster gives these topics their copies back at once.
+            let state = NodeState::Draining;
+            self.ask(AdminRequest::SetNodeState { node, state }).await;
+        }
+        let topics = self.topics.iter().cloned().chain(internal);
+        let request = AdminRequest::SetCopies(topics.map(|topic| (topic, copies)).collect());
+        self.ask(request).await;
         let state = NodeState::Leaving;
         self.ask(AdminRequest::SetNodeState { node, state }).await;
+    }
+
+    /// The internal topics that have more copies, as far as any node has heard.
+    fn internal_topics_above(&self, copies: u16) -> Vec<String> {
+        let has_more = |image: &Image, name: &str| {
+            let topic = image.topic_named(name);
+            let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions());
+            partitions.any(|partition| partition.wished().len() > usize::from(copies))
+        };
+        let names = [Kind::Groups, Kind::Transactions, Kind::ShareState].map(Kind::topic);
+        let names = names.into_iter().filter(|name| {
+            let mut brokers = self.nodes.iter().filter_map(|node| node.broker(0));
+            brokers.any(|broker| broker.image(|image| has_more(image, name)))
+        });
+        names.map(str::to_owned).collect()
     }
 
     /// A blank machine is started, if there is one.

@@ -59,6 +59,11 @@ impl Way {
     pub(super) fn attach(&self) {
         self.peers.attach(self.ear.clone());
     }
+
+    /// No other node is heard any more.
+    pub(super) async fn close(&self) {
+        self.peers.close().await;
+    }
 }
 
 /// Nodes are the first hosts, and the first host has the address 10.0.0.1.

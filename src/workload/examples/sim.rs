@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use corelog_workload::{cluster, compact, log, seeds};
 
-const USAGE: &str = "usage: sim [--workload log|moved|compact|one|three|five|written|rotten|members] [--seeds N] [--seed FIRST]";
+const USAGE: &str = "usage: sim [--workload log|moved|compact|one|three|five|written|rotten|members|absence] [--seeds N] [--seed FIRST]";
 
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
@@ -82,6 +82,7 @@ fn arguments() -> Option<Arguments> {
     }
     let known = [
         "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members",
+        "absence",
     ];
     known.contains(&found.workload.as_str()).then_some(found)
 }
@@ -120,6 +121,7 @@ fn main() -> ExitCode {
             add((report.power_losses, report.kills, report.acknowledged));
             format!("{report:?}")
         }
+        "absence" => format!("whole after {:?}", cluster::absence(seed)),
         _ => {
             let setting = match name {
                 "written" => cluster::Setting::written(seed),

@@ -36,6 +36,8 @@ fn check_cluster(name: &str, nodes: usize) {
     assert!(sum(|r| u64::from(r.harm.power_losses)) > SEEDS / 2);
     assert!(sum(|r| u64::from(r.harm.cuts)) > SEEDS / 10);
     assert!(sum(|r| u64::from(r.harm.pauses)) > SEEDS / 10);
+    assert!(sum(|r| u64::from(r.harm.stops)) > SEEDS / 10);
+    assert!(sum(|r| r.transactions as u64) > SEEDS);
     assert!(sum(|r| r.epochs as u64) > 4 * SEEDS, "leaders change");
     // A lone node has nobody to wait for: the run ends before it compacts anything.
     assert!(nodes == 1 || sum(|r| r.passes) > SEEDS);
@@ -193,4 +195,11 @@ fn a_cluster_is_whole_soon_after_a_cut() {
     let longest = longest.iter().map(|(_, longest)| *longest).max();
     let longest = longest.expect("there are seeds");
     assert!(longest < Duration::from_secs(3), "{longest:?}");
+}
+
+/// The others have let their logs go on without it. It gets what there is, leads, and knows the producers.
+#[test]
+fn a_node_comes_back_after_the_start_of_the_log_has_passed_it() {
+    let (_, failures) = seeds("absence", 0..4, FAILURES_MAX, cluster::absence);
+    assert_eq!(failures, []);
 }

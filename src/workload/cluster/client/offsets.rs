@@ -126,16 +126,20 @@ impl Offsets {
     /// If one has another offset than it may have.
     pub(super) async fn check(&mut self, shop: &Shop, random: &mut Random) {
         for key in shop.all_keys() {
-            let found = self.fetch(shop, key, random).await;
-            let possible = self.possible(key).clone();
-            assert!(
-                possible.contains(&found),
-                "{}: {found} is committed for {key:?}, which may have {possible:?}",
-                self.group
-            );
-            // Nobody is told what can change back.
-            *self.possible(key) = BTreeSet::from([found]);
+            self.check_one(shop, key, random).await;
         }
+    }
+
+    async fn check_one(&mut self, shop: &Shop, key: Key, random: &mut Random) {
+        let found = self.fetch(shop, key, random).await;
+        let possible = self.possible(key).clone();
+        assert!(
+            possible.contains(&found),
+            "{}: {found} is committed for {key:?}, which may have {possible:?}",
+            self.group
+        );
+        // Nobody is told what can change back.
+        *self.possible(key) = BTreeSet::from([found]);
     }
 
     async fn fetch(&self, shop: &Shop, key: Key, random: &mut Random) -> i64 {
@@ -182,6 +186,9 @@ pub(in crate::cluster) async fn commit(shop: Shop, process: Process, mut random:
         offsets.commit(&shop, key, &mut random).await;
         if random.chance(100) {
             offsets.check(&shop, &mut random).await;
+        } else if random.chance(500) {
+            // A coordinator that was replaced a moment ago would lack just this one.
+            offsets.check_one(&shop, key, &mut random).await;
         }
         shop.rest(&mut random).await;
     }

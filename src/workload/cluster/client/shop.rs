@@ -51,12 +51,12 @@ pub(super) fn is_passing(error: Error) -> bool {
 }
 
 impl Shop {
-    pub(super) fn invoke(&self, process: Process, action: Action) -> OperationId {
+    pub(in crate::cluster) fn invoke(&self, process: Process, action: Action) -> OperationId {
         let now = self.rt.now();
         self.history.with(|h| h.invoke(now, process, action))
     }
 
-    pub(super) fn complete(&self, id: OperationId, outcome: Outcome) {
+    pub(in crate::cluster) fn complete(&self, id: OperationId, outcome: Outcome) {
         let now = self.rt.now();
         self.history.with(|h| h.complete(now, id, outcome));
     }
@@ -81,6 +81,14 @@ impl Shop {
         self.nodes[random.below(self.nodes.len() as u64) as usize].clone()
     }
 
+    /// A client that is refused a connection tries the next node at once.
+    fn serving_node(&self, random: &mut Random) -> Node {
+        let first = random.below(self.nodes.len() as u64) as usize;
+        let mut all = self.nodes[first..].iter().chain(&self.nodes[..first]);
+        let found = all.find(|node| node.is_serving());
+        found.unwrap_or(&self.nodes[first]).clone()
+    }
+
     pub(super) fn any_key(&self, random: &mut Random) -> Key {
         Key(random.below(self.keys.len() as u64) as u32)
     }
@@ -98,7 +106,7 @@ impl Shop {
         found.cloned().unwrap_or(any)
     }
 
-    pub(super) fn values(&self, count: u64) -> Vec<Value> {
+    pub(in crate::cluster) fn values(&self, count: u64) -> Vec<Value> {
         self.next_value.with(|next| {
             let first = *next;
             *next += count;
@@ -113,7 +121,7 @@ impl Shop {
         })
     }
 
-    pub(super) fn is_compacted(&self, key: Key) -> bool {
+    pub(in crate::cluster) fn is_compacted(&self, key: Key) -> bool {
         self.topics[key.0 as usize].is_compacted
     }
 
@@ -192,7 +200,7 @@ impl Shop {
         request: Request,
         random: &mut Random,
     ) -> Result<Reply, Error> {
-        let any = self.any_node(random);
+        let any = self.serving_node(random);
         let of = of.to_owned();
         let key = of.clone();
         let find = |broker: Handle| async move { broker.coordinator(kind, &key).await };
@@ -201,6 +209,9 @@ impl Shop {
         let node = self.nodes.iter().find(|node| Some(node.id) == leader);
         let ask =
             |broker: Handle| async move { broker.coordinate(kind, &of, request, PATIENCE).await };
+        // A client remembers its coordinator, and so it may ask a node that was replaced.
+        let is_outdated = self.nodes.len() > 1 && random.chance(100);
+        let node = if is_outdated { Some(&any) } else { node };
         let node = node.ok_or(Error::NotCoordinator)?;
         let told = node.call(&self.rt, PATIENCE, ask).await;
         told.unwrap_or(Err(Error::TimedOut))
