@@ -3,7 +3,9 @@
 //! Property: the history has no anomaly ([`corelog_sim::checker`]), no two nodes lead a partition in one
 //! epoch, and once everything is healed, every partition takes and gives records again.
 
+mod absence;
 mod client;
+mod crowd;
 mod cut;
 mod hang;
 mod judgement;
@@ -16,9 +18,11 @@ mod passing;
 mod pause;
 mod repair;
 mod steady;
+mod stop;
 mod topics;
 mod way;
 
+pub use absence::absence;
 pub use cut::cut;
 pub use hang::hang;
 pub use life::{Changed, Report, Setting, run};

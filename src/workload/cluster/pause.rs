@@ -49,7 +49,7 @@ pub fn pause(seed: u64, loss: Loss) -> Felt {
 async fn lose(cluster: &Cluster, node: &Node, loss: Loss) {
     let rt = &cluster.rt;
     match loss {
-        Loss::Restart => node.stop(rt).await,
+        Loss::Restart => assert!(node.stop(rt).await),
         Loss::Kill => {
             node.mark_down();
             node.host.kill();

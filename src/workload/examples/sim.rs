@@ -9,8 +9,8 @@ use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
 /// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 9] = [
-    "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members",
+const CHECKED: [&str; 10] = [
+    "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members", "absence",
 ];
 /// They give figures, of which the tests say how large they may be.
 const MEASURED: [&str; 8] = [
@@ -144,6 +144,7 @@ fn main() -> ExitCode {
             add((report.power_losses, report.kills, report.acknowledged));
             format!("{report:?}")
         }
+        "absence" => format!("whole after {:?}", cluster::absence(seed)),
         _ => {
             let setting = match name {
                 "written" => cluster::Setting::written(seed),
