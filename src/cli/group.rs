@@ -14,7 +14,7 @@ use super::common::{
     Common, EXIT_PARTIAL, EXIT_REFUSED, Failure, led, outcomes, print, print_json, run, table,
     topics_named,
 };
-use super::listing::Listing;
+use super::listing::GROUPS;
 use super::start::{Place, parse_place};
 
 /// List, describe, move and delete consumer groups.
@@ -118,9 +118,16 @@ impl Group {
 impl List {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let mut listing = Listing::of(&client).await?;
-        self.print(std::mem::take(&mut listing.groups))?;
-        listing.check_whole(&client)
+        let list = async || client.list_known_groups().await;
+        let ((groups, failed), whole) = GROUPS.ask(&client, list).await?;
+        self.print(groups)?;
+        let answered = client.known().brokers.len().saturating_sub(failed.len());
+        let failed = failed.into_iter().map(|(broker, error)| {
+            let name = format!("broker {} at {}", broker.node, broker.address());
+            (name, error)
+        });
+        outcomes(answered, &failed.collect::<Vec<_>>(), "list the groups of")?;
+        whole
     }
 
     fn print(&self, groups: Vec<ListedGroup>) -> Result<(), Failure> {

@@ -1,82 +1,82 @@
-//! The list of all groups, and whether it is whole.
+//! Lists of groups and of transactions, and whether they are whole.
 //!
-//! A broker lists the groups of those partitions of `__consumer_offsets` that it leads. So while a partition elects,
-//! its groups are in no broker's list, and no broker says that something is missing.
+//! A broker lists what is in those partitions of an internal topic that it leads. So while a partition elects, its
+//! groups or transactions are in no broker's list, and no broker says that something is missing.
 
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, NodeId};
-use corelog_client::{Broker, Client, Error, ListedGroup, TopicFilter};
+use corelog_client::{Client, Error, TopicFilter};
 use tokio::time::{Instant, sleep};
 
-use super::common::{EXIT_PARTIAL, Failure, LEADERS_WAIT, outcomes};
+use super::common::{EXIT_PARTIAL, Failure, LEADERS_WAIT};
 use super::health::first_named;
 
-const OFFSETS: &str = "__consumer_offsets";
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-pub(super) struct Listing {
-    pub(super) groups: Vec<ListedGroup>,
-    /// Brokers that could not be asked.
-    failed: Vec<(Broker, Error)>,
-    /// Partitions that had no leader, or got another one while the brokers were asked.
-    unled: Vec<String>,
+/// What is listed, and the topic of its coordinators.
+#[derive(Clone, Copy)]
+pub(super) struct Listed {
+    what: &'static str,
+    topic: &'static str,
 }
 
-impl Listing {
-    /// Asks all brokers, and again while leaders change.
-    pub(super) async fn of(client: &Client) -> Result<Self, Error> {
+pub(super) const GROUPS: Listed = Listed {
+    what: "groups",
+    topic: "__consumer_offsets",
+};
+pub(super) const TRANSACTIONS: Listed = Listed {
+    what: "transactions",
+    topic: "__transaction_state",
+};
+
+impl Listed {
+    /// Asks for the list, and again while leaders change. Beside the last answer comes why it may lack something.
+    pub(super) async fn ask<T>(
+        self,
+        client: &Client,
+        list: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<(T, Result<(), Failure>), Error> {
         let mut until = None;
         loop {
-            let before = leaders(client).await?;
-            let (groups, failed) = client.list_known_groups().await?;
-            let after = leaders(client).await?;
+            let before = self.leaders(client).await?;
+            let listed = list().await?;
+            let after = self.leaders(client).await?;
             let unled = after.iter().enumerate();
             let unled = unled.filter(|(at, now)| now.is_none() || before.get(*at) != Some(now));
-            let unled: Vec<String> = unled.map(|(at, _)| format!("{OFFSETS}-{at}")).collect();
+            let unled: Vec<String> = unled
+                .map(|(at, _)| format!("{}-{at}", self.topic))
+                .collect();
+            if unled.is_empty() {
+                return Ok((listed, Ok(())));
+            }
             // From the first answer on, which may itself have waited for a broker that hangs.
-            let until = *until.get_or_insert_with(|| Instant::now() + LEADERS_WAIT);
-            if unled.is_empty() || !failed.is_empty() || Instant::now() > until {
-                return Ok(Self {
-                    groups,
-                    failed,
-                    unled,
-                });
+            if Instant::now() > *until.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
+                return Ok((listed, Err(self.missing(&unled))));
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Fails if groups may be missing, and says why.
-    pub(super) fn check_whole(self, client: &Client) -> Result<(), Failure> {
-        let brokers = client.known().brokers.len();
-        let answered = brokers.saturating_sub(self.failed.len());
-        let failed = self.failed.into_iter().map(|(broker, error)| {
-            let name = format!("broker {} at {}", broker.node, broker.address());
-            (name, error)
-        });
-        outcomes(answered, &failed.collect::<Vec<_>>(), "list the groups of")?;
-        if self.unled.is_empty() {
-            return Ok(());
-        }
-        let unled = first_named(&self.unled, 0);
-        Err(Failure {
+    fn missing(self, unled: &[String]) -> Failure {
+        let (what, unled) = (self.what, first_named(unled, 0));
+        Failure {
             code: EXIT_PARTIAL,
-            message: format!("groups may be missing: nobody leads {unled}"),
+            message: format!("{what} may be missing: nobody leads {unled}"),
             hint: Some("'corelog cluster health' says which nodes can't be reached.".to_owned()),
-        })
+        }
     }
-}
 
-/// By partition; none where no broker leads that can be asked. Empty before the first group is made.
-async fn leaders(client: &Client) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
-    let metadata = client.metadata(TopicFilter::Named(&[OFFSETS])).await?;
-    let topics = metadata.topics.values();
-    let partitions = topics.flat_map(|topic| topic.partitions.values());
-    let leaders = partitions.map(|partition| {
-        let leader = partition.leader?;
-        let is_there = metadata.brokers.contains_key(&leader);
-        is_there.then_some((leader, partition.leader_epoch))
-    });
-    Ok(leaders.collect())
+    /// By partition; none where no broker leads that can be asked. Empty before the topic is made.
+    async fn leaders(self, client: &Client) -> Result<Vec<Option<(NodeId, LeaderEpoch)>>, Error> {
+        let metadata = client.metadata(TopicFilter::Named(&[self.topic])).await?;
+        let topics = metadata.topics.values();
+        let partitions = topics.flat_map(|topic| topic.partitions.values());
+        let leaders = partitions.map(|partition| {
+            let leader = partition.leader?;
+            let is_there = metadata.brokers.contains_key(&leader);
+            is_there.then_some((leader, partition.leader_epoch))
+        });
+        Ok(leaders.collect())
+    }
 }

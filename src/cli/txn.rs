@@ -6,11 +6,13 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_base::{Offset, ProducerId};
 use corelog_client::{
-    Client, DescribedTransaction, Error, PartitionProducer, TopicFilter, TopicPartition,
+    Client, DescribedTransaction, Error, ListedTransaction, PartitionProducer, TopicFilter,
+    TopicPartition,
 };
 use serde_json::json;
 
 use super::common::{Common, Failure, LEADERS_WAIT, outcomes, print, print_json, run, say, table};
+use super::listing::TRANSACTIONS;
 
 /// List, describe and abort transactions.
 #[derive(Args)]
@@ -134,7 +136,11 @@ async fn hanging(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failur
     let open = open(client, topics).await?;
     let producers: BTreeSet<ProducerId> = open.iter().map(|(_, _, p)| p.producer).collect();
     let mut known: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
-    for listed in client.list_transactions(&[]).await? {
+    let list = async || client.list_transactions(&[]).await;
+    let (all, whole) = TRANSACTIONS.ask(client, list).await?;
+    // One that is missing would be taken for hanging, and somebody would abort a part of it.
+    whole?;
+    for listed in all {
         if producers.contains(&listed.producer) {
             let described = client.describe_transaction(&listed.id).await?;
             known.insert(listed.producer, described);
@@ -171,7 +177,13 @@ impl List {
             let found = hanging(&client, &self.topics).await?;
             return self.print_hanging(&found);
         }
-        let listed = client.list_transactions(&self.states).await?;
+        let list = async || client.list_transactions(&self.states).await;
+        let (listed, whole) = TRANSACTIONS.ask(&client, list).await?;
+        self.print(listed)?;
+        whole
+    }
+
+    fn print(&self, listed: Vec<ListedTransaction>) -> Result<(), Failure> {
         if self.common.is_json() {
             let values = listed.iter().map(|transaction| {
                 json!({
