@@ -2,6 +2,7 @@
 //!
 //! Each plan starts from the image, so the next controller goes on where this one has stopped.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use corelog_base::NodeId;
@@ -176,7 +177,10 @@ pub(super) fn take_back(image: &Image, silence: &Silence, node: NodeId) -> Vec<R
         }
         // Other new copies stay: they replace another drained node, or somebody has asked for more copies.
         let new = nodes.iter_mut().filter(|new| !there.contains(new));
-        let Some(spared) = new.min_by_key(|new| !silence.now.contains(new)) else {
+        // In the node's own rack is the one that was chosen in its place.
+        let near = |new: NodeId| image.node(node).map_or(0, |it| hosts.near(it, &[new]));
+        let worth = |new: NodeId| (Reverse(near(new)), !silence.now.contains(&new));
+        let Some(spared) = new.min_by_key(|new| worth(**new)) else {
             continue;
         };
         *spared = node;

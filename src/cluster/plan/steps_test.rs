@@ -270,8 +270,8 @@ fn what_was_placed_by_hand_stays_there() {
     assert!(by_hand.all(|partition| nodes_of(partition) != [NodeId(2)]));
 }
 
-#[test]
-fn racks_are_kept() {
+/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a copy in each.
+fn two_racks() -> Image {
     let mut image = cluster(0);
     for (n, rack) in (0..).zip(["a", "a", "b", "b"]) {
         add(&mut image, n);
@@ -281,9 +281,37 @@ fn racks_are_kept() {
     let mut wanted = spec("t", 12);
     wanted.replication = 2;
     let _ = create(&mut image, id(1), &wanted);
-    let mut drained = image.node(NodeId(0)).unwrap().clone();
+    image
+}
+
+fn drain_in_rack(image: &mut Image, n: i32) {
+    let mut drained = image.node(NodeId(n)).unwrap().clone();
     drained.state = NodeState::Draining;
     let _ = image.apply(&Record::Node(drained));
+}
+
+#[test]
+fn an_undrained_node_takes_the_place_of_the_new_copy_in_its_rack() {
+    for back in [0, 2] {
+        let mut image = two_racks();
+        drain_in_rack(&mut image, 0);
+        drain_in_rack(&mut image, 2);
+        let silence = Silence::default();
+        let records = moves(&image, &silence);
+        let _ = apply(&mut image, &records);
+        let records = take_back(&image, &silence, NodeId(back));
+        let _ = apply(&mut image, &records);
+        for partition in image.topic(id(1)).unwrap().partitions() {
+            let nodes = nodes_of(partition);
+            assert_ne!(nodes[0].0 / 2, nodes[1].0 / 2, "{nodes:?}");
+        }
+    }
+}
+
+#[test]
+fn racks_are_kept() {
+    let mut image = two_racks();
+    drain_in_rack(&mut image, 0);
     settle(&mut image, &Silence::default());
     for partition in image.topic(id(1)).unwrap().partitions() {
         let nodes = nodes_of(partition);
