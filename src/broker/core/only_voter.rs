@@ -9,7 +9,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, LogIndex, Member, NodeId};
+use corelog_base::{GroupId, Member, NodeId, Term};
+use corelog_cluster::NodeState;
 use corelog_consensus::{Forgot, In, Roster, Spec};
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
@@ -32,11 +33,10 @@ const RETRY: Duration = Duration::from_millis(500);
 enum Verdict {
     /// Another copy has a vote, or the damaged copy is not here any more.
     OthersDecide,
-    /// No other copy has a vote, but this node's has every entry that the damaged copy is known to have had.
-    Complete(NodeId),
     /// This node has not said what it has.
     Unknown(NodeId),
-    Alone,
+    /// No other copy has a vote. They have entries up to this term, which the damaged log may have forgotten.
+    Alone(Term),
 }
 
 /// Starts the group's engine, and the job that asks the others.
@@ -76,23 +76,18 @@ pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, found: &RestoredGroup) {
             continue;
         }
         let partition = here.shard.with(|shard| shard.label(group));
-        match ask(here, found).await {
+        match ask(here, group).await {
             Verdict::OthersDecide => break,
-            Verdict::Complete(node) => {
-                tracing::error!(
-                    partition,
-                    "the only copy with a vote is damaged, and the new copy on node {node} has its records: \
-                     an unclean election goes on with that copy"
-                );
-                break;
-            }
-            Verdict::Alone => {
-                here.run(|shard, fx| go_on_alone(shard, found, fx));
+            Verdict::Alone(term) => {
+                let mut found = found.clone();
+                found.hard_state.term = found.hard_state.term.max(term);
+                here.run(|shard, fx| go_on_alone(shard, &found, fx));
                 break;
             }
             Verdict::Unknown(node) if told.replace(node) != Some(node) => tracing::warn!(
                 partition,
-                "this damaged copy is not served until node {node} says whether its copy has a vote"
+                "this damaged copy is not served until node {node} says whether its copy has a vote. If that node is \
+                 lost for good, give it up with `corelog cluster remove {node}`"
             ),
             Verdict::Unknown(_) => {}
         }
@@ -107,45 +102,37 @@ fn place<R: Runtime>(shard: &Shard<R>, group: GroupId) -> Option<Placed> {
     (is_damaged && placed.is_first_alone()).then_some(placed)
 }
 
-async fn ask<R: Runtime>(here: &Rc<Core<R>>, found: &RestoredGroup) -> Verdict {
-    let group = found.group;
+async fn ask<R: Runtime>(here: &Rc<Core<R>>, group: GroupId) -> Verdict {
     let Some(placed) = here.shard.with(|shard| place(shard, group)) else {
         return Verdict::OthersDecide;
     };
-    let mut verdict = Verdict::Alone;
+    let (mut term, mut unknown) = (Term(0), None);
     for Member { node, .. } in placed.others {
-        // A node that was removed never comes back.
-        if here.shard.with(|shard| shard.image.node(node).is_none()) {
-            continue;
-        }
         let core = peers::core_there(here, node, group);
         match peers::ask_node(here, node, core, Question::Remains(group), ANSWER_MAX).await {
             Ok(Answer::Remains(Ok(Some(copy)))) => {
                 if knows_other_voter(&copy, here.node) {
                     return Verdict::OthersDecide;
                 }
-                if copy.last.1 >= last_known(found) {
-                    verdict = Verdict::Complete(node);
-                }
+                term = term.max(copy.last.0);
             }
+            _ if here.shard.with(|shard| is_given_up(shard, node)) => {}
             // A copy that is of no use now may be back after its next start, and have a vote.
-            _ if matches!(verdict, Verdict::Alone) => verdict = Verdict::Unknown(node),
-            _ => {}
+            _ => unknown = unknown.or(Some(node)),
         }
     }
-    verdict
+    unknown.map_or(Verdict::Alone(term), Verdict::Unknown)
+}
+
+/// Somebody has removed the node. It can't leave before this partition's move has ended, and that needs a leader.
+fn is_given_up<R: Runtime>(shard: &Shard<R>, node: NodeId) -> bool {
+    let node = shard.image.node(node);
+    node.is_none_or(|node| node.state == NodeState::Leaving)
 }
 
 fn knows_other_voter(copy: &CopyLeft, node: NodeId) -> bool {
     let mut voters = copy.roster.voters.iter().chain(&copy.roster.before);
     voters.any(|voter| voter.node != node)
-}
-
-/// The last entry that the log had for sure. Of damage without an end, nobody knows whether it has taken any.
-fn last_known(found: &RestoredGroup) -> LogIndex {
-    let lost = found.damage.iter().map(|lost| lost.last);
-    let lost = lost.filter(|last| *last != LogIndex(u64::MAX));
-    lost.fold(found.last().index, LogIndex::max)
 }
 
 /// The copy leaves its group, and comes up as a lone one.

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use corelog_base::{GroupId, LogIndex, NodeId, Offset, PartitionIndex, Term};
-use corelog_cluster::{LEVELS, Node, Partition, Record, TopicCreated};
+use corelog_base::{GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, Term};
+use corelog_cluster::{LEVELS, Node, NodeState, Partition, Record, TopicCreated};
 use corelog_consensus::Roster;
 use corelog_coordinator::Kind;
 use corelog_log::DamagedRange;
@@ -20,6 +20,8 @@ const KEY: PartitionKey = PartitionKey {
 };
 /// The last entry that the damaged copy had.
 const LAST: u64 = 9;
+/// Of the learners' entries. The damaged copy has lost its record of it.
+const TERM: Term = Term(2);
 
 /// What another node says of its copy.
 type Says = fn(NodeId) -> Option<Answer>;
@@ -74,7 +76,7 @@ fn start(bench: &Bench, name: &str, learners: Option<&[i32]>) {
 fn copy(node: NodeId, last: u64, voters: &[i32]) -> Option<Answer> {
     Some(Answer::Remains(Ok(Some(CopyLeft {
         replica: member(node.0),
-        last: (Term(1), LogIndex(last)),
+        last: (TERM, LogIndex(last)),
         offsets: Offset(0)..Offset(1),
         is_whole: true,
         roster: Roster {
@@ -136,10 +138,34 @@ fn a_damaged_copy_does_not_lead_where_others_have_got_a_vote() {
     check_start(|node| copy(node, 2, &[1, 2, 3]), (false, None));
 }
 
+/// No election could take that learner while the damaged copy's node runs.
 #[test]
-fn a_learner_that_lacks_nothing_may_take_over() {
+fn a_damaged_journal_is_read_only_also_beside_a_learner_that_lacks_nothing() {
     let says: Says = |node| copy(node, if node == NodeId(3) { LAST } else { 2 }, &[1]);
-    check_start(says, (false, Some(3)));
+    check_start(says, (true, None));
+}
+
+#[test]
+fn a_node_that_is_given_up_is_not_waited_for() {
+    check(3, |bench| async move {
+        start(&bench, "t", None);
+        let says: Says = |node| copy(node, 2, &[1]).filter(|_| node == NodeId(2));
+        answer_for_a_while(&bench, says).await;
+        let broker = Broker(bench.here.clone());
+        assert_eq!(broker.leadership(KEY).leader, None);
+        let leaves = Node {
+            state: NodeState::Leaving,
+            ..broker.image(|image| image.node(NodeId(3)).unwrap().clone())
+        };
+        bench.hear([Fresh::Records(vec![Record::Node(leaves)])]);
+        answer_for_a_while(&bench, says).await;
+        let known = broker.leadership(KEY);
+        // Nodes that know the learners' term would not believe a leader of an earlier one.
+        assert_eq!(
+            (known.leader, known.epoch),
+            (Some(NODE), LeaderEpoch::of(TERM))
+        );
+    });
 }
 
 #[test]

@@ -95,7 +95,10 @@ fn large_batches_do_not_overrun_the_window_by_much() {
         may_wait: false,
         ..way(2)
     };
-    assert_eq!(Reads::new(windows, needed, 100).send(windows, 1 << 20), 6 + 3);
+    assert_eq!(
+        Reads::new(windows, needed, 100).send(windows, 1 << 20),
+        6 + 3
+    );
 }
 
 #[test]
