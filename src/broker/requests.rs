@@ -129,8 +129,12 @@ fn coordinate<R: Runtime>(
         let refusal = Err(corelog_coordinator::Error::ProducerFenced);
         return fx.reply(answer, Reply::Coordinated(refusal));
     }
+    let is_confirmed = request.only_reads() || shard.is_confirmed(group);
     let asked = shard.with_coordinator(group, fx, |hosted, cx| {
         hosted.ask(request, answer, room, cx);
+        if !is_confirmed {
+            hosted.take_back_unstored();
+        }
     });
     if asked.is_none() {
         let refusal = Err(corelog_coordinator::Error::NotCoordinator);

@@ -152,6 +152,19 @@ impl Hosted {
         cx.fx.reply(answer, Reply::Coordinated(Err(refusal)));
     }
 
+    /// Another node may have taken over. An answer that waits for a commit never leaves then, but one that waits for
+    /// nothing would: a producer would hear that it is fenced, or that its transaction is committed, because that was
+    /// true of an earlier one. So these askers are sent to look for the coordinator again.
+    pub(crate) fn take_back_unstored(&mut self) {
+        for (after, waiting) in &mut self.waiting {
+            if *after <= self.committed
+                && let Waiting::Answer(_, reply) = waiting
+            {
+                *reply = Err(Refusal::NotCoordinator);
+            }
+        }
+    }
+
     /// One that loads takes no step: it does not know yet what it would decide on.
     pub(crate) fn step(&mut self, event: Event, cx: &mut Cx<'_>) {
         if !self.is_loading {

@@ -23,6 +23,8 @@ mod moves;
 mod pace;
 pub(crate) mod peers;
 mod pending;
+#[cfg(test)]
+mod replaced_test;
 mod rescue;
 mod scatter;
 mod start;

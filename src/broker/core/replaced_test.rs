@@ -1,0 +1,63 @@
+//! A coordinator whose place another node may have taken.
+
+use std::time::Duration;
+
+use corelog_base::{NodeId, ProducerId};
+use corelog_consensus::{Consensus, In, Restored};
+use corelog_coordinator::transactions::{End, Init, Protocol, Reply, Request};
+use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
+use corelog_rt::{Runtime, oneshot};
+
+use super::testing::check;
+use crate::Broker;
+
+const STEP: Duration = Duration::from_millis(10);
+
+/// The next coordinator may have given the producer a new epoch, or have opened a transaction for it.
+#[test]
+fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.raise(Kind::Transactions.topic());
+        let (rt, restored) = (&bench.here.rt, Restored::default());
+        let mut peer = Consensus::new(2, NodeId(2));
+        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        let mut follow = async |steps| {
+            for _ in 0..steps {
+                bench.answer_as(&mut peer);
+                rt.sleep(STEP).await;
+            }
+        };
+        let ask = |request| {
+            let (broker, (tx, rx)) = (Broker(bench.here.clone()), oneshot());
+            rt.spawn(async move {
+                let asked = broker.coordinate_at(key, Asked::Transaction(request), 20 * STEP);
+                assert!(tx.send(asked.await).is_ok());
+            });
+            rx
+        };
+        follow(1_000).await;
+        let told = ask(Request::Init(Init {
+            id: "t".into(),
+            timeout_ms: 1_000,
+            current: None,
+            fresh: ProducerId(1),
+        }));
+        follow(20).await;
+        let Some(Ok(Answer::Transaction(Reply::Producer(mut producer)))) = told.await else {
+            panic!("a coordinator that is followed gives out the id");
+        };
+        producer.epoch.0 += 1;
+        let end = Request::End(End {
+            id: "t".into(),
+            producer,
+            protocol: Protocol::Classic,
+            committed: true,
+            fresh: None,
+        });
+        assert_eq!(ask(end.clone()).await, Some(Err(Error::ProducerFenced)));
+        rt.sleep(Duration::from_millis(450)).await;
+        let leader = Broker(bench.here.clone()).leadership(key).leader;
+        assert_eq!(leader, Some(NodeId(1)));
+        assert_eq!(ask(end).await, Some(Err(Error::NotCoordinator)));
+    });
+}
