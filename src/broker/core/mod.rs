@@ -25,6 +25,8 @@ mod only_voter;
 mod pace;
 pub(crate) mod peers;
 mod pending;
+#[cfg(test)]
+mod replaced_test;
 mod rescue;
 mod scatter;
 mod start;
