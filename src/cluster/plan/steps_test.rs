@@ -17,7 +17,8 @@ fn add(image: &mut Image, n: i32) {
 }
 
 fn set_state(image: &mut Image, n: i32, state: NodeState) {
-    let node = Node { state, ..node(n) };
+    let mut node = image.node(NodeId(n)).unwrap().clone();
+    node.state = state;
     let _ = image.apply(&Record::Node(node));
 }
 
@@ -284,18 +285,12 @@ fn two_racks() -> Image {
     image
 }
 
-fn drain_in_rack(image: &mut Image, n: i32) {
-    let mut drained = image.node(NodeId(n)).unwrap().clone();
-    drained.state = NodeState::Draining;
-    let _ = image.apply(&Record::Node(drained));
-}
-
 #[test]
 fn an_undrained_node_takes_the_place_of_the_new_copy_in_its_rack() {
     for back in [0, 2] {
         let mut image = two_racks();
-        drain_in_rack(&mut image, 0);
-        drain_in_rack(&mut image, 2);
+        set_state(&mut image, 0, NodeState::Draining);
+        set_state(&mut image, 2, NodeState::Draining);
         let silence = Silence::default();
         let records = moves(&image, &silence);
         let _ = apply(&mut image, &records);
@@ -311,7 +306,7 @@ fn an_undrained_node_takes_the_place_of_the_new_copy_in_its_rack() {
 #[test]
 fn racks_are_kept() {
     let mut image = two_racks();
-    drain_in_rack(&mut image, 0);
+    set_state(&mut image, 0, NodeState::Draining);
     settle(&mut image, &Silence::default());
     for partition in image.topic(id(1)).unwrap().partitions() {
         let nodes = nodes_of(partition);
