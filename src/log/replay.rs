@@ -116,10 +116,11 @@ impl Replayed {
     /// Whether another term follows an entry of the frame `sequence`, or stands in its place, behind an unknown frame.
     /// A log that has an entry has all earlier ones of the same term. So the same term vouches for the entry.
     fn may_be_replaced(&self, entry: &Entry, sequence: u64, unknown: &BTreeSet<u64>) -> bool {
-        let next = match self.slots.get(&entry.index.next()) {
-            Some((at, Slot::Entry(next, _))) => Some((*at, next.term)),
-            _ => None,
-        };
+        let mut behind = self.slots.range(entry.index.next()..);
+        let next = behind.find_map(|(_, (at, slot))| match slot {
+            Slot::Entry(next, _) => Some((*at, next.term)),
+            Slot::Lost { .. } => None,
+        });
         let said = self.ends.get(&entry.index).copied();
         let others = next.into_iter().chain(said);
         let others = others.filter(|(_, term)| *term != entry.term);

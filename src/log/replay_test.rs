@@ -205,6 +205,11 @@ fn entries_that_a_lost_frame_may_have_replaced_are_damaged() {
         around_a_lost_frame(vec![record_in_term_2(3)]),
         (vec![], vec![(1, 3)]),
     );
+    // The lost frame had one more entry than it replaced.
+    check(
+        around_a_lost_frame(vec![entry(5, 2), record_in_term_2(5)]),
+        (vec![(5, 2, 3)], vec![(1, 4)]),
+    );
 }
 
 #[test]
