@@ -9,8 +9,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Member, NodeId, Term};
-use corelog_cluster::NodeState;
+use corelog_base::{GroupId, LogIndex, Member, NodeId, Term};
 use corelog_consensus::{Forgot, In, Roster, Spec};
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
@@ -30,9 +29,13 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// What follows from the answers of the other copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     /// Another copy has a vote, or the damaged copy is not here any more.
     OthersDecide,
+    /// No other copy has a vote, but this node's has all entries of a coordinator's partition. The new log of a lone
+    /// copy would replace them with the sound ones.
+    Complete(NodeId),
     /// This node has not said what it has.
     Unknown(NodeId),
     /// No other copy has a vote. They have entries up to this term, which the damaged log may have forgotten.
@@ -76,7 +79,9 @@ pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, found: &RestoredGroup) {
             continue;
         }
         let partition = here.shard.with(|shard| shard.label(group));
-        match ask(here, group).await {
+        let verdict = ask(here, found).await;
+        let is_new = told.replace(verdict) != Some(verdict);
+        match verdict {
             Verdict::OthersDecide => break,
             Verdict::Alone(term) => {
                 let mut found = found.clone();
@@ -84,12 +89,16 @@ pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, found: &RestoredGroup) {
                 here.run(|shard, fx| go_on_alone(shard, &found, fx));
                 break;
             }
-            Verdict::Unknown(node) if told.replace(node) != Some(node) => tracing::warn!(
+            Verdict::Complete(node) if is_new => tracing::error!(
                 partition,
-                "this damaged copy is not served until node {node} says whether its copy has a vote. If that node is \
-                 lost for good, give it up with `corelog cluster remove {node}`"
+                "the only copy with a vote is damaged, and the new copy on node {node} has its records: stop \
+                 this node, and go on with that copy by an unclean election"
             ),
-            Verdict::Unknown(_) => {}
+            Verdict::Unknown(node) if is_new => tracing::warn!(
+                partition,
+                "this damaged copy is not served until node {node} says whether its copy has a vote"
+            ),
+            Verdict::Complete(_) | Verdict::Unknown(_) => {}
         }
     }
     here.shard.with(|shard| shard.boot.unsure.remove(&group));
@@ -102,11 +111,15 @@ fn place<R: Runtime>(shard: &Shard<R>, group: GroupId) -> Option<Placed> {
     (is_damaged && placed.is_first_alone()).then_some(placed)
 }
 
-async fn ask<R: Runtime>(here: &Rc<Core<R>>, group: GroupId) -> Verdict {
+async fn ask<R: Runtime>(here: &Rc<Core<R>>, found: &RestoredGroup) -> Verdict {
+    let group = found.group;
     let Some(placed) = here.shard.with(|shard| place(shard, group)) else {
         return Verdict::OthersDecide;
     };
-    let (mut term, mut unknown) = (Term(0), None);
+    let is_internal = here
+        .shard
+        .with(|shard| steps::is_internal_partition(shard, group));
+    let (mut term, mut unknown, mut complete) = (Term(0), None, None);
     for Member { node, .. } in placed.others {
         let core = peers::core_there(here, node, group);
         match peers::ask_node(here, node, core, Question::Remains(group), ANSWER_MAX).await {
@@ -115,19 +128,24 @@ async fn ask<R: Runtime>(here: &Rc<Core<R>>, group: GroupId) -> Verdict {
                     return Verdict::OthersDecide;
                 }
                 term = term.max(copy.last.0);
+                if is_internal && copy.last.1 >= last_known(found) {
+                    complete = Some(Verdict::Complete(node));
+                }
             }
-            _ if here.shard.with(|shard| is_given_up(shard, node)) => {}
+            // A node that was removed never comes back. One that is only leaving may.
+            _ if here.shard.with(|shard| shard.image.node(node).is_none()) => {}
             // A copy that is of no use now may be back after its next start, and have a vote.
-            _ => unknown = unknown.or(Some(node)),
+            _ => unknown = unknown.or(Some(Verdict::Unknown(node))),
         }
     }
-    unknown.map_or(Verdict::Alone(term), Verdict::Unknown)
+    unknown.or(complete).unwrap_or(Verdict::Alone(term))
 }
 
-/// Somebody has removed the node. It can't leave before this partition's move has ended, and that needs a leader.
-fn is_given_up<R: Runtime>(shard: &Shard<R>, node: NodeId) -> bool {
-    let node = shard.image.node(node);
-    node.is_none_or(|node| node.state == NodeState::Leaving)
+/// The last entry that the log had for sure. Of damage without an end, nobody knows whether it has taken any.
+fn last_known(found: &RestoredGroup) -> LogIndex {
+    let lost = found.damage.iter().map(|lost| lost.last);
+    let lost = lost.filter(|last| *last != LogIndex(u64::MAX));
+    lost.fold(found.last().index, LogIndex::max)
 }
 
 fn knows_other_voter(copy: &CopyLeft, node: NodeId) -> bool {

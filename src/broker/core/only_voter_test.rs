@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, Term};
-use corelog_cluster::{LEVELS, Node, NodeState, Partition, Record, TopicCreated};
+use corelog_cluster::{LEVELS, Node, Partition, Record, TopicCreated};
 use corelog_consensus::Roster;
 use corelog_coordinator::Kind;
 use corelog_log::DamagedRange;
@@ -145,26 +145,26 @@ fn a_damaged_journal_is_read_only_also_beside_a_learner_that_lacks_nothing() {
     check_start(says, (true, None));
 }
 
+/// Nodes that know the learners' term would not believe a leader of an earlier one.
 #[test]
-fn a_node_that_is_given_up_is_not_waited_for() {
+fn it_leads_in_the_term_that_its_learners_know() {
     check(3, |bench| async move {
         start(&bench, "t", None);
-        let says: Says = |node| copy(node, 2, &[1]).filter(|_| node == NodeId(2));
-        answer_for_a_while(&bench, says).await;
-        let broker = Broker(bench.here.clone());
-        assert_eq!(broker.leadership(KEY).leader, None);
-        let leaves = Node {
-            state: NodeState::Leaving,
-            ..broker.image(|image| image.node(NodeId(3)).unwrap().clone())
-        };
-        bench.hear([Fresh::Records(vec![Record::Node(leaves)])]);
-        answer_for_a_while(&bench, says).await;
-        let known = broker.leadership(KEY);
-        // Nodes that know the learners' term would not believe a leader of an earlier one.
+        answer_for_a_while(&bench, |node| copy(node, 2, &[1])).await;
+        let known = Broker(bench.here.clone()).leadership(KEY);
         assert_eq!(
             (known.leader, known.epoch),
             (Some(NODE), LeaderEpoch::of(TERM))
         );
+    });
+}
+
+#[test]
+fn no_new_log_of_a_coordinator_replaces_a_learner_that_lacks_nothing() {
+    check(3, |bench| async move {
+        start(&bench, Kind::Groups.topic(), None);
+        answer_for_a_while(&bench, |node| copy(node, LAST, &[1])).await;
+        assert_eq!(Broker(bench.here.clone()).leadership(KEY).leader, None);
     });
 }
 

@@ -320,7 +320,7 @@ pub(super) fn tell_damage<R: Runtime>(shard: &mut Shard<R>, group: GroupId, rang
 }
 
 /// A partition of which the broker itself lives.
-fn is_internal_partition<R: Runtime>(shard: &Shard<R>, id: GroupId) -> bool {
+pub(super) fn is_internal_partition<R: Runtime>(shard: &Shard<R>, id: GroupId) -> bool {
     shard.replicas.get(&id).is_some_and(|replica| {
         let topic = shard.image.topic(replica.assigned.key.topic);
         topic.is_none_or(|topic| is_internal(&topic.name))
