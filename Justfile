@@ -29,7 +29,7 @@ fix:
 ci:
     .ci/run
 
-# Seeds of the simulator: just sim --workload log|moved|compact|one|three|five|written|rotten|members --seeds 1000 --seed 7
+# Seeds of the simulator, whose workloads --help names: just sim --workload members --seeds 1000 --seed 7
 sim *ARGUMENTS:
     cargo run --release -p corelog-workload --example sim -- {{ARGUMENTS}}
 
