@@ -109,6 +109,11 @@ impl PeerMessage {
         brings.then_some(LogIndex(self.raft.index))
     }
 
+    /// What is left is an append that its leader could have sent.
+    pub fn drop_entries(&mut self) {
+        self.raft.entries.clear();
+    }
+
     /// The replica id that it is for.
     pub fn to(&self) -> u64 {
         self.raft.to

@@ -161,19 +161,20 @@ impl<R: Runtime> Core<R> {
         }
     }
 
-    /// For a group of this core. Entries that find no memory are as good as lost on their way: the leader goes on
-    /// with heartbeats, and sends them again.
-    /// Where the log takes nothing any more, they would pile up.
-    fn hear_peer(self: &Rc<Self>, message: PeerMessage) {
+    /// For a group of this core. Entries that find no memory are left out, and the leader sends them again. The rest
+    /// of their message is answered: only then does the leader learn where this log ends and say what is committed,
+    /// and only committed entries leave the memory. Where the log takes nothing any more, entries would pile up.
+    fn hear_peer(self: &Rc<Self>, mut message: PeerMessage) {
         let group = message.group();
         let after = message.appends_after();
         if after.is_some() && self.shard.with(|shard| shard.has_refused(group)) == Some(false) {
             return;
         }
         let after = after.filter(|_| group != GroupId::METADATA);
-        if after.is_none_or(|after| self.log.may_follow(group, after)) {
-            self.run(|_, fx| fx.inputs.push(In::Peer(message)));
+        if after.is_some_and(|after| !self.log.may_follow(group, after)) {
+            message.drop_entries();
         }
+        self.run(|_, fx| fx.inputs.push(In::Peer(message)));
     }
 
     /// One step of the shard, then its effects.

@@ -178,6 +178,13 @@ fn a_seed_replays_identically() {
     twice(&|seed| cluster::run(seed, &members).trace_hash);
 }
 
+/// Its journal has more than a follower's memory may hold, and it doesn't know that any of it is committed.
+#[test]
+fn a_node_that_starts_with_its_memory_full_catches_up() {
+    let report = cluster::run(1150, &cluster::Setting::rotten());
+    assert!(report.harm.power_losses > 0);
+}
+
 /// A majority of flushed copies is enough, also where the disk that hangs is the leader's.
 #[test]
 fn a_disk_that_hangs_holds_up_nobody() {
