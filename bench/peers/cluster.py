@@ -234,7 +234,9 @@ def grow(options):
                 node.spawn()
             for node in blank:
                 node.wait_until_ready()
-            cluster.do("topic", "alter", "filled", "--replicas", "3")
+            # The controller looks once a second which nodes can be reached.
+            alter = ["topic", "alter", "filled", "--replicas", "3"]
+            cluster.wait(lambda: cluster.ask(*alter)[0] == 0, "giving no copies")
             cluster.wait(lambda: cluster.has_copies("filled") and cluster.is_healthy(), "not whole")
 
         yield from felt(cluster, options, "one node becomes three", join)
