@@ -48,8 +48,9 @@ pub use plan::{
     plan_survive, repeated,
 };
 pub use record::{
-    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVELS, ListenerAddress, MoveReason,
-    Moving, Node, NodeState, Partition, Record, Snapshot, TopicCreated,
+    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_OF_SAFETY_RULES, LEVELS,
+    ListenerAddress, MoveReason, Moving, Node, NodeState, Partition, Record, Snapshot,
+    TopicCreated,
 };
 pub use settings::{
     BrokerSettings, Cleanup, Compaction, Compression, Durability, GroupLimits, TopicSettings,

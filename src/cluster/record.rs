@@ -62,14 +62,17 @@ pub enum Record {
 /// writes follows from the level that it has reached: see [`Image::level`](crate::Image::level).
 ///
 /// Level 1 had clusters of one node only. From level 3 on, nodes join and leave, and partitions move. Level 4 is the
-/// first that a cluster only reaches when somebody finalizes it.
-pub const LEVEL: u16 = 4;
+/// first that a cluster only reaches when somebody finalizes it. Level 5 came with version 0.2.0.
+pub const LEVEL: u16 = 5;
 
 /// From this level on, nodes join and leave, and partitions move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
 
 /// From this level on, programs know that a partition can go on with one of its copies.
 pub(crate) const LEVEL_OF_SURVIVORS: u16 = 4;
+
+/// From this level on, all nodes keep the rules of `docs/reliability.md` that need records or messages of their own.
+pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is founded at the lowest
 /// one.
