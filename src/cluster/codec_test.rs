@@ -288,6 +288,7 @@ fn what_a_newer_version_wrote_is_refused_with_what_to_do() {
     }));
     for record in [level, snapshot] {
         let why = refused(&encode(&[record]));
-        assert!(why.contains("level 5") && why.contains("up to 4"), "{why}");
+        assert!(why.contains(&format!("level {}", LEVEL + 1)), "{why}");
+        assert!(why.contains(&format!("up to {LEVEL}")), "{why}");
     }
 }

@@ -400,7 +400,8 @@ mod tests {
         member.level = LEVEL + 1;
         member.save(dir.path()).unwrap();
         let refused = past(dir.path(), None).unwrap_err();
-        assert!(refused.contains("level 5"), "{refused}");
+        let level = format!("level {}", LEVEL + 1);
+        assert!(refused.contains(&level), "{refused}");
     }
 
     #[test]
