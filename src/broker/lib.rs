@@ -11,7 +11,9 @@ mod coordinators;
 mod core;
 mod effects;
 mod error;
+mod findings;
 mod handle;
+mod health;
 mod items;
 mod job;
 mod message;
@@ -37,6 +39,7 @@ pub use api::{
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};
+pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
 pub use handle::{Broker, Leaderless, Stats, SubmittedProduce};
 pub use recover::{Left, Remains};
 pub use survey::{Behind, ClusterHealth, Lacking, NodeHealth};

@@ -15,6 +15,7 @@ use crate::api::{
     Acks, CopyLeft, EpochFound, Fetched, Isolation, Leadership, OffsetFound, OffsetQuery,
     PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
 };
+use crate::findings::Summary;
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
 };
@@ -115,6 +116,7 @@ pub(crate) enum Request {
     Markers(Vec<MarkerItem>),
     Standings(Vec<StandingItem>),
     Sizes,
+    Findings,
     /// For the metadata's core.
     Quorum,
     Admin(AdminRequest),
@@ -170,6 +172,8 @@ pub(crate) enum Reply {
     Producers(Outcomes<Vec<ProducerInfo>>),
     Standings(Outcomes<Standing>),
     Sizes(Vec<PartitionSize>),
+    /// Of a core, or of another node.
+    Findings(Vec<Summary>),
     Quorum(Result<Quorum>),
     Admin(Result<AdminReply>),
     /// Whether this node has the entry that was asked for.

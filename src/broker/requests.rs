@@ -9,6 +9,7 @@ use corelog_rt::Runtime;
 
 use crate::api::{Acks, CopyLeft, PartitionSize};
 use crate::effects::Effects;
+use crate::health::summaries;
 use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
 use crate::job::{FetchJob, HistoryJob, Job, OffsetsJob, Part, Sought};
 use crate::message::{
@@ -64,6 +65,7 @@ pub(crate) fn handle<R: Runtime>(
             |reader, _| reader.producers(),
         )),
         Request::Sizes => Reply::Sizes(sizes(shard)),
+        Request::Findings => Reply::Findings(summaries(shard)),
         Request::Quorum => Reply::Quorum(shard.quorum()),
         Request::Remains(group) => Reply::Remains(remains(shard, group)),
     };

@@ -19,6 +19,7 @@ use crate::admin::AdminRequest;
 use crate::api::{Counters, Leadership, PartitionKey, Produced, Quorum};
 use crate::coordinators::{self, Coordinators, Hosted, ImageTopics, label};
 use crate::effects::Effects;
+use crate::findings::Findings;
 use crate::job::{FlushJob, Flushed, Job, LoadJob};
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
 use crate::metadata::{Boot, Controller, Deleted, ProducerIds, not_controller};
@@ -49,6 +50,8 @@ pub(crate) struct Shard<R: Runtime> {
     pub(crate) waits: Waits,
     pub(crate) counters: Counters,
     pub(crate) rounds: Rounds,
+    /// What this core tells the cluster's health.
+    pub(crate) findings: Findings,
     /// Replicas with batches that wait for room in the log, in the order in which they get it.
     pub(crate) blocked: VecDeque<GroupId>,
     /// Replicas with committed batches that wait until more members hold them.
@@ -91,6 +94,7 @@ impl<R: Runtime> Shard<R> {
             trims: Visits::default(),
             waits: Waits::default(),
             counters: Counters::default(),
+            findings: Findings::default(),
             blocked: VecDeque::new(),
             spreading: BTreeSet::new(),
             refused: BTreeMap::new(),

@@ -10,6 +10,7 @@ use corelog_client::{Client, ClusterHealth, LackingPartition, Options};
 use serde_json::{Value, json};
 
 use super::common::{Common, EXIT_REFUSED, Failure, print, run};
+use super::findings::{documents, line};
 use super::start::now;
 
 /// Between two looks of `--watch`.
@@ -19,8 +20,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// So many partitions are named for one reason; the others are counted.
 const NAMED_MAX: usize = 3;
 
-/// Say whether every partition has its leader and copies: exit code 0 if so, 1 if not, 3 if no broker
-/// was reached.
+/// Say whether every partition has its leader and replicas, and no node has a problem: exit code 0 if so, 1 if not, 3 if
+/// no broker was reached. Warnings don't change the exit code.
 #[derive(Args)]
 pub(super) struct Health {
     #[command(flatten)]
@@ -66,7 +67,9 @@ impl Health {
         loop {
             let looked = client.health().await;
             // How long something lasts changes with every look.
-            let lasting = looked.as_ref().map(|health| reasons(health, None));
+            let lasting = looked
+                .as_ref()
+                .map(|health| (reasons(health, None), warnings(health)));
             let lasting = lasting.map_err(drop);
             if last.as_ref() != Some(&lasting) {
                 let told = match looked {
@@ -94,10 +97,11 @@ impl Health {
     async fn told(&self, client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
         let reasons = reasons(health, health.now.or(Some(now())));
         if !self.common.is_json() {
-            return Ok(match health.is_healthy() {
+            let state = match health.is_healthy() {
                 true => healthy(client, health).await?,
                 false => format!("not healthy\n  {}\n", reasons.join("\n  ")),
-            });
+            };
+            return Ok(state + &warnings(health));
         }
         let document = document(health, &reasons);
         Ok(match self.watch {
@@ -151,16 +155,23 @@ fn document(health: &ClusterHealth, reasons: &[String]) -> Value {
         "leaderless": health.leaderless,
         "under_replicated": health.under_replicated,
         "reasons": reasons,
+        "problems": documents(&health.problems),
+        "warnings": documents(&health.warnings),
     })
+}
+
+fn warnings(health: &ClusterHealth) -> String {
+    let lines = health.warnings.iter().map(line);
+    lines.map(|line| format!("warning: {line}\n")).collect()
 }
 
 /// A partition in which a node is behind, and since when.
 type Lack<'p> = (&'p LackingPartition, Option<TimestampMs>);
 
-/// What is wrong: a sentence for each node that is lost, for each that lacks records, and for
+/// What is wrong: a sentence for each problem that was found, for each node that is lost, for each that lacks records, and for
 /// partitions without a leader. With the time, since when.
 fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
-    let mut reasons = Vec::new();
+    let mut reasons: Vec<String> = health.problems.iter().map(line).collect();
     let lost = health.nodes.iter().filter(|node| !node.is_reachable);
     for node in lost {
         let since = since(node.since, now);
@@ -299,7 +310,7 @@ mod tests {
                 lacking(5, Some(1), &[(3, false)]),
                 lacking(6, Some(1), &[]),
             ],
-            now: None,
+            ..ClusterHealth::default()
         };
         let told = reasons(&health, Some(TimestampMs(200_000)));
         assert_eq!(
@@ -326,7 +337,7 @@ mod tests {
             leaderless: 70,
             under_replicated: 5_000,
             lacking: vec![lacking(0, None, &[(3, false)])],
-            now: None,
+            ..ClusterHealth::default()
         };
         assert_eq!(
             reasons(&health, None),

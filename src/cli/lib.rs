@@ -12,6 +12,7 @@ mod common;
 mod completions;
 mod consume;
 mod drain;
+mod findings;
 mod group;
 mod health;
 mod input;

@@ -99,6 +99,7 @@ impl Client {
         let request = DescribeClusterRequest {
             include_fenced_brokers: true,
             corelog_health: asks_health,
+            corelog_findings: asks_health,
             ..Default::default()
         };
         let reply = self.call_any(&request).await?;
@@ -120,9 +121,8 @@ impl Client {
             controller: Some(NodeId(response.controller_id)).filter(|node| node.0 >= 0),
             nodes: nodes.collect(),
         };
-        let told = &response.corelog_health;
-        let now = response.corelog_now_ms;
-        let health = (!told.nodes.is_empty()).then(|| ClusterHealth::of(told, now));
+        let is_told = !response.corelog_health.nodes.is_empty();
+        let health = is_told.then(|| ClusterHealth::of(&response));
         Ok((info, health))
     }
 

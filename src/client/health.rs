@@ -1,7 +1,7 @@
 //! How the cluster is.
 
 use corelog_base::{NodeId, TimestampMs};
-use corelog_wire::kafka::ClusterHealth as Told;
+use corelog_wire::kafka::{ClusterFinding, DescribeClusterResponse};
 
 use crate::{Client, Error, TopicFilter};
 
@@ -20,6 +20,25 @@ pub struct ClusterHealth {
     pub lacking: Vec<LackingPartition>,
     /// The time by the broker's clock, by which it says since when something is so. None where brokers don't tell.
     pub now: Option<TimestampMs>,
+    /// What nodes have found that makes the cluster unhealthy. Brokers before 0.2.0 don't tell.
+    pub problems: Vec<Finding>,
+    /// What they have found that doesn't.
+    pub warnings: Vec<Finding>,
+}
+
+/// A problem or a warning. Those of one kind that a node has about partitions are one finding.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    pub kind: String,
+    /// None if it is about the cluster.
+    pub node: Option<NodeId>,
+    /// The first ones, by topic and index. The message and the command are those of the very first.
+    pub partitions: Vec<(String, i32)>,
+    /// Of all, also those that are not named.
+    pub partition_count: u32,
+    pub message: String,
+    /// The command that ends it.
+    pub command: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,13 +74,15 @@ pub struct LackingCopy {
 }
 
 impl ClusterHealth {
-    /// Every partition has a leader and all its copies, and every node can be reached.
+    /// Every partition has a leader and all its copies, every node can be reached, and none has found a problem.
     pub fn is_healthy(&self) -> bool {
         let reachable = self.nodes.iter().all(|node| node.is_reachable);
-        self.leaderless == 0 && self.under_replicated == 0 && reachable
+        self.leaderless == 0 && self.under_replicated == 0 && reachable && self.problems.is_empty()
     }
 
-    pub(crate) fn of(told: &Told<'_>, now_ms: i64) -> Self {
+    pub(crate) fn of(response: &DescribeClusterResponse<'_>) -> Self {
+        let (told, now_ms) = (&response.corelog_health, response.corelog_now_ms);
+        let findings = || response.corelog_findings.iter();
         let time = |ms: i64| Some(TimestampMs(ms)).filter(|time| time.0 >= 0);
         let nodes = told.nodes.iter().map(|node| NodeHealth {
             node: NodeId(node.node_id),
@@ -95,7 +116,28 @@ impl ClusterHealth {
             under_replicated: count(told.under_replicated),
             lacking: lacking.collect(),
             now: Some(TimestampMs(now_ms)).filter(|now| now.0 > 0),
+            problems: findings()
+                .filter(|f| f.is_problem)
+                .map(|f| finding(&f))
+                .collect(),
+            warnings: findings()
+                .filter(|f| !f.is_problem)
+                .map(|f| finding(&f))
+                .collect(),
         }
+    }
+}
+
+fn finding(told: &ClusterFinding<'_>) -> Finding {
+    let partitions = told.partitions.iter();
+    let partitions = partitions.map(|p| (p.topic.to_owned(), p.partition_index));
+    Finding {
+        kind: told.kind.to_owned(),
+        node: Some(NodeId(told.node_id)).filter(|node| node.0 >= 0),
+        partitions: partitions.collect(),
+        partition_count: count(told.partition_count),
+        message: told.message.to_owned(),
+        command: (!told.command.is_empty()).then(|| told.command.to_owned()),
     }
 }
 

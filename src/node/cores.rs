@@ -22,6 +22,7 @@ use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::Runtime;
 use futures_lite::future::{or, zip};
 
+use crate::findings::Reporter;
 use crate::roll::{Clerk, keep};
 use crate::way::{Way, Ways};
 
@@ -44,6 +45,7 @@ pub(crate) struct Plan {
     /// None in a cluster of one that other nodes can't join.
     pub(crate) ways: Option<Ways>,
     pub(crate) clerk: Clerk,
+    pub(crate) findings: Reporter,
     pub(crate) local: Arc<Local>,
     pub(crate) log: corelog_log::Options,
     pub(crate) door: corelog_front::Options,
@@ -296,6 +298,7 @@ async fn go_on<R: Runtime>(
         return Err("the log could not be flushed".to_owned());
     }
     if rt.core() == CoreId(0) {
+        plan.findings.forward(broker);
         register(broker, plan).await?;
         keep(broker, plan);
     }

@@ -17,6 +17,7 @@ mod decision;
 mod disk;
 mod end;
 mod facts;
+mod findings;
 mod foreign;
 mod found;
 mod founding;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
 use corelog_front::http::{self, Board};
 use corelog_front::kafka::Listener;
@@ -27,6 +28,7 @@ use crate::cores::Plan;
 use crate::disk::on_disk;
 use crate::end::End;
 use crate::facts::local;
+use crate::findings::Reporter;
 use crate::foreign::check_owner;
 use crate::founding::{Waiting, look_for_others};
 use crate::identity::{Identity, Past, lock, past};
@@ -40,6 +42,8 @@ use crate::roll::{Clerk, Desk};
 use crate::watch::watch;
 use crate::watchdog::Watchdog;
 use crate::{among, belong, notify, removal, roll};
+
+const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
 /// How often figures and heartbeats are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -247,7 +251,10 @@ async fn serve_until(
             _ = looks.tick() => {
                 let alive = watchdog.look(Instant::now());
                 let stuck = alive.iter().position(|alive| !alive);
-                board.set_unready(stuck.map(|core| format!("core {core} makes no progress")));
+                let why = stuck.map(|core| format!("core {core} makes no progress"));
+                let finding = why.clone().map(Finding::new);
+                conductor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
+                board.set_unready(why);
                 board.set_metrics(render(conductor.figures(), &alive));
             }
         }
@@ -366,6 +373,7 @@ fn plan(settings: &Settings, identity: Identity, cores: u16, clerk: Clerk) -> Re
         is_replaced: false,
         ways: None,
         clerk,
+        findings: Reporter::new(),
         node: Node {
             id: identity.node,
             host,

@@ -210,6 +210,7 @@ impl<R: Runtime> Core<R> {
         if !effects.removed.is_empty() || !effects.deleted.is_empty() {
             let (nodes, groups) = (effects.removed, effects.deleted);
             self.survey.with(|survey| survey.forget(&nodes, &groups));
+            self.shard.with(|shard| shard.findings.forget(&groups));
         }
         for update in effects.metadata {
             self.post_to_others(|| Message::Metadata(update.clone()));

@@ -16,7 +16,7 @@ use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, timeout};
 
 use super::core::Closing;
-use super::{Core, copies};
+use super::{Core, copies, health};
 use crate::Error;
 use crate::api::Leadership;
 use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
@@ -150,10 +150,15 @@ pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: By
             here.run(|shard, fx| handle(shard, to, request, fx));
         }
         // An answer to a question of an earlier start means nothing to this one.
-        Ok(Frame::Answer { slot, .. }) if !here.pending.with(|p| p.is_asked(from, slot)) => {}
+        Ok(Frame::Answer { slot, .. } | Frame::Findings { slot, .. })
+            if !here.pending.with(|p| p.is_asked(from, slot)) => {}
         Ok(Frame::Answer { slot, answer }) => {
             let to = ReplyTo::here(here.rt.core(), slot);
             here.deliver(to, Reply::Remote(answer));
+        }
+        Ok(Frame::AskFindings { core, slot }) => health::answer(here, from, core, slot),
+        Ok(Frame::Findings { slot, found }) => {
+            here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Findings(found));
         }
         Ok(Frame::Leaders(news)) => hear_leaders(here, from, &news),
         Ok(Frame::Copies(news)) => copies::copies_told(here, from, news),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{Core, controller, copies, feed, leaders, moves, peers, steps};
+use super::{Core, controller, copies, feed, layout, leaders, moves, peers, steps};
 use crate::message::METADATA_CORE;
 use crate::returns::Returns;
 
@@ -19,6 +19,11 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
         let core = Rc::clone(here);
         here.rt
             .spawn(async move { controller::catch_up(&core).await });
+    }
+    if here.rt.core() == METADATA_CORE {
+        let core = Rc::clone(here);
+        here.rt
+            .spawn(async move { layout::warn_of_level(&core).await });
     }
     let core = Rc::clone(here);
     here.rt.spawn(async move {

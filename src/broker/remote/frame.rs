@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings |
 //! | 2 | core of a question's asker; 0 for other kinds |
 //! | 4 | 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
@@ -18,12 +18,14 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
+use super::findings::SummaryV1;
 use super::v1::{AnswerV1, CopiesV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
 use super::{HistoryPart, HistoryPiece};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{CopyLeft, Leadership, Produced, Quorum};
+use crate::findings::Summary;
 use crate::items::MarkerItem;
 use crate::survey::CopiesNews;
 use crate::{Outcomes, Result};
@@ -39,6 +41,8 @@ const QUESTION_2: u8 = 6;
 const ADMITTED: u8 = 7;
 const QUESTION_3: u8 = 8;
 const ANSWER_3: u8 = 9;
+const ASK_FINDINGS: u8 = 10;
+const FINDINGS: u8 = 11;
 
 /// One message between two brokers.
 #[derive(Debug)]
@@ -56,6 +60,15 @@ pub(crate) enum Frame {
     },
     Leaders(Vec<LeaderNews>),
     Copies(CopiesNews),
+    /// What all cores of a node tell the cluster's health. The answer goes to this core of the asker.
+    AskFindings {
+        core: CoreId,
+        slot: u64,
+    },
+    Findings {
+        slot: u64,
+        found: Vec<Summary>,
+    },
 }
 
 /// What a broker asks of another one.
@@ -146,6 +159,14 @@ impl Frame {
                     (ANSWER, *slot, vec![archive(&AnswerV1::from(answer))])
                 }
             }
+            Frame::AskFindings { core, slot } => {
+                asker = *core;
+                (ASK_FINDINGS, *slot, Vec::new())
+            }
+            Frame::Findings { slot, found } => {
+                let found: Vec<SummaryV1> = found.iter().cloned().map(Into::into).collect();
+                (FINDINGS, *slot, vec![archive(&found)])
+            }
             Frame::Leaders(news) => {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
@@ -208,6 +229,12 @@ impl Frame {
                 slot,
                 answer: Answer::try_from(read::<AnswerV1>(&bytes)?)?,
             }),
+            ASK_FINDINGS => Ok(Frame::AskFindings { core, slot }),
+            FINDINGS => {
+                let found: Vec<SummaryV1> = read(&bytes)?;
+                let found = found.into_iter().map(Into::into).collect();
+                Ok(Frame::Findings { slot, found })
+            }
             LEADERS => {
                 let news: Vec<LeaderV1> = read(&bytes)?;
                 Ok(Frame::Leaders(news.iter().map(LeaderNews::from).collect()))

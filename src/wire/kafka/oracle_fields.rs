@@ -18,6 +18,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
     // Our own tagged fields are unknown to the oracle; that it keeps their bytes is compared already.
     for field in [
         "corelog_health: ",
+        "corelog_findings: ",
         "corelog_version: ",
         "corelog_now_ms: ",
         "corelog_nodes: ",

@@ -1,11 +1,12 @@
 //! DescribeCluster.
 
-use corelog_broker::Behind;
+use corelog_broker::{Behind, Severity, Summary};
 use corelog_cluster::NodeState;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
-    ClusterHealth, ClusterHealthCopy, ClusterHealthNode, ClusterHealthPartition,
-    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, ErrorCode,
+    ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
+    ClusterHealthPartition, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+    ErrorCode,
 };
 
 use super::super::call::{Call, Malformed};
@@ -41,7 +42,19 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             ..Default::default()
         }));
     }
-    let found = request.corelog_health.then(|| call.context.broker.health());
+    let findings = match request.corelog_health {
+        true => call.context.broker.cluster_findings().await,
+        false => Vec::new(),
+    };
+    let mut found = request.corelog_health.then(|| call.context.broker.health());
+    let has_problem = findings.iter().any(|f| f.severity == Severity::Problem);
+    // Clients before 0.2.0 read no findings. This count is the only way to make them say "not healthy".
+    if let Some(found) = &mut found
+        && has_problem
+        && !request.corelog_findings
+    {
+        found.under_replicated = found.under_replicated.max(1);
+    }
     let cluster_id = call.context.broker.image(|image| image.cluster_id());
     let cluster_id = cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let endpoints = match request.include_fenced_brokers {
@@ -64,12 +77,30 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             request.include_cluster_authorized_operations,
         ),
         corelog_health: found.as_ref().map(health).unwrap_or_default(),
+        corelog_findings: findings.iter().map(finding).collect(),
         corelog_version: found.as_ref().map_or("", |_| env!("CARGO_PKG_VERSION")),
         corelog_now_ms: found
             .as_ref()
             .map_or(0, |_| call.context.broker.runtime().wall().0),
         ..Default::default()
     }))
+}
+
+fn finding(summary: &Summary) -> ClusterFinding<'_> {
+    let partitions = summary.partitions.iter();
+    let partitions = partitions.map(|(topic, index)| ClusterFindingPartition {
+        topic,
+        partition_index: index.0,
+    });
+    ClusterFinding {
+        kind: &summary.kind,
+        is_problem: summary.severity == Severity::Problem,
+        node_id: summary.node.map_or(-1, |node| node.0),
+        partitions: partitions.collect(),
+        partition_count: i32::try_from(summary.partition_count).unwrap_or(i32::MAX),
+        message: &summary.why,
+        command: summary.command.as_deref().unwrap_or_default(),
+    }
 }
 
 /// The answer to what `corelog cluster health` adds to the question.

@@ -14,6 +14,8 @@ message! {
         @tagged {
             /// corelog's own; other brokers pass over it.
             10_000: corelog_health: bool [0..],
+            /// The client reads the findings of the answer.
+            10_001: corelog_findings: bool [0..],
         }
     }
 }
@@ -38,6 +40,8 @@ message! {
             10_001: corelog_version: &'a str [0..],
             /// The time by the clock that its health goes by, in milliseconds since 1970.
             10_002: corelog_now_ms: i64 [0..],
+            /// What nodes have found, problems first; told with the health.
+            10_003: corelog_findings: Array<'a, ClusterFinding<'a>> [0..],
         }
     }
 
@@ -49,6 +53,25 @@ message! {
         nodes: Array<'a, ClusterHealthNode> [0..],
         /// The first of the partitions that lack a leader or a copy.
         lacking: Array<'a, ClusterHealthPartition<'a>> [0..],
+    }
+
+    ClusterFinding<'a> {
+        kind: &'a str [0..],
+        /// Or a warning, with which the cluster is still healthy.
+        is_problem: bool [0..],
+        /// -1 if it is about the cluster.
+        node_id: i32 [0..] = -1,
+        /// The first ones. The message and the command are those of the very first.
+        partitions: Array<'a, ClusterFindingPartition<'a>> [0..],
+        partition_count: i32 [0..],
+        message: &'a str [0..],
+        /// Empty if no command ends it.
+        command: &'a str [0..],
+    }
+
+    ClusterFindingPartition<'a> {
+        topic: &'a str [0..],
+        partition_index: i32 [0..],
     }
 
     ClusterHealthNode {

@@ -1,0 +1,136 @@
+//! Findings about the cluster as a whole. They follow from the metadata and from who can be reached, so the node that
+//! is asked makes them alone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use corelog_base::NodeId;
+use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, LEVELS};
+use corelog_rt::Runtime;
+
+use super::Core;
+use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
+
+const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
+const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
+const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
+const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
+
+const FINALIZE: &str = "corelog cluster upgrade finalize";
+/// How often a node looks whether it has to log that the level is not finalized.
+const LEVEL_LOOK: Duration = Duration::from_secs(1);
+
+pub(super) fn find<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
+    let mut found = Findings::default();
+    let lost = quorum_lost(here).map(Finding::new);
+    found.put(QUORUM_LOST, Subject::Cluster, lost);
+    let reported = here.shard.with(|shard| {
+        let image = &shard.image;
+        found.put(SHARED_ADDRESS, Subject::Cluster, shared_addresses(image));
+        let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
+        found.put(NOT_FINALIZED, Subject::Cluster, level);
+        two_replicas(image, &mut found);
+        found.report(here.node, image)
+    });
+    let summaries = reported.into_iter().map(|reported| Summary {
+        node: None,
+        ..reported.into()
+    });
+    summaries.collect()
+}
+
+/// Says what to do, if this node can't reach a majority of the metadata's voters.
+pub(crate) fn quorum_lost<R: Runtime>(here: &Core<R>) -> Option<String> {
+    let voters: Vec<NodeId> = here.shard.with(|shard| {
+        let voters = shard.image.voters().iter();
+        voters.map(|voter| voter.node).collect()
+    });
+    let mut lost = voters.clone();
+    here.survey
+        .with(|survey| lost.retain(|node| survey.lost_since(*node).is_some()));
+    (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
+        format!(
+            "the controller quorum is lost: of its nodes {}, node {} cannot reach {}. No topic or setting can change \
+             until a majority is back. If these nodes are gone for good, stop a node that is left and run \
+             'corelog log recover' there",
+            listed(&voters),
+            here.node,
+            listed(&lost)
+        )
+    })
+}
+
+/// Logs once that the level is not finalized: at the start, or when a single node gets a second one.
+pub(super) async fn warn_of_level<R: Runtime>(here: &Core<R>) {
+    let is_open = || here.shard.with(|s| s.image.level()) < LEVEL_OF_SAFETY_RULES;
+    while is_open() {
+        let why = here.shard.with(|shard| {
+            let is_current = shard.boot.is_complete();
+            is_current.then(|| not_finalized(&shard.image)).flatten()
+        });
+        if let Some(why) = why {
+            return tracing::warn!("{why}; run '{FINALIZE}'");
+        }
+        here.rt.sleep(LEVEL_LOOK).await;
+    }
+}
+
+/// A single node lacks nothing: its file and its clock are the cluster's, and no peer could know its directory's age.
+fn not_finalized(image: &Image) -> Option<String> {
+    let old = image.nodes();
+    let old = old.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
+    let old: Vec<NodeId> = old.map(|node| node.id).collect();
+    // A new cluster gets the level by itself, once all its nodes have registered.
+    let is_new = image.level() <= *LEVELS.start() && old.is_empty();
+    if image.level() >= LEVEL_OF_SAFETY_RULES || image.nodes().count() < 2 || is_new {
+        return None;
+    }
+    let first = match old.is_empty() {
+        true => String::new(),
+        false => format!(". First upgrade these nodes: {}", listed(&old)),
+    };
+    Some(format!(
+        "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
+         permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
+         file and clock; a data directory that was restored from a backup is noticed{first}"
+    ))
+}
+
+/// Clients that are sent to one of these nodes reach another one.
+fn shared_addresses(image: &Image) -> Option<Finding> {
+    let mut users: BTreeMap<(&str, u16), Vec<NodeId>> = BTreeMap::new();
+    for node in image.nodes() {
+        let named = node.listeners.iter().map(|at| (at.host.as_str(), at.port));
+        for address in named.chain([(node.host.as_str(), node.port)]) {
+            let nodes = users.entry(address).or_default();
+            if !nodes.contains(&node.id) {
+                nodes.push(node.id);
+            }
+        }
+    }
+    let ((host, port), nodes) = users.iter().find(|(_, nodes)| nodes.len() > 1)?;
+    Some(Finding::new(format!(
+        "nodes {} advertise the same address, {host}:{port}, so clients reach only one of them there: restart each \
+         with an advertised address of its own",
+        listed(nodes)
+    )))
+}
+
+fn two_replicas(image: &Image, found: &mut Findings) {
+    let why = "a partition with two replicas needs both for a quorum, so it is offline while either node is stopped";
+    let finding = match image.nodes().count() {
+        ..3 => Finding::new(format!("{why}: add a third node")),
+        _ => Finding::new(why).with_command("corelog topic alter {topic} --replicas 3"),
+    };
+    for partition in image.topics().flat_map(|topic| topic.partitions()) {
+        if partition.wished().len() == 2 {
+            let subject = Subject::Group(partition.group);
+            found.set(TWO_REPLICAS, subject, finding.clone());
+        }
+    }
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    nodes.join(", ")
+}

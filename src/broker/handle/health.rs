@@ -1,0 +1,27 @@
+//! What nodes have found to be wrong.
+
+use corelog_rt::Runtime;
+
+use crate::Broker;
+use crate::core::health;
+use crate::findings::{Finding, FindingKind, Reported, Subject, Summary};
+
+impl<R: Runtime> Broker<R> {
+    /// Sets a finding of this core, or clears it if there is none.
+    pub fn put_finding(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
+        self.0
+            .shard
+            .with(|shard| shard.findings.put(kind, subject, finding));
+    }
+
+    /// All findings of this core.
+    pub fn findings(&self) -> Vec<Reported> {
+        self.0.shard.with(|shard| crate::health::report(shard))
+    }
+
+    /// The findings of all cores of all nodes that can be reached, problems first. A core or node that doesn't answer
+    /// within a few seconds is a problem.
+    pub async fn cluster_findings(&self) -> Vec<Summary> {
+        health::of_cluster(&self.0).await
+    }
+}

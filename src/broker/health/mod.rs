@@ -1,0 +1,6 @@
+//! Findings that follow from what a core holds anyway. They are made when somebody asks, and never stored.
+
+mod disk;
+mod sources;
+
+pub(crate) use sources::{report, summaries};

@@ -1,0 +1,76 @@
+//! Problems and warnings that nodes have found, as `corelog cluster health` shows them.
+
+use corelog_client::Finding;
+use serde_json::{Value, json};
+
+/// So many partitions are named beside the first one; the others are counted.
+const OTHERS_MAX: usize = 2;
+
+/// Where, why, and the command that ends it. The sentence and the command are those of the first partition.
+pub(super) fn line(finding: &Finding) -> String {
+    let node = finding.node.map(|node| format!("node {node}"));
+    let place: Vec<String> = node.into_iter().chain(partitions(finding)).collect();
+    let mut line = match place.is_empty() {
+        true => finding.message.clone(),
+        false => format!("{}: {}", place.join(", "), finding.message),
+    };
+    if let Some(command) = &finding.command {
+        line.push_str(&format!("; run '{command}'"));
+    }
+    line
+}
+
+pub(super) fn documents(findings: &[Finding]) -> Vec<Value> {
+    let document = |finding: &Finding| {
+        let partitions = finding.partitions.iter();
+        let partitions =
+            partitions.map(|(topic, index)| json!({ "topic": topic, "partition": index }));
+        json!({
+            "kind": finding.kind,
+            "node": finding.node.map(|node| node.0),
+            "partitions": partitions.collect::<Vec<_>>(),
+            "partition_count": finding.partition_count,
+            "message": finding.message,
+            "command": finding.command,
+        })
+    };
+    findings.iter().map(document).collect()
+}
+
+fn partitions(finding: &Finding) -> Option<String> {
+    let names = finding.partitions.iter();
+    let mut names = names.map(|(topic, index)| format!("{topic}-{index}"));
+    let first = names.next()?;
+    let others: Vec<String> = names.take(OTHERS_MAX).collect();
+    let more = (finding.partition_count as usize).saturating_sub(1 + others.len());
+    Some(match (others.join(", "), more) {
+        (others, _) if others.is_empty() => first,
+        (others, 0) => format!("{first} (also {others})"),
+        (others, more) => format!("{first} (also {others} and {more} more)"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use corelog_base::NodeId;
+
+    #[test]
+    fn a_line_says_where_why_and_what_to_run() {
+        let mut finding = Finding {
+            kind: "k".into(),
+            node: None,
+            partitions: Vec::new(),
+            partition_count: 0,
+            message: "why".into(),
+            command: None,
+        };
+        assert_eq!(line(&finding), "why");
+        finding.node = Some(NodeId(2));
+        finding.partitions = (0..4).map(|index| ("t".into(), index)).collect();
+        finding.partition_count = 9;
+        finding.command = Some("end t 0".into());
+        let told = "node 2, t-0 (also t-1, t-2 and 6 more): why; run 'end t 0'";
+        assert_eq!(line(&finding), told);
+    }
+}
