@@ -107,7 +107,13 @@ pub(crate) enum Part {
         plan: ReadPlan,
     },
     /// It is read, but some of its aborted transactions were put aside.
-    Unnamed(Fetched),
+    Unnamed {
+        fetched: Fetched,
+        /// The log was compacted up to here when the batches were read.
+        compacted: Offset,
+        /// Reads them again, if compaction goes on before their aborted transactions are known.
+        plan: ReadPlan,
+    },
 }
 
 impl Part {
@@ -115,7 +121,7 @@ impl Part {
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Part::Done(Ok(fetched)) => fetched.bytes(),
-            Part::Unnamed(fetched) => fetched.bytes(),
+            Part::Unnamed { fetched, .. } => fetched.bytes(),
             Part::Done(Err(_)) | Part::Disk { .. } => 0,
         }
     }
@@ -123,7 +129,7 @@ impl Part {
     /// What it may bring: how much is on disk, only a read can say.
     pub(crate) fn bytes_max(&self) -> u64 {
         match self {
-            Part::Done(_) | Part::Unnamed(_) => self.bytes(),
+            Part::Done(_) | Part::Unnamed { .. } => self.bytes(),
             Part::Disk { plan, .. } => u64::from(plan.bytes_max.max(1)),
         }
     }
@@ -134,7 +140,7 @@ impl Part {
 
     /// Whether it has left out what did not fit.
     pub(crate) fn is_cut(&self) -> bool {
-        matches!(self, Part::Done(Ok(fetched)) | Part::Unnamed(fetched) if fetched.is_cut)
+        matches!(self, Part::Done(Ok(fetched)) | Part::Unnamed { fetched, .. } if fetched.is_cut)
     }
 
     /// # Panics
@@ -142,7 +148,7 @@ impl Part {
     pub(crate) fn done(self) -> Result<Fetched> {
         match self {
             Part::Done(outcome) => outcome,
-            Part::Disk { .. } | Part::Unnamed(_) => unreachable!("parts on disk go to a job"),
+            Part::Disk { .. } | Part::Unnamed { .. } => unreachable!("parts on disk go to a job"),
         }
     }
 }

@@ -180,6 +180,14 @@ impl<F: Clone> Core<F> {
 }
 
 impl<R: Runtime> Log<R> {
+    /// How much of the budget for unsettled entries is free.
+    pub fn unsettled_bytes_free(&self) -> u64 {
+        self.with(|c| {
+            let budget = c.options.unsettled_bytes_max;
+            budget.saturating_sub(c.memory.unsettled_bytes)
+        })
+    }
+
     /// Whether a follower takes entries behind the one at `after`. If not, its leader sends them again. The
     /// budget of a follower is twice that of [`Log::admit`], so that what is led here never fills it.
     pub fn may_follow(&self, group: GroupId, after: LogIndex) -> bool {

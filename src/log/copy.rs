@@ -101,10 +101,11 @@ impl<R: Runtime> Log<R> {
     /// ascending. Without compaction there are none.
     ///
     /// # Errors
-    /// `NoSuchGroup`; `Damaged` or `Io` if a map cannot be read.
+    /// `NoSuchGroup`; `Damaged` or `Io` if a map cannot be read; `Damaged` if a segment is missing.
     pub async fn segments_below_start(&self, group: GroupId) -> Result<Vec<SegmentFile>, Error> {
         self.lend(group);
         self.load_ends(group).await?;
+        self.check_tiling(group)?;
         self.with(|c| c.group(group).map(Group::below_start_index))
     }
 

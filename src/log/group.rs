@@ -1,7 +1,7 @@
 // Over 500 lines because all that a group is in memory changes together.
 //! One group in memory: its tail of entries, what it must never forget, its segments.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -146,6 +146,9 @@ pub(crate) struct Segments {
     pub sure: Position,
     /// Offsets of which a start has found nothing, though their maps are there: nobody was told yet.
     pub missing: Vec<Range<Offset>>,
+    /// Names of files that were put aside, and were missing or corrupt when they were last read. At most all that the
+    /// owner names.
+    pub lost_aside: BTreeSet<Offset>,
     /// Waits in the queue of groups that are due.
     pub queued: bool,
     /// Entries from this one on were in the journal, or placed behind the newest one's end, and were cut

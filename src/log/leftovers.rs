@@ -4,6 +4,7 @@
 //! compacted file are read here. See *Compaction* in the formats.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{LogStart, Offset};
@@ -21,6 +22,8 @@ pub(crate) struct Compacted {
     pub gone: Vec<PathBuf>,
     /// Files whose map is missing, by base offset and generation: they may be all that there is of some records.
     pub unmapped: Vec<(Offset, u32)>,
+    /// Offsets that a file lacks, because it is gone or shorter than its map says.
+    pub missing: Vec<Range<Offset>>,
     /// Compaction has looked at every record below.
     pub clean: Offset,
 }
@@ -37,6 +40,7 @@ pub(crate) async fn look_at_compacted<R: Runtime>(
         list: Vec::new(),
         gone: Vec::new(),
         unmapped: Vec::new(),
+        missing: Vec::new(),
         clean: Offset(0),
     };
     let maps: BTreeSet<Offset> = numbers(entries, ".map").map(|(base, _)| base).collect();
@@ -77,11 +81,25 @@ pub(crate) async fn look_at_compacted<R: Runtime>(
         for part in plain.range(base.plus(1)..).take_while(|b| **b < covered) {
             found.gone.push(segment_path(folder, *part, 0));
         }
+        let bytes = file_bytes(entries, &segment_path(folder, base, map.generation));
+        if bytes < map.bytes {
+            found.missing.push(map.offsets_in(bytes, map.bytes));
+        }
         found.list.push(SegmentMeta::of(&map));
     }
     found.gone.sort();
     found.gone.dedup();
     Ok(found)
+}
+
+/// The length of a file among the entries of its folder, which are in the order of their names. 0 if it isn't there.
+fn file_bytes(entries: &[DirEntry], path: &Path) -> u64 {
+    let found =
+        entries.binary_search_by(|entry| Some(entry.name.as_os_str()).cmp(&path.file_name()));
+    found
+        .ok()
+        .and_then(|at| entries.get(at))
+        .map_or(0, |entry| entry.bytes)
 }
 
 /// Files that a start removes: those that compaction has replaced, and those without a map. Trimming takes a map before

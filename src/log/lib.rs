@@ -64,14 +64,17 @@ mod settler;
 mod space;
 mod start_at;
 mod stuck;
+mod tiling;
 mod trim;
 mod types;
 mod unflushed;
 mod unit;
 mod verify;
+mod verify_aside;
 mod writer;
 mod written;
 
+pub use aside::AsideFile;
 pub use copy::{SegmentCopy, SegmentFile};
 pub use error::{Error, Kind, is_full};
 pub use log::Log;
@@ -87,4 +90,4 @@ pub use types::{
     AbortedRange, Checkpoint, Checkpoints, CompactionStats, CoreStats, DamagedRange, Event,
     GroupStats, JournalId, LastOf, NoCheckpoints, Position, RestoredGroup, ScrubStats, TermStart,
 };
-pub use verify::{Finding, dump, verify};
+pub use verify::{Finding, dump, verify, verify_with};

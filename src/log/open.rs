@@ -19,7 +19,7 @@ use crate::group::{Group, Segments, TailEntry, UNFRAMED, folder, memory_of};
 use crate::journal::{Item, Journal, JournalFile};
 use crate::log::Wake;
 use crate::release::release_files;
-use crate::remap::remap;
+use crate::remap::{remap, remap_newest};
 use crate::rewrite::{Again, flush_newest, write_again};
 use crate::scan::{Kept, KeptJournal};
 use crate::scan_journal::{FoundFile, journal_folder};
@@ -51,6 +51,7 @@ pub(crate) async fn open<R: Runtime>(
     for (restored, mut kept) in share.groups.into_iter().zip(share.kept) {
         let folder = folder(&core.options.dir, restored.topic, restored.partition);
         remap(&rt, &folder, (restored.start.offset, block), &mut kept).await;
+        remap_newest(&folder, &restored, &mut kept, rt.wall());
         let moved = restored.journal != id;
         orphans.extend(kept.orphans.iter().cloned());
         replaced.extend(kept.replaced.iter().cloned());

@@ -1,7 +1,7 @@
-//! Makes the map of a compacted segment anew, if it is missing.
+//! Makes a missing map anew: that of a compacted segment, or of the newest one if nothing is known to be settled in it.
 //!
-//! Consensus asks for none of its entries, so such a map says nothing that does not follow from the batches and from the
-//! next segment's map. Only a file of which every batch is sound gets one. Any other stays as it is, for
+//! Consensus asks for no entry of a compacted segment, so its map says nothing that does not follow from the batches and
+//! from the next segment's map. Only a file of which every batch is sound gets one. Any other stays as it is, for
 //! `corelog log salvage`.
 
 use std::cmp::Reverse;
@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use corelog_base::{LogIndex, Offset};
+use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
 
 use crate::bad_blocks::read_around;
@@ -24,7 +25,7 @@ use crate::scan::Kept;
 use crate::scan_segments::{find_map, list};
 use crate::settler::replace_map;
 use crate::unit::Framing;
-use crate::{Position, TermStart};
+use crate::{Position, RestoredGroup, TermStart};
 
 /// Read at once.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -86,6 +87,41 @@ pub(crate) async fn remap<R: Runtime>(
             Err(error) => tracing::error!("make the map of {} anew: {error}", path.display()),
         }
     }
+}
+
+/// Gives the newest segment an empty map, if it has lost its own and the journal refers to batches in its file. These
+/// went around the journal, so the file is their only copy. The first cycle of the group writes the map.
+pub(crate) fn remap_newest(
+    folder: &Path,
+    group: &RestoredGroup,
+    kept: &mut Kept,
+    now: TimestampMs,
+) {
+    let base = group.settled.next_offset;
+    let mut places = kept.places.iter().filter_map(|(_, place)| *place);
+    let is_mapped = kept
+        .newest
+        .as_ref()
+        .is_some_and(|map| !map.sealed || map.base_offset >= base);
+    if is_mapped || !group.damage.is_empty() || !places.any(|place| place.base_offset == base) {
+        return;
+    }
+    let terms = group
+        .terms
+        .iter()
+        .filter(|t| t.index <= group.settled.index);
+    let map = SegmentMap {
+        checkpoint: group.checkpoint.clone(),
+        ..SegmentMap::begin(group.group, group.settled, terms.copied().collect(), now)
+    };
+    let files = [segment_path(folder, base, 0), map_path(folder, base)];
+    tracing::warn!(
+        "the map of {} was missing, and is made anew",
+        files[0].display()
+    );
+    kept.orphans.retain(|path| !files.contains(path));
+    kept.segments.push(SegmentMeta::of(&map));
+    kept.newest = Some(Arc::new(map));
 }
 
 /// The first offset of a segment's file.

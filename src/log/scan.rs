@@ -290,9 +290,10 @@ impl Scan {
         let lost_end = lost_commit(&restored, &damage);
         damage.extend(lost_end);
         restored.damage = join_damage(damage);
+        // Where entries are lost, nobody knows what a file without a map holds.
+        let is_sound = restored.damage.is_empty();
+        let (replaced, orphans) = needless(found.as_ref().filter(|_| is_sound), start, behind);
         self.groups.push(restored);
-        let (replaced, orphans) =
-            needless(found.as_ref().filter(|_| lost.is_none()), start, behind);
         self.kept.push(Kept {
             places,
             record_sequence,

@@ -108,7 +108,7 @@ async fn read_partition<R: Runtime>(
         map_lost: false,
         orphans: unmapped.map(|(b, g)| segment_path(path, *b, *g)).collect(),
         lost: LostFiles {
-            missing: Vec::new(),
+            missing: compacted.missing,
             unmapped: compacted.unmapped,
         },
         replaced: compacted.gone,

@@ -1,8 +1,8 @@
 //! Looks for damage in what lies on disk, before somebody needs it.
 //!
-//! One task per core goes through the journal, all maps and all segments, pass after pass, at a bounded rate. Damage
-//! in a segment is told to the broker as if a read had found it. A map has two copies of everything: one that has
-//! lost one of them is written anew, because nobody can read a segment without its map.
+//! One task per core goes through the journal, all maps, all segments and the files that were put aside, pass after
+//! pass, at a bounded rate. Damage in a segment is told to the broker as if a read had found it. A map has two copies of
+//! everything: one that has lost one of them is written anew, because nobody can read a segment without its map.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use corelog_base::{GroupId, Offset};
 use corelog_rt::{Runtime, timeout};
 
-use crate::codec::index;
+use crate::codec::{count, index};
 use crate::core::Core;
 use crate::error::is_lost;
 use crate::group::{SegmentMeta, folder, map_path};
@@ -96,6 +96,8 @@ impl<R: Runtime> Log<R> {
 
 /// Goes through all that there is, again and again.
 async fn scrub<R: Runtime>(log: Log<R>) {
+    // At once, whatever the rate is.
+    log.check_files().await;
     let options = log.with(|c| c.options.scrub.clone());
     if options.bytes_per_second == 0 {
         return;
@@ -157,6 +159,25 @@ impl<R: Runtime> Scrub<R> {
                 }
                 segment = self.log.with(|c| c.next_segment(group, segment));
             }
+            self.look_at_aside(group).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the files that a group's owner has put aside. The broker is told of those that are missing or corrupt.
+    async fn look_at_aside(&self, group: GroupId) -> Result<(), Error> {
+        for file in self.log.named_aside(group, Offset(0)..Offset(i64::MAX)) {
+            let read = self.log.read_aside(group, file.last).await;
+            match &read {
+                Err(error) if error.kind == Kind::Damaged => {
+                    self.log.with(|c| c.stats.scrub.damaged += 1);
+                }
+                Err(error) if error.kind == Kind::Io => tracing::warn!("look for damage: {error}"),
+                // It is sound, or it went meanwhile.
+                _ => {}
+            }
+            let bytes = read.ok().flatten().map_or(0, |data| count(data.len()));
+            self.pause(bytes.max(MAP_BYTES)).await?;
         }
         Ok(())
     }

@@ -8,6 +8,8 @@ use corelog_base::{
     ProducerId, Term, TopicId,
 };
 
+use crate::AsideFile;
+
 /// A journal's identity: random, given at creation, never reused. Not a core.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct JournalId(pub u64);
@@ -92,9 +94,9 @@ pub trait Checkpoints: 'static {
     /// Asked by compaction: aborted transactions of which records may lie in `from..upto`.
     fn aborted(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AbortedRange>;
 
-    /// Asked by compaction together with the above: what was put aside that may tell of more, by its
-    /// names.
-    fn aborted_aside(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<Offset> {
+    /// The files that were put aside and may tell of more such transactions, ascending. Each must be there, unless its
+    /// last marker lies below the log start or in a compacted segment.
+    fn aborted_aside(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AsideFile> {
         Vec::new()
     }
 

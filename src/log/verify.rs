@@ -17,7 +17,8 @@ use crate::scan::look;
 use crate::scan_journal::{FoundFile, FoundJournal, read_journal};
 use crate::scan_segments::{BESIDE, list, numbers, read_map_file};
 use crate::unit::Unit;
-use crate::{Error, JournalId};
+use crate::verify_aside::check_named;
+use crate::{AsideFile, Error, JournalId};
 
 /// Read at once from a segment: whole chunks.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -40,6 +41,18 @@ pub struct Finding {
 /// # Errors
 /// `Io` if a file cannot be read at all.
 pub async fn verify<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<Finding>, Error> {
+    verify_with(rt, dir, &|_| Vec::new()).await
+}
+
+/// The same for logs whose owner puts files aside. `named` gives the files that a checkpoint names.
+///
+/// # Errors
+/// As [`verify`].
+pub async fn verify_with<R: Runtime>(
+    rt: &R,
+    dir: &Path,
+    named: &dyn Fn(&[u8]) -> Vec<AsideFile>,
+) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let journals = journals(rt, dir).await?;
     for id in &journals {
@@ -81,6 +94,7 @@ pub async fn verify<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<Finding>, Erro
             check_folder(rt, &folder, start, &mut findings).await?;
         }
     }
+    findings.extend(check_named(rt, dir, &restored, named).await?);
     let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
     let starts: BTreeMap<GroupId, Offset> = starts.collect();
     for finding in &mut findings {

@@ -109,13 +109,16 @@ impl AbortedIndex {
         }
     }
 
-    /// Files that may tell of more transactions with records in `from..end`, by their names.
-    pub fn aside_within(&self, from: Offset, end: Offset) -> impl Iterator<Item = Offset> + '_ {
+    /// Files that may tell of more transactions with records in `from..end`.
+    pub fn files_within(&self, from: Offset, end: Offset) -> impl Iterator<Item = Aside> + '_ {
         let passed = self.aside.partition_point(|file| file.last < from);
         let later = self.aside.range(passed..);
-        later
-            .filter(move |file| file.first < end)
-            .map(|file| file.last)
+        later.filter(move |file| file.first < end).copied()
+    }
+
+    /// The same by their names.
+    pub fn aside_within(&self, from: Offset, end: Offset) -> impl Iterator<Item = Offset> + '_ {
+        self.files_within(from, end).map(|file| file.last)
     }
 
     /// In the order of their names.

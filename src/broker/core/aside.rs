@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use corelog_base::Offset;
 use corelog_partition::Aborted;
 use corelog_rt::Runtime;
 
@@ -41,23 +42,37 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: AsideJob) {
     });
 }
 
-/// Adds the aborted transactions that reach into what was read, and reads the files that tell of them.
-pub(crate) async fn name_aborted<R: Runtime>(
+/// What became of batches whose aborted transactions were looked up.
+pub(super) enum Listed {
+    Complete(Fetched),
+    /// Compaction has replaced them meanwhile: they must be read again.
+    Outdated(Fetched),
+}
+
+/// Adds the aborted transactions that reach into what was read, and reads the files that tell of them. The log was
+/// compacted up to `compacted` when the batches were read.
+pub(super) async fn name_aborted<R: Runtime>(
     here: &Rc<Core<R>>,
     item: &FetchItem,
     isolation: Isolation,
-    mut fetched: Fetched,
-) -> Result<Fetched> {
+    (mut fetched, compacted): (Fetched, Offset),
+) -> Result<Listed> {
     let mut read = ReadAside::new();
     let end = fetched.end().unwrap_or(item.offset);
     loop {
+        // A fetch reads an aborted batch, and waits for a file. Meanwhile a pass removes that batch from the log, and
+        // the partition forgets the transaction. The fetch would give the batch as a committed one.
+        let now = here.log.compacted_upto(item.group);
+        if now != compacted && item.offset < now.max(compacted) {
+            return Ok(Listed::Outdated(fetched));
+        }
         // Meanwhile more may have been put aside.
         let named = here.shard.with(|shard| {
             let reader = shard.reader(item.group)?;
             reader.name_aborted(item, isolation, fetched, &read)
         })?;
         let missing = match named {
-            Named::All(fetched) => return Ok(fetched),
+            Named::All(fetched) => return Ok(Listed::Complete(fetched)),
             Named::Missing(left, names) => {
                 fetched = left;
                 names
@@ -69,7 +84,8 @@ pub(crate) async fn name_aborted<R: Runtime>(
             }
             let file = here.log.read_aside(item.group, name).await;
             let file = file.map_err(|error| Error::Storage(error.to_string()))?;
-            // One that is gone told only of what lies before the log start.
+            // One that is gone told only of records that are deleted or compacted. The next turn finds out whether
+            // these batches are among them.
             let found = file.map(|file| Aborted::read(&file, item.offset, end));
             read.insert(name, found.unwrap_or_default());
         }

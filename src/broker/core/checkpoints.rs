@@ -1,8 +1,8 @@
 //! What the log asks of a shard while it settles and compacts.
 
-use corelog_base::{GroupId, Offset, ProducerId};
-use corelog_log::{AbortedRange, Checkpoint, Checkpoints, LastOf};
-use corelog_partition::{Aborted, Partition};
+use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
+use corelog_log::{AbortedRange, AsideFile, Checkpoint, Checkpoints, LastOf};
+use corelog_partition::{Aborted, Aside, Partition, Producers};
 use corelog_rt::{Runtime, Shared, WeakShared};
 
 use crate::shard::Shard;
@@ -49,11 +49,8 @@ impl<R: Runtime> Checkpoints for CheckpointSource<R> {
         aborted.map(aborted_range).collect()
     }
 
-    fn aborted_aside(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<Offset> {
-        let files = self.look(group, |partition| {
-            let aborted = partition.producers().aborted();
-            aborted.aside_within(from, upto).collect()
-        });
+    fn aborted_aside(&self, group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
+        let files = self.look(group, |partition| files(partition.producers(), from, upto));
         files.unwrap_or_default()
     }
 
@@ -67,6 +64,21 @@ impl<R: Runtime> Checkpoints for CheckpointSource<R> {
         let (epoch, offset) = last.flatten()?;
         Some(LastOf { epoch, offset })
     }
+}
+
+/// The files of aborted transactions that a partition's checkpoint names. None if it is malformed: a start says so.
+pub fn aside_files(checkpoint: &[u8]) -> Vec<AsideFile> {
+    let known = Producers::restore(checkpoint, TimestampMs(0));
+    known.map_or(Vec::new(), |known| {
+        files(&known, Offset(0), Offset(i64::MAX))
+    })
+}
+
+fn files(producers: &Producers, from: Offset, upto: Offset) -> Vec<AsideFile> {
+    let files = producers.aborted().files_within(from, upto);
+    files
+        .map(|Aside { first, last }| AsideFile { first, last })
+        .collect()
 }
 
 fn aborted_range(aborted: Aborted) -> AbortedRange {

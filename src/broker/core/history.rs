@@ -84,7 +84,11 @@ async fn read<R: Runtime>(
             let read = log.read_to_copy(group, file, position, PIECE_BYTES);
             read.await?
         }
-        HistoryPart::Aside(name) => log.read_aside(group, name).await?.unwrap_or_default(),
+        HistoryPart::Aside(name) => match log.read_aside(group, name).await {
+            // A crash has left it before a checkpoint named it, so the other replica doesn't need it either.
+            Err(error) if error.kind == Kind::OutOfRange => Bytes::new(),
+            read => read?.unwrap_or_default(),
+        },
         HistoryPart::Records { from, skip, bytes } => {
             let bytes = bytes.min(PIECE_BYTES);
             log.read_to_mend(group, from, skip, bytes).await?

@@ -118,26 +118,36 @@ async fn read_part<R: Runtime>(
     isolation: Isolation,
     part: Part,
 ) -> Result<Fetched> {
-    let (fetched, plan) = match part {
+    // `read_at`: how far the log was compacted when the batches were read; None while they are still to be read.
+    let (mut fetched, plan, mut read_at) = match part {
         Part::Done(outcome) => return outcome,
-        Part::Unnamed(fetched) => {
-            return aside::name_aborted(here, item, isolation, fetched).await;
-        }
-        Part::Disk { fetched, plan } => (fetched, plan),
+        Part::Unnamed {
+            fetched,
+            compacted,
+            plan,
+        } => (fetched, plan, Some(compacted)),
+        Part::Disk { fetched, plan } => (fetched, plan, None),
     };
-    let (upto, first) = (plan.upto, plan.first_whole);
-    match plan.run(&here.log).await {
-        Ok(batches) => {
-            let fetched = fetched.filled(batches, upto, first);
-            let bytes = fetched.bytes();
-            let count = |shard: &mut Shard<R>| shard.counters.fetched_bytes += bytes;
-            here.shard.with(count);
-            aside::name_aborted(here, item, isolation, fetched).await
-        }
-        Err(error) => {
-            let failed =
-                |shard: &mut Shard<R>| read_failed(shard, item.group, Some(item.offset), &error);
-            Err(here.shard.with(failed))
+    // Each further turn follows the first compaction of a segment.
+    loop {
+        let compacted = match read_at.take() {
+            Some(compacted) => compacted,
+            None => {
+                let batches = plan.run(&here.log).await.map_err(|error| {
+                    let from = Some(item.offset);
+                    here.shard
+                        .with(|shard| read_failed(shard, item.group, from, &error))
+                })?;
+                fetched = fetched.filled(batches, plan.upto, plan.first_whole);
+                let bytes = fetched.bytes();
+                here.shard
+                    .with(|shard| shard.counters.fetched_bytes += bytes);
+                here.log.compacted_upto(item.group)
+            }
+        };
+        match aside::name_aborted(here, item, isolation, (fetched, compacted)).await? {
+            aside::Listed::Complete(complete) => return Ok(complete),
+            aside::Listed::Outdated(outdated) => fetched = outdated,
         }
     }
 }

@@ -43,7 +43,7 @@ impl From<corelog_log::Error> for Unmended {
     fn from(error: corelog_log::Error) -> Self {
         Self {
             why: error.to_string(),
-            // The segment, its map or its file is lost.
+            // The segment, its map, its file or a list of aborted transactions is lost.
             is_final: error.kind == Kind::Damaged || error.is_missing(),
         }
     }
@@ -173,7 +173,9 @@ async fn mend<R: Runtime>(
             }
         }
     }
-    Ok(())
+    // Each replica divides its aborted transactions among files in its own way, so no other has the same file.
+    let rest = range.start..here.log.segment_end(group, range.start);
+    Ok(here.log.check_aside(group, rest).await?)
 }
 
 async fn fill<R: Runtime>(here: &Rc<Core<R>>, group: GroupId, hole: Hole) -> Result<(), Unmended> {

@@ -1,7 +1,7 @@
 //! Reading: what a replica tells without a change of its state.
 
 use corelog_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use corelog_log::{Checkpoint, Read};
+use corelog_log::{Checkpoint, Read, ReadPlan};
 use corelog_partition::Aborted;
 
 use super::cx::{Outside, ReadRange};
@@ -94,15 +94,36 @@ impl Reader<'_> {
             bytes_max: u32::try_from(bytes_max).unwrap_or(u32::MAX),
             first_whole: share.is_first,
         };
-        let read = self.outside.read(self.replica.assigned.group, range);
+        self.read(item, share.isolation, range, fetched)
+    }
+
+    fn read(
+        &self,
+        item: &FetchItem,
+        isolation: Isolation,
+        range: ReadRange,
+        fetched: Fetched,
+    ) -> Result<Part> {
+        let (group, upto) = (self.replica.assigned.group, range.upto);
+        let read = self.outside.read(group, range);
         match read.map_err(|error| self.failed(Some(item.offset), &error))? {
             Read::Disk(plan) => Ok(Part::Disk { fetched, plan }),
             Read::Ready(batches) => {
-                let fetched = fetched.filled(batches, upto, share.is_first);
-                let named = self.name_aborted(item, share.isolation, fetched, &ReadAside::new())?;
+                let fetched = fetched.filled(batches, upto, range.first_whole);
+                let named = self.name_aborted(item, isolation, fetched, &ReadAside::new())?;
                 Ok(match named {
                     Named::All(fetched) => Part::Done(Ok(fetched)),
-                    Named::Missing(fetched, _) => Part::Unnamed(fetched),
+                    Named::Missing(fetched, _) => Part::Unnamed {
+                        fetched,
+                        compacted: self.outside.compacted_upto(group),
+                        plan: ReadPlan {
+                            group,
+                            from: range.from,
+                            upto,
+                            bytes_max: range.bytes_max,
+                            first_whole: range.first_whole,
+                        },
+                    },
                 })
             }
         }
@@ -146,7 +167,7 @@ impl Reader<'_> {
 
     /// Adds the aborted transactions that reach into what was read. If the log start has passed
     /// the offset while the disk was read, those may be forgotten, so the read does not count. `aside`
-    /// has what was read of files for this part.
+    /// has what was read of files for this part. Compaction must not have reached the batches since they were read.
     pub(crate) fn name_aborted(
         &self,
         item: &FetchItem,
@@ -161,6 +182,10 @@ impl Reader<'_> {
         let (start, high) = (partition.log_start(), partition.high_watermark());
         if item.offset < start {
             return Err(Error::OffsetOutOfRange { start, end: high });
+        }
+        if end > partition.last_stable() {
+            // The replica was rebuilt while the disk was read, and doesn't know these transactions yet.
+            return Err(Error::OffsetNotAvailable);
         }
         let files = partition.producers().aborted();
         let files: Vec<Offset> = files.aside_within(item.offset, end).collect();

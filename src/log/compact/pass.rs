@@ -69,8 +69,8 @@ async fn open<R: Runtime>(
         let known = c.aborted(plan.group, from, upto);
         (known, c.aborted_aside(plan.group, from, upto))
     });
-    for name in aside {
-        let read = log.read_aside(plan.group, name);
+    for file in aside {
+        let read = log.read_aside(plan.group, file.last);
         if let Some(aside) = worker.pace.away(read).await? {
             let more = log.checkpoints.with(|c| c.read_aborted(&aside, from, upto));
             aborted.extend(more);

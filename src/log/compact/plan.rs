@@ -7,6 +7,7 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 use crate::CompactionConfig;
 use crate::close::before;
 use crate::group::{Group, SegmentEnd, SegmentMeta, folder};
+use crate::tiling::compacted_upto;
 use crate::unit::Framing;
 
 /// Offsets of one segment are within this of each other: Kafka counts them from the first.
@@ -61,6 +62,11 @@ impl Group {
         let older = self.segments.list.get(..older).unwrap_or_default();
         if older.iter().any(|s| s.end.is_none()) {
             return Due::Ends;
+        }
+        // A merged segment would cover a gap, which nobody could tell from compacted records afterwards. Without a list
+        // of aborted transactions, their records would replace committed ones.
+        if self.first_gap().is_some() || self.has_lost_aside() {
+            return Due::Nothing;
         }
         let segments = self.compactable(older, config, now, upto);
         if !self.is_worth_it(&segments, config, now) {
@@ -136,9 +142,7 @@ impl Group {
 
     /// The end of the segments that are compacted, from the first on.
     pub(crate) fn compacted_upto(&self) -> Offset {
-        let compacted = self.segments.list.iter().take_while(|s| s.generation > 0);
-        let ends = compacted.filter_map(|s| s.end);
-        ends.last().map_or(Offset(0), |end| end.last.next_offset)
+        compacted_upto(&self.segments.list)
     }
 }
 

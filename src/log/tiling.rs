@@ -1,0 +1,92 @@
+//! Segments tile a log from its start: each one begins where the one before it ends.
+//!
+//! Compaction keeps that so, because a compacted segment covers all offsets of its parts. So offsets that no segment
+//! covers are corruption. Only the maps say where segments end, and a start reads them in the background. Reads and
+//! compaction don't wait for that check: each finds a gap by itself.
+
+use std::ops::Range;
+
+use corelog_base::{GroupId, Offset};
+use corelog_rt::Runtime;
+
+use crate::group::{Group, SegmentMeta};
+use crate::{Error, Kind, Log};
+
+/// The end of the segments that are compacted, from the first on.
+pub(crate) fn compacted_upto(segments: &[SegmentMeta]) -> Offset {
+    let compacted = segments.iter().take_while(|s| s.generation > 0);
+    let ends = compacted.filter_map(|s| s.end);
+    ends.last().map_or(Offset(0), |end| end.last.next_offset)
+}
+
+impl Group {
+    /// Offsets from the log start on that lie between two segments. A gap is known once the map before it was read.
+    fn gaps(&self) -> impl Iterator<Item = Range<Offset>> + '_ {
+        let list = &self.segments.list;
+        let neighbours = list.iter().zip(list.iter().skip(1));
+        neighbours.filter_map(|(before, next)| {
+            let from = before.end?.last.next_offset.max(self.start.offset);
+            (from < next.base_offset).then_some(from..next.base_offset)
+        })
+    }
+
+    /// The first offsets from the log start on that no segment covers, though a later segment is there.
+    pub(crate) fn first_gap(&self) -> Option<Range<Offset>> {
+        self.missing_first().or_else(|| self.gaps().next())
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// Looks whether each group has all of its files. The broker hears of those that are lost or too short.
+    pub(crate) async fn check_files(&self) {
+        let mut groups: Vec<GroupId> = self.with(|c| {
+            // A group with lost entries is known to be corrupt, and may not know its log start.
+            let sound = c.groups.iter().filter(|(_, g)| g.damage.is_empty());
+            let has_files = sound.filter(|(_, g)| !g.segments.list.is_empty());
+            has_files.map(|(id, _)| *id).collect()
+        });
+        groups.sort_unstable();
+        for group in groups {
+            match self.check_files_of(group).await {
+                Ok(()) => {}
+                Err(error) if error.kind == Kind::Closed => return,
+                // The broker was told, or the group has gone meanwhile.
+                Err(error) if matches!(error.kind, Kind::Damaged | Kind::NoSuchGroup) => {}
+                Err(error) => tracing::warn!("check the files of a log: {error}"),
+            }
+        }
+    }
+
+    async fn check_files_of(&self, group: GroupId) -> Result<(), Error> {
+        let unknown: Vec<Offset> = self.with(|c| {
+            let list = c.group(group)?.segments.list.iter();
+            let unknown = list.filter(|s| s.end.is_none());
+            Ok(unknown.map(|s| s.base_offset).collect())
+        })?;
+        for base_offset in unknown {
+            if self.with(|c| c.disk.closing) {
+                return Err(Error::new(Kind::Closed, "check files"));
+            }
+            // The broker hears of a map that can't be read, and of a file that is shorter than its map says.
+            drop(self.segment_map(group, base_offset).await);
+        }
+        let gaps: Vec<Range<Offset>> = self.with(|c| c.group(group).map(|g| g.gaps().collect()))?;
+        for gap in gaps {
+            self.report_damage(&Error::damaged("find segment", group, gap));
+        }
+        self.check_aside(group, Offset(0)..Offset(i64::MAX)).await
+    }
+
+    /// Whether the segments of a group tile its log. Their ends must be known.
+    ///
+    /// # Errors
+    /// `Damaged` with the first gap, of which the broker is told; `NoSuchGroup`.
+    pub(crate) fn check_tiling(&self, group: GroupId) -> Result<(), Error> {
+        let Some(gap) = self.with(|c| c.group(group).map(Group::first_gap))? else {
+            return Ok(());
+        };
+        let error = Error::damaged("find segment", group, gap);
+        self.report_damage(&error);
+        Err(error)
+    }
+}
