@@ -27,4 +27,4 @@ pub use pauses::Pauses;
 pub use random::{Random, entropy};
 pub use slots::{Key, Slot, Slots};
 pub use time::{Monotonic, TimestampMs};
-pub use units::Unit;
+pub use units::{Ambiguity, Unit};

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use corelog_base::{Offset, TimestampMs};
+use corelog_base::{Offset, TimestampMs, Unit};
 use corelog_client::{Client, Isolation, OffsetAt, TopicPartition};
 
 use super::common::Failure;
@@ -49,7 +49,10 @@ fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, String> {
         )
     };
     if let Some(ago) = text.strip_prefix('-') {
-        let millis = parse_span(ago).ok_or_else(wrong)?;
+        if let Some(both) = Unit::Milliseconds.ambiguity(ago) {
+            return Err(format!("{ago} {both}"));
+        }
+        let millis = Unit::Milliseconds.convert(ago).ok_or_else(wrong)?;
         return Ok(TimestampMs(now.0.saturating_sub(millis)));
     }
     if let Ok(number) = text.parse::<i64>() {
@@ -60,20 +63,6 @@ fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, String> {
         return Ok(TimestampMs(millis));
     }
     parse_date(text).map(TimestampMs).ok_or_else(wrong)
-}
-
-fn parse_span(text: &str) -> Option<i64> {
-    let unit = text.find(|c: char| !c.is_ascii_digit())?;
-    let number: i64 = text[..unit].parse().ok()?;
-    let each = match &text[unit..] {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    number.checked_mul(each)
 }
 
 fn parse_date(text: &str) -> Option<i64> {
@@ -172,6 +161,8 @@ mod tests {
         check("1970-01-01", 0);
         check("2000-03-01", 951_868_800_000);
         check("2024-02-29T23:59:59.5Z", 1_709_251_199_500);
+        let refused = parse_time("-6M", now).unwrap_err();
+        assert!(refused.contains("6 minutes or 6 months"), "{refused}");
         for wrong in ["", "2024-13-01", "noon", "-5y"] {
             assert!(parse_time(wrong, now).is_err(), "{wrong}");
         }

@@ -10,7 +10,7 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, run, table, topics_named};
+use super::common::{Common, Failure, outcomes, print, print_json, run, say, table, topics_named};
 use super::start::{Place, parse_place};
 use super::topic_details::describe;
 
@@ -55,8 +55,8 @@ struct Create {
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// A setting, such as retention.ms=7d; may be repeated.
-    #[arg(short = 'c', long = "topic-config", value_name = "KEY=VALUE", value_parser = pair)]
-    configs: Vec<(String, String)>,
+    #[arg(short = 'c', long = "topic-config", value_name = "KEY=VALUE", value_parser = setting)]
+    configs: Vec<Setting>,
     /// Only check that the topics could be created.
     #[arg(short, long)]
     dry: bool,
@@ -92,17 +92,17 @@ struct Alter {
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Give a setting a value; may be repeated.
-    #[arg(short, long, visible_short_alias = 'c', value_name = "KEY=VALUE", value_parser = pair)]
-    set: Vec<(String, String)>,
+    #[arg(short, long, visible_short_alias = 'c', value_name = "KEY=VALUE", value_parser = setting)]
+    set: Vec<Setting>,
     /// Put a setting back to its default; may be repeated.
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
     /// Add to a setting that is a list.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    append: Vec<(String, String)>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    append: Vec<Setting>,
     /// Take from a setting that is a list.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    subtract: Vec<(String, String)>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    subtract: Vec<Setting>,
     /// Give each partition this many replicas. Brokers copy records in the background: 'corelog cluster moves'
     /// shows how far they are.
     #[arg(short, long, alias = "replication", value_parser = clap::value_parser!(u16).range(1..))]
@@ -148,11 +148,39 @@ struct Delete {
 }
 
 /// KEY=VALUE. A time or a size may have a unit, also where the cluster would only take a number.
-fn pair(text: &str) -> Result<(String, String), String> {
+#[derive(Clone)]
+struct Setting {
+    key: String,
+    /// As the cluster gets it.
+    value: String,
+    /// How a value with a unit was read, as a sentence.
+    understood: Option<String>,
+}
+
+fn setting(text: &str) -> Result<Setting, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
-    let converted = Unit::of_setting(key).and_then(|unit| unit.convert(value));
-    let value = converted.map_or(value.to_owned(), |number| number.to_string());
-    Ok((key.trim().to_owned(), value))
+    let key = key.trim();
+    let unit = Unit::of_setting(key);
+    if let Some(both) = unit.and_then(|unit| unit.ambiguity(value)) {
+        return Err(format!("{} {both}", value.trim()));
+    }
+    let converted = unit.and_then(|unit| unit.convert(value));
+    let reading = unit.and_then(|unit| unit.reading(value));
+    Ok(Setting {
+        key: key.to_owned(),
+        value: converted.map_or(value.to_owned(), |number| number.to_string()),
+        understood: reading.map(|reading| format!("{key}={} is read as {reading}", value.trim())),
+    })
+}
+
+/// Says how each time and size was read. That goes to standard error, because programs read the output.
+fn say_understood(settings: &[Setting]) {
+    let lines = settings.iter().filter_map(|s| s.understood.as_deref());
+    lines.for_each(say);
+}
+
+fn pairs(settings: &[Setting]) -> impl Iterator<Item = (String, String)> {
+    settings.iter().map(|s| (s.key.clone(), s.value.clone()))
 }
 
 impl Topic {
@@ -202,6 +230,7 @@ fn report(
 
 impl Create {
     async fn run(self) -> Result<(), Failure> {
+        say_understood(&self.configs);
         let client = self.common.client().await?;
         let topics: Vec<NewTopic> = self
             .topics
@@ -210,7 +239,7 @@ impl Create {
                 name: name.clone(),
                 partitions: self.partitions,
                 replicas: self.replicas,
-                configs: self.configs.clone(),
+                configs: pairs(&self.configs).collect(),
             })
             .collect();
         let created = client.create_topics(&topics, self.dry).await?;
@@ -286,9 +315,9 @@ impl Describe {
 
 impl Alter {
     async fn run(self) -> Result<(), Failure> {
-        let all = |pairs: &[(String, String)], make: fn(String, String) -> ConfigChange| {
-            let each = pairs.iter().cloned();
-            each.map(|(k, v)| make(k, v)).collect::<Vec<_>>()
+        say_understood(&self.set);
+        let all = |settings: &[Setting], make: fn(String, String) -> ConfigChange| {
+            pairs(settings).map(|(k, v)| make(k, v)).collect::<Vec<_>>()
         };
         let mut changes = all(&self.set, ConfigChange::Set);
         changes.extend(self.delete.iter().cloned().map(ConfigChange::Delete));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, Unit};
 
 use crate::config::{
     Access, BALANCE, ConfigType, Contradiction, Definition, Layers, broker_definition,
@@ -68,6 +68,12 @@ fn parse(definition: &Definition, value: Option<&str>) -> Result<String, Error> 
         let why = format!("configuration {} has no value", definition.name);
         return Err(Error::new(Kind::InvalidConfig, why));
     };
+    // Only requests are refused: files and stored values keep the meaning that they had.
+    let unit = Unit::of_setting(definition.name);
+    if let Some(both) = unit.and_then(|unit| unit.ambiguity(value)) {
+        let why = format!("invalid value {value:?} for {}: it {both}", definition.name);
+        return Err(Error::new(Kind::InvalidConfig, why));
+    }
     let parsed = definition.parse(value);
     parsed.map_err(|why| Error::new(Kind::InvalidConfig, why))
 }
