@@ -5,17 +5,16 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use corelog_base::Offset;
 use corelog_client::{
     Assignment, Client, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OutOfRange, Start,
     TopicPartition,
 };
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::common::{Common, EXIT_PARTIAL, EXIT_REFUSED, Failure, run, say, topics_named};
+use super::json::{COPY_HELP, json_of};
 use super::member::Member;
 use super::output::Output;
 use super::start::{Place, parse_place};
@@ -24,7 +23,7 @@ use super::template::{HELP, Template, parse_template};
 
 /// Read records, from the start unless told otherwise, until it is stopped.
 #[derive(Args)]
-#[command(after_help = HELP)]
+#[command(after_help = format!("{HELP}\n\n{COPY_HELP}"))]
 pub(crate) struct Consume {
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
@@ -353,39 +352,4 @@ async fn hand_over(
         Ok(written) => Ok(written.map(|()| Handed::Last)?),
         Err(_) => Ok(Handed::Stuck),
     }
-}
-
-/// Bytes that are no UTF-8 are given in hex, under a name of their own.
-fn put(object: &mut serde_json::Map<String, Value>, name: &str, bytes: Option<&Bytes>) {
-    let Some(bytes) = bytes else {
-        object.insert(name.to_owned(), Value::Null);
-        return;
-    };
-    match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.to_owned(), json!(text)),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-            object.insert(format!("{name}_hex"), json!(hex))
-        }
-    };
-}
-
-fn json_of(record: &ConsumedRecord) -> Value {
-    let mut object = serde_json::Map::new();
-    object.insert("topic".to_owned(), json!(record.partition.topic));
-    object.insert("partition".to_owned(), json!(record.partition.partition.0));
-    object.insert("offset".to_owned(), json!(record.offset.0));
-    object.insert("timestamp".to_owned(), json!(record.timestamp.0));
-    put(&mut object, "key", record.key.as_ref());
-    put(&mut object, "value", record.value.as_ref());
-    if !record.headers.is_empty() {
-        let headers = record.headers.iter().map(|(key, value)| {
-            let mut header = serde_json::Map::new();
-            put(&mut header, "key", Some(key));
-            put(&mut header, "value", value.as_ref());
-            Value::Object(header)
-        });
-        object.insert("headers".to_owned(), headers.collect());
-    }
-    Value::Object(object)
 }

@@ -1,11 +1,12 @@
 //! Records from standard input, read by a thread of its own: what becomes of the earlier ones is told
 //! while it waits for more.
 
-use std::io::{self, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::thread;
 
 use tokio::sync::mpsc::{Receiver, channel};
 
+use super::json::{JsonReader, JsonRecord};
 use super::template::{InputRecord, RecordReader};
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -14,11 +15,47 @@ const GROUP_RECORDS_MAX: usize = 1_000;
 /// Groups that wait.
 const GROUPS_MAX: usize = 2;
 
+/// Reads one of the two forms of input.
+pub(super) enum Reader {
+    Template(RecordReader),
+    Json(JsonReader),
+}
+
+/// A record, as its [`Reader`] has found it.
+pub(super) enum Input {
+    Template(InputRecord),
+    Json(JsonRecord),
+}
+
+impl Reader {
+    fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<Input>> {
+        Ok(match self {
+            Self::Template(reader) => reader.next(input)?.map(Input::Template),
+            Self::Json(reader) => reader.next(input)?.map(Input::Json),
+        })
+    }
+
+    fn has_next(&self, bytes: &[u8]) -> bool {
+        match self {
+            Self::Template(reader) => reader.has_next(bytes),
+            // Empty lines are no records.
+            Self::Json(_) => bytes.trim_ascii_start().contains(&b'\n'),
+        }
+    }
+
+    fn line(&self) -> u64 {
+        match self {
+            Self::Template(reader) => reader.line(),
+            Self::Json(reader) => reader.line(),
+        }
+    }
+}
+
 /// The records that came together. An error is the last of all; it says which line is wrong.
-pub(super) type Group = Result<Vec<InputRecord>, String>;
+pub(super) type Group = Result<Vec<Input>, String>;
 
 /// Begins to read. The process may end while the thread waits for input.
-pub(super) fn read(mut reader: RecordReader) -> Receiver<Group> {
+pub(super) fn read(mut reader: Reader) -> Receiver<Group> {
     let (to, groups) = channel(GROUPS_MAX);
     thread::spawn(move || {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, io::stdin());
@@ -43,9 +80,9 @@ pub(super) fn read(mut reader: RecordReader) -> Receiver<Group> {
 
 /// What is there, at least one record; none at the end of the input.
 fn next_group(
-    reader: &mut RecordReader,
+    reader: &mut Reader,
     input: &mut BufReader<io::Stdin>,
-) -> (Vec<InputRecord>, Option<String>) {
+) -> (Vec<Input>, Option<String>) {
     let mut group = Vec::new();
     while group.is_empty() || group.len() < GROUP_RECORDS_MAX && reader.has_next(input.buffer()) {
         match reader.next(input) {

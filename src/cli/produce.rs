@@ -6,27 +6,34 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use corelog_base::{PartitionIndex, TimestampMs};
-use corelog_client::{Acks, Delivered, NewRecord, Producer, ProducerOptions};
+use corelog_client::{Acks, Delivered, Kind, NewRecord, Producer, ProducerOptions};
 use corelog_record::Codec;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::common::{Common, Failure, run};
-use super::input::read;
+use super::common::{Common, Failure, run, say};
+use super::input::{Input, Reader, read};
+use super::json::{COPY_HELP, JsonReader, JsonRecord, is_printed_record};
 use super::patience::Patience;
 use super::tally::{Flying, Tally};
 use super::template::{Field, HELP, InputRecord, Template, parse_template};
+use super::timestamps::TimestampCheck;
 
 /// Deliveries that are waited for at most before more input is read.
 const IN_FLIGHT_MAX: usize = 10_000;
 /// Once no more can be written, how long it waits for the next outcome of what is under way.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+const TOO_FEW_PARTITIONS: &str = "Give the topic as many partitions as the original has ('corelog topic \
+    add-partitions'), or place records by their keys with --repartition.";
+const JSON_AS_VALUES: &str = "corelog: warning: the input looks like the output of 'consume --format \
+    json', and each line is stored as a value. To copy the records themselves, add -f json.";
+
 /// Write records from standard input, one a line, and print where each went.
 #[derive(Args)]
-#[command(after_help = HELP)]
+#[command(after_help = format!("{HELP}\n\n{COPY_HELP}"))]
 pub(crate) struct Produce {
-    /// Where records go whose topic the format does not give.
+    /// Where records go whose topic the format does not give. With -f json, where all records go.
     topic: Option<String>,
     /// The key of every record; the format may give each its own.
     #[arg(short, long)]
@@ -34,13 +41,17 @@ pub(crate) struct Produce {
     /// A header of every record, as KEY:VALUE or KEY=VALUE; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "KEY:VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// The partition; by the key, or by turns, if not given.
+    /// The partition; by the key, or by turns, if not given. With -f json, the one that each line names.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// How records stand in the input. Where they have several fields, empty lines are passed over,
-    /// and one that lacks a field ends the command.
-    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
-    f: Template,
+    /// Place records by the key, or by turns, whatever partition the input names: for a copy to a topic
+    /// with another number of partitions.
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
+    /// How records stand in the input: a format, or json for what 'consume --format json' prints. Where
+    /// they have several fields, empty lines are passed over, and one that lacks a field ends the command.
+    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = input_format)]
+    f: InputFormat,
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Compression,
     #[arg(long, value_enum, default_value = "all")]
@@ -53,6 +64,20 @@ pub(crate) struct Produce {
     quiet: bool,
     #[command(flatten)]
     common: Common,
+}
+
+#[derive(Clone)]
+enum InputFormat {
+    Template(Template),
+    Json,
+}
+
+/// As a template, `json` has no field, and so could not be read.
+fn input_format(text: &str) -> Result<InputFormat, String> {
+    match text.eq_ignore_ascii_case("json") {
+        true => Ok(InputFormat::Json),
+        false => parse_template(text).map(InputFormat::Template),
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -106,13 +131,17 @@ impl Produce {
     }
 
     async fn produce(self) -> Result<(), Failure> {
-        let reader = self.f.reader().map_err(Failure::usage)?;
+        let reader = match &self.f {
+            InputFormat::Template(f) => Reader::Template(f.reader().map_err(Failure::usage)?),
+            InputFormat::Json => Reader::Json(JsonReader::default()),
+        };
         let client = self.common.client().await?;
         let producer = Producer::new(&client, self.options())?;
         let mut input = read(reader);
         let mut flying = Flying::default();
         let mut tally = Tally::new(self.quiet);
         let mut reads = true;
+        let mut timestamps = TimestampCheck::new(client.clone());
         let patience = Patience::start(client);
         while reads || !flying.is_empty() {
             patience.waits(!flying.is_empty());
@@ -130,7 +159,8 @@ impl Produce {
                 group = input.recv(), if may_read => match group {
                     Some(Ok(records)) => {
                         patience.waits(true);
-                        reads = self.send(&producer, records, &mut flying, &mut tally).await;
+                        let sent = self.send(&producer, records, &mut flying, &mut tally, &mut timestamps);
+                        reads = sent.await;
                     }
                     // What was read before is delivered all the same.
                     Some(Err(wrong)) => {
@@ -149,19 +179,35 @@ impl Produce {
     async fn send(
         &self,
         producer: &Producer,
-        records: Vec<InputRecord>,
+        records: Vec<Input>,
         flying: &mut Flying,
         tally: &mut Tally,
+        timestamps: &mut TimestampCheck,
     ) -> bool {
-        for InputRecord { line, fields } in records {
-            match self.record(fields, line) {
-                Ok(record) => match producer.send(record).await {
-                    Ok(delivery) => flying.push(line, delivery),
-                    Err(error) => tally.failed(line, &error),
-                },
+        for input in records {
+            let (line, record) = match self.record(input) {
+                Ok(found) => found,
                 Err(wrong) => {
                     tally.wrong = Some(wrong);
                     return false;
+                }
+            };
+            let stamped = record.timestamp.map(|at| (record.topic.clone(), at));
+            let names_partition = record.partition.is_some() && self.partition.is_none();
+            match producer.send(record).await {
+                Ok(delivery) => {
+                    flying.push(line, delivery);
+                    if let Some((topic, timestamp)) = stamped {
+                        timestamps.check(topic, timestamp, line).await;
+                    }
+                }
+                Err(error) => {
+                    tally.failed(line, &error);
+                    let lacks_partition = error.kind == Kind::Invalid
+                        && error.to_string().contains("has no partition");
+                    if names_partition && lacks_partition {
+                        say(TOO_FEW_PARTITIONS);
+                    }
                 }
             }
             if tally.is_over() {
@@ -171,15 +217,36 @@ impl Produce {
         true
     }
 
-    fn record(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
-        let number = |bytes: &Bytes, what: &str| {
-            let text = std::str::from_utf8(bytes).unwrap_or_default();
-            let parsed = text.trim().parse::<i64>();
-            parsed.map_err(|_| {
-                Failure::usage(format!("line {line} of the input: '{text}' is no {what}"))
-            })
+    /// The record to write, and its line in the input.
+    fn record(&self, input: Input) -> Result<(u64, NewRecord), Failure> {
+        let (line, mut record) = match input {
+            Input::Template(InputRecord { line, fields }) => (line, self.of_fields(fields, line)?),
+            Input::Json(json) => (json.line, self.of_json(json)),
         };
-        let mut record = NewRecord {
+        if self.repartition {
+            record.partition = None;
+        }
+        if self.tombstone && record.value.as_ref().is_some_and(Bytes::is_empty) {
+            record.value = None;
+        }
+        if record.topic.is_empty() {
+            return Err(Failure::usage(match self.f {
+                InputFormat::Template(_) => {
+                    "name a topic: corelog produce TOPIC, or %t in the format".to_owned()
+                }
+                InputFormat::Json => {
+                    format!(
+                        "line {line} of the input has no topic: name one, as in corelog produce TOPIC"
+                    )
+                }
+            }));
+        }
+        Ok((line, record))
+    }
+
+    /// What the command line says of every record.
+    fn of_flags(&self) -> NewRecord {
+        NewRecord {
             topic: self.topic.clone().unwrap_or_default(),
             partition: self.partition.map(PartitionIndex),
             key: self.key.clone().map(Bytes::from),
@@ -190,7 +257,31 @@ impl Produce {
                 .collect(),
             value: Some(Bytes::new()),
             timestamp: None,
+        }
+    }
+
+    /// A line says where its record came from, so the command line decides where it goes.
+    fn of_json(&self, json: JsonRecord) -> NewRecord {
+        let flags = self.of_flags();
+        NewRecord {
+            topic: self.topic.clone().or(json.topic).unwrap_or_default(),
+            partition: flags.partition.or(json.partition),
+            key: json.key.or(flags.key),
+            value: json.value,
+            headers: flags.headers.into_iter().chain(json.headers).collect(),
+            timestamp: json.timestamp,
+        }
+    }
+
+    fn of_fields(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
+        let number = |bytes: &Bytes, what: &str| {
+            let text = std::str::from_utf8(bytes).unwrap_or_default();
+            let parsed = text.trim().parse::<i64>();
+            parsed.map_err(|_| {
+                Failure::usage(format!("line {line} of the input: '{text}' is no {what}"))
+            })
         };
+        let mut record = self.of_flags();
         for (field, bytes) in fields {
             match field {
                 Field::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
@@ -207,13 +298,8 @@ impl Produce {
                 _ => record.headers.extend(headers(&bytes)),
             }
         }
-        if self.tombstone && record.value.as_ref().is_some_and(Bytes::is_empty) {
-            record.value = None;
-        }
-        if record.topic.is_empty() {
-            return Err(Failure::usage(
-                "name a topic: corelog produce TOPIC, or %t in the format",
-            ));
+        if line == 1 && record.value.as_deref().is_some_and(is_printed_record) {
+            say(JSON_AS_VALUES);
         }
         Ok(record)
     }

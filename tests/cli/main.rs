@@ -1,6 +1,7 @@
 //! The command line against a broker of its own: what it prints, and how it exits.
 
 mod bench;
+mod copy;
 mod failover;
 mod founding;
 mod groups;

@@ -1,0 +1,232 @@
+//! A record as one line of JSON: `consume --format json` prints it, and `produce -f json` reads it.
+//!
+//! | field | |
+//! |---|---|
+//! | `topic`, `partition`, `offset` | where the record was |
+//! | `timestamp` | in milliseconds since 1970 |
+//! | `key`, `value` | text, or null; `key_hex` and `value_hex` stand in their place for bytes that are not UTF-8 |
+//! | `headers` | a list of objects with a key and a value as above, in their order; left out if empty |
+
+use std::io::{self, BufRead, Read};
+
+use bytes::Bytes;
+use corelog_base::{PartitionIndex, TimestampMs};
+use corelog_client::ConsumedRecord;
+use serde_json::{Map, Value, json};
+
+pub(super) const COPY_HELP: &str = "\
+Copy a topic with its partitions, keys, tombstones, headers, timestamps and binary data:
+  corelog consume FROM -e --read-committed --format json | corelog produce TO -f json -q";
+
+/// The producer takes a record of 32 MiB at most, and JSON spells a byte with six characters at most.
+const LINE_BYTES_MAX: u64 = 256 << 20;
+/// Editors on Windows put it in front of a file.
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+
+type Object = Map<String, Value>;
+
+pub(super) fn json_of(record: &ConsumedRecord) -> Value {
+    let mut object = Object::new();
+    object.insert("topic".to_owned(), json!(record.partition.topic));
+    object.insert("partition".to_owned(), json!(record.partition.partition.0));
+    object.insert("offset".to_owned(), json!(record.offset.0));
+    object.insert("timestamp".to_owned(), json!(record.timestamp.0));
+    put(&mut object, "key", record.key.as_ref());
+    put(&mut object, "value", record.value.as_ref());
+    if !record.headers.is_empty() {
+        let headers = record.headers.iter().map(|(key, value)| {
+            let mut header = Object::new();
+            put(&mut header, "key", Some(key));
+            put(&mut header, "value", value.as_ref());
+            Value::Object(header)
+        });
+        object.insert("headers".to_owned(), headers.collect());
+    }
+    Value::Object(object)
+}
+
+/// Whether this line looks like one that [`json_of`] has printed.
+pub(super) fn is_printed_record(line: &[u8]) -> bool {
+    let record = parse(line, 1);
+    record.is_ok_and(|r| r.topic.is_some() && r.partition.is_some() && r.timestamp.is_some())
+}
+
+/// A line of the input. Only the value must be given.
+#[derive(PartialEq, Eq, Default, Debug)]
+pub(super) struct JsonRecord {
+    /// The first is 1.
+    pub(super) line: u64,
+    pub(super) topic: Option<String>,
+    pub(super) partition: Option<PartitionIndex>,
+    pub(super) timestamp: Option<TimestampMs>,
+    pub(super) key: Option<Bytes>,
+    /// None for a tombstone.
+    pub(super) value: Option<Bytes>,
+    pub(super) headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// Reads one record per line.
+#[derive(Default)]
+pub(super) struct JsonReader {
+    line: u64,
+}
+
+impl JsonReader {
+    /// The line that was read last, or that is wrong.
+    pub(super) fn line(&self) -> u64 {
+        self.line
+    }
+
+    /// The next record; None at the end of the input. Empty lines are passed over.
+    ///
+    /// # Errors
+    /// What is wrong with the line.
+    pub(super) fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<JsonRecord>> {
+        loop {
+            self.line += 1;
+            let mut bytes = Vec::new();
+            let mut bounded = input.by_ref().take(LINE_BYTES_MAX);
+            if bounded.read_until(b'\n', &mut bytes)? == 0 {
+                return Ok(None);
+            }
+            if bounded.limit() == 0 {
+                let why = format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20);
+                return Err(io::Error::other(why));
+            }
+            // Each of several files that were joined may have its mark.
+            let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
+            let text = text.trim_ascii_end();
+            if !text.is_empty() {
+                return parse(text, self.line).map(Some).map_err(io::Error::other);
+            }
+        }
+    }
+}
+
+fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
+    let value = serde_json::from_slice(text).map_err(|error| not_json(text, &error))?;
+    let Value::Object(mut object) = value else {
+        return Err(r#"a record is a JSON object, such as {"key":"k","value":"v"}"#.into());
+    };
+    let topic = match object.remove("topic") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(topic)) => Some(topic),
+        Some(_) => return Err("topic must be text".into()),
+    };
+    // The topic that gets the record gives out its own offsets.
+    object.remove("offset");
+    let partition = take_number(&mut object, "partition", 0, i32::MAX)?;
+    let timestamp = take_number(&mut object, "timestamp", i64::MIN, i64::MAX)?;
+    let headers = match object.remove("headers") {
+        None | Some(Value::Null) => Vec::new(),
+        Some(Value::Array(headers)) => {
+            let numbered = (1..).zip(headers);
+            let each = numbered.map(|(n, h)| header(h).map_err(|why| format!("header {n}: {why}")));
+            each.collect::<Result<_, _>>()?
+        }
+        Some(_) => {
+            return Err(r#"headers must be a list, such as [{"key":"k","value":"v"}]"#.into());
+        }
+    };
+    let (key, value) = key_and_value(object)?;
+    Ok(JsonRecord {
+        line,
+        topic,
+        partition: partition.map(PartitionIndex),
+        timestamp: timestamp.map(TimestampMs),
+        key,
+        value,
+        headers,
+    })
+}
+
+fn not_json(text: &[u8], error: &serde_json::Error) -> String {
+    if text.starts_with(b"\xFF\xFE") || text.starts_with(b"\xFE\xFF") || text.starts_with(b"{\0") {
+        return "it is UTF-16, as Windows PowerShell writes files: save it as UTF-8".into();
+    }
+    // The parser has seen one line only, so its own line number would mislead.
+    let why = error.to_string();
+    let why = why.split(" at line ").next().unwrap_or_default();
+    format!(
+        "it is not JSON ({why} at column {}): give one record per line, as 'corelog consume --format \
+         json' prints them",
+        error.column()
+    )
+}
+
+fn header(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
+    let Value::Object(object) = header else {
+        return Err(r#"it must be an object, such as {"key":"k","value":"v"}"#.into());
+    };
+    let (key, value) = key_and_value(object)?;
+    Ok((key.ok_or("it has no key")?, value))
+}
+
+/// The last two fields of an object. Any other one is refused, and so is a missing value: else a misspelt name
+/// would drop a key, or write a tombstone.
+fn key_and_value(mut object: Object) -> Result<(Option<Bytes>, Option<Bytes>), String> {
+    let has_value = object.contains_key("value") || object.contains_key("value_hex");
+    let key = take_bytes(&mut object, "key")?;
+    let value = take_bytes(&mut object, "value")?;
+    match object.keys().next() {
+        Some(name) => Err(format!(
+            "the field {name:?} is unknown. To store whole lines as values, leave out -f json"
+        )),
+        None if has_value => Ok((key, value)),
+        None => Err(r#"it has no value: write "value":null if none is meant"#.into()),
+    }
+}
+
+fn take_number<N>(object: &mut Object, name: &str, min: N, max: N) -> Result<Option<N>, String>
+where
+    N: TryFrom<i64> + PartialOrd + std::fmt::Display,
+{
+    let Some(value) = object.remove(name).filter(|value| !value.is_null()) else {
+        return Ok(None);
+    };
+    match value.as_i64().and_then(|number| N::try_from(number).ok()) {
+        Some(number) if number >= min => Ok(Some(number)),
+        _ => Err(format!("{name} must be a whole number from {min} to {max}")),
+    }
+}
+
+/// Bytes that are no UTF-8 are given in hex, under a name of their own.
+fn put(object: &mut Object, name: &str, bytes: Option<&Bytes>) {
+    let Some(bytes) = bytes else {
+        object.insert(name.to_owned(), Value::Null);
+        return;
+    };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => object.insert(name.to_owned(), json!(text)),
+        Err(_) => {
+            let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+            object.insert(format!("{name}_hex"), json!(hex))
+        }
+    };
+}
+
+/// The reverse of [`put`]. None for null, and for a field that is left out.
+fn take_bytes(object: &mut Object, name: &str) -> Result<Option<Bytes>, String> {
+    match (object.remove(name), object.remove(&format!("{name}_hex"))) {
+        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_hex: give one")),
+        (None | Some(Value::Null), None) => Ok(None),
+        (Some(Value::String(text)), None) => Ok(Some(text.into())),
+        (Some(_), None) => Err(format!("{name} must be text in quotes, or null")),
+        (None, Some(hex)) => match hex.as_str().and_then(from_hex) {
+            Some(bytes) => Ok(Some(bytes.into())),
+            None => Err(format!(
+                "{name}_hex must be text with two hex digits per byte"
+            )),
+        },
+    }
+}
+
+fn from_hex(hex: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    hex.as_bytes().chunks(2).map(byte).collect()
+}
+
+#[cfg(test)]
+#[path = "json_test.rs"]
+mod tests;

@@ -1,0 +1,71 @@
+use super::*;
+
+fn read(mut input: &[u8]) -> Result<Vec<JsonRecord>, String> {
+    let mut reader = JsonReader::default();
+    let mut records = Vec::new();
+    loop {
+        match reader.next(&mut input) {
+            Ok(Some(record)) => records.push(record),
+            Ok(None) => return Ok(records),
+            Err(error) => return Err(format!("{}: {error}", reader.line())),
+        }
+    }
+}
+
+#[test]
+fn bytes_come_back_as_they_were_printed() {
+    let every_byte = Bytes::from_iter(0..=u8::MAX);
+    let texts = ["", "null", "\u{feff}a\r\n\0\t\"\\ü\u{2028}😀"];
+    let all = texts.map(|text| Some(Bytes::from(text)));
+    for bytes in all.into_iter().chain([None, Some(every_byte)]) {
+        let mut object = Object::new();
+        put(&mut object, "key", bytes.as_ref());
+        put(&mut object, "value", bytes.as_ref());
+        let expected = JsonRecord {
+            line: 1,
+            key: bytes.clone(),
+            value: bytes,
+            ..JsonRecord::default()
+        };
+        let line = Value::Object(object).to_string();
+        assert_eq!(read(line.as_bytes()), Ok(vec![expected]));
+    }
+}
+
+#[test]
+fn files_of_windows_are_read() {
+    let text = "\u{feff}{\"value\":\"a\\r\"}\r\n \r\n\u{feff}{\"value\":\"b\"}";
+    let records = read(text.as_bytes()).unwrap().into_iter();
+    let found: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
+    assert_eq!(found, [(1, "a\r".into()), (3, "b".into())]);
+    assert_eq!(read(BYTE_ORDER_MARK), Ok(Vec::new()));
+    let refused = read(b"\xFF\xFE{\0}\0").unwrap_err();
+    assert!(refused.starts_with("1: it is UTF-16"), "{refused}");
+}
+
+#[test]
+fn a_wrong_line_is_named_with_its_fault() {
+    for (line, says) in [
+        ("hello", "not JSON (expected value at column 1)"),
+        (r#"{"value":"cut sh"#, "not JSON (EOF"),
+        (r#"{"value":"a"}{"value":"b"}"#, "trailing characters"),
+        ("[]", "a record is a JSON object"),
+        (r#"{"key":"k"}"#, "it has no value"),
+        (r#"{"kye":"k","value":"v"}"#, r#""kye" is unknown"#),
+        (r#"{"value":{"a":1}}"#, "value must be text"),
+        (r#"{"value":null,"value_hex":"00"}"#, "both value and"),
+        (r#"{"value_hex":"0"}"#, "two hex digits"),
+        (r#"{"value_hex":"+1"}"#, "two hex digits"),
+        (r#"{"value_hex":null}"#, "two hex digits"),
+        (r#"{"value":"","partition":-1}"#, "partition must be"),
+        (r#"{"value":"","partition":4294967296}"#, "partition must"),
+        (r#"{"value":"","timestamp":1.5}"#, "timestamp must be"),
+        (r#"{"value":"","topic":1}"#, "topic must be text"),
+        (r#"{"value":"","headers":{}}"#, "headers must be a list"),
+        (r#"{"value":"","headers":[{"value":""}]}"#, "header 1: it"),
+    ] {
+        let refused = read(format!("{{\"value\":null}}\n\n{line}\n").as_bytes()).unwrap_err();
+        assert!(refused.starts_with("3: "), "{refused}");
+        assert!(refused.contains(says), "{line}: {refused}");
+    }
+}
