@@ -72,8 +72,8 @@ impl Check {
 
 impl Explain {
     fn run(self) -> Result<(), Failure> {
-        let given = self.flags.given(self.file.as_deref());
-        let rows = explain(&given);
+        let mut given = self.flags.given(self.file.as_deref());
+        let rows = explain(&mut given);
         if self.format == Format::Json {
             let rows = rows.iter().map(|row| {
                 json!({

@@ -6,6 +6,7 @@ mod failover;
 mod founding;
 mod groups;
 mod joining;
+mod kafka_cluster;
 mod lost;
 mod members;
 mod moving;
@@ -18,6 +19,7 @@ mod settings;
 mod shares;
 mod throttled;
 mod unheard;
+mod units;
 mod until;
 mod upgrade;
 

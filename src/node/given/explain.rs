@@ -20,7 +20,8 @@ pub struct Explained {
 const DEFAULT: &str = "default";
 
 /// corelog's own settings, Kafka's that are obeyed, and those that were given without effect.
-pub fn explain(given: &Given) -> Vec<Explained> {
+pub fn explain(given: &mut Given) -> Vec<Explained> {
+    given.find_cluster();
     let row = |name: String, default: String| {
         let given = given.values.get(&name);
         let (value, from) = match given {

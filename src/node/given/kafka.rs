@@ -26,9 +26,9 @@ pub(super) enum Meaning {
     Unknown(Option<&'static str>),
 }
 
-const ROLES: &str = "process.roles";
-const LISTEN: &str = "listeners";
-const ADVERTISE: &str = "advertised.listeners";
+pub(super) const ROLES: &str = "process.roles";
+pub(super) const LISTEN: &str = "listeners";
+pub(super) const ADVERTISE: &str = "advertised.listeners";
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const CONTROLLERS: &str = "controller.listener.names";
 const LISTENERS: [&str; 4] = [LISTEN, ADVERTISE, PROTOCOLS, CONTROLLERS];
@@ -119,7 +119,7 @@ pub(super) struct Doors {
     pub(super) implied: Option<String>,
     /// `kafka.advertise`.
     pub(super) advertise: Option<String>,
-    /// Listeners of controllers, which there are none of here.
+    /// Listeners of controllers: no client connects there.
     pub(super) dropped: Vec<String>,
 }
 
@@ -129,10 +129,7 @@ pub(super) struct Doors {
 /// The setting that is wrong, and why.
 pub(super) fn doors(all: &BTreeMap<String, String>) -> Result<Doors, (&'static str, String)> {
     let text = |name: &str| all.get(name).map_or("", String::as_str);
-    let controllers: Vec<String> = match text(CONTROLLERS) {
-        "" => vec!["CONTROLLER".into()],
-        names => names.split(',').map(|n| n.trim().to_uppercase()).collect(),
-    };
+    let controllers = controller_listener_names(all);
     let mut doors = Doors::default();
     let mut of = |name: &'static str| {
         let value = text(name);
@@ -169,6 +166,21 @@ pub(super) fn doors(all: &BTreeMap<String, String>) -> Result<Doors, (&'static s
     }
     doors.advertise = join(&advertise);
     Ok(doors)
+}
+
+fn controller_listener_names(all: &BTreeMap<String, String>) -> Vec<String> {
+    match all.get(CONTROLLERS).map_or("", String::as_str) {
+        "" => vec!["CONTROLLER".into()],
+        names => names.split(',').map(|n| n.trim().to_uppercase()).collect(),
+    }
+}
+
+/// The listener at which controllers reach each other, out of [`LISTEN`] or [`ADVERTISE`]. As in Kafka, it is the
+/// first one of `controller.listener.names`.
+pub(super) fn controller_listener(all: &BTreeMap<String, String>, setting: &str) -> Option<Place> {
+    let first = controller_listener_names(all).into_iter().next();
+    let places = Place::all(all.get(setting)?).ok()?;
+    places.into_iter().find(|place| place.name == first)
 }
 
 fn join(places: &[Place]) -> Option<String> {

@@ -8,6 +8,7 @@ mod kafka;
 mod kafka_keys;
 mod kind;
 mod properties;
+mod quorum;
 mod sources;
 mod text;
 

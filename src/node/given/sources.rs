@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use corelog_base::Unit;
 use corelog_cluster::broker_definitions;
 
 use super::kafka::{self, Meaning, doors, is_kafkas, setting_of};
 use super::kafka_keys::rule;
 use super::kind::{File, read};
+use super::quorum::{self, Directory};
 use super::text::text;
 use crate::Settings;
 use crate::name::first_address;
-use crate::settings::SECRET;
+use crate::settings::{CoreChoice, SECRET};
 
 /// The section of Kafka's settings in TOML, in variables and behind `--set`.
 pub(super) const BROKER: &str = "broker.";
@@ -59,6 +61,8 @@ pub struct Given {
     unread: Vec<String>,
     /// `kafka.listen` follows from `advertised.listeners`.
     listens_as_told: bool,
+    /// What the start says about the cluster; None until [`Given::find_cluster`] has looked.
+    of_cluster: Option<Vec<String>>,
 }
 
 impl Given {
@@ -294,16 +298,66 @@ impl Given {
         }
     }
 
+    /// Takes the members of the cluster from Kafka's settings. That needs all sources, so none may follow.
+    pub(super) fn find_cluster(&mut self) {
+        if self.of_cluster.is_some() {
+            return;
+        }
+        let (directory, cores) = (Directory::of(&self.settings), cores(&self.settings.cores));
+        let outcome = quorum::decide(&self.kafka, &self.settings, &directory, cores);
+        let source = outcome.source;
+        let from = self.idle.get(source).map(|idle| idle.from.clone());
+        let from = from.unwrap_or_else(|| source.to_owned());
+        if let Some(why) = outcome.refusal {
+            self.wrong.push(format!("{from}: {source}: {why}"));
+        }
+        if !outcome.settings.is_empty() {
+            self.idle.remove(source);
+        }
+        if let Some(name) = outcome.listener {
+            self.idle.remove(&format!("listener {name}"));
+        }
+        for (own, value) in outcome.settings {
+            let (name, from) = (own.to_owned(), from.clone());
+            self.set(own, &Pair { name, value, from });
+        }
+        self.of_cluster = Some(outcome.lines);
+    }
+
+    /// Times and sizes that people mean in different ways. They are not refused, because a node that has started
+    /// with them must start again.
+    fn ambiguities(&self) -> Vec<String> {
+        let each = self
+            .values
+            .iter()
+            .filter_map(|(name, Value { text, from })| {
+                let unit = Unit::of_setting(name)?;
+                let (reading, both) = (unit.reading(text)?, unit.ambiguity(text)?);
+                let text = text.trim();
+                Some(format!(
+                    "warning: {from}: {name}={text} is read as {reading}. It {both}"
+                ))
+            });
+        each.collect()
+    }
+
     /// The settings, and lines to tell at the start. `explain` is the command that tells more.
     ///
     /// # Errors
     /// All that is wrong, one by one.
-    pub fn finish(self, explain: &str) -> Result<(Settings, Vec<String>), Vec<String>> {
+    pub fn finish(mut self, explain: &str) -> Result<(Settings, Vec<String>), Vec<String>> {
+        self.find_cluster();
+        let ambiguities = self.ambiguities();
+        let of_cluster = self.of_cluster.unwrap_or_default();
         let mut wrong = self.wrong;
         let mut settings = self.settings;
         settings.look_up();
         if let Err(why) = settings.check_with(|host| first_address(host).map(drop)) {
             wrong.extend(why.lines().map(str::to_owned));
+            // The refusal may speak of a flag that nobody has typed.
+            if why.contains("--join") {
+                wrong.extend(of_cluster.iter().cloned());
+            }
         }
         if !wrong.is_empty() {
             return Err(wrong);
@@ -321,12 +375,26 @@ impl Given {
             ));
         }
         lines.extend(settings.doubts());
+        lines.extend(ambiguities);
+        lines.extend(of_cluster);
         Ok((settings, lines))
     }
 
     /// Kafka's settings that were given and have no effect.
     pub(super) fn idle(&self) -> impl Iterator<Item = &Idle> {
         self.idle.values()
+    }
+}
+
+/// How many cores a start on this machine takes.
+fn cores(choice: &CoreChoice) -> usize {
+    match choice {
+        CoreChoice::All => {
+            let allowed = corelog_rt::allowed_cpus().len();
+            allowed.min(corelog_rt::cpus_in_time().unwrap_or(allowed))
+        }
+        CoreChoice::Count(count) => usize::from(*count),
+        CoreChoice::Cpus(cpus) => cpus.len(),
     }
 }
 

@@ -56,6 +56,8 @@ fn kafkas_files_are_read_as_they_are() {
     assert_eq!(settings.broker["num.partitions"], "3");
     let listener = &settings.listeners().unwrap()[0];
     assert_eq!((listener.host.as_str(), listener.port), ("localhost", 9));
+    let (alone, lines) = lines.split_last().unwrap();
+    assert!(alone.contains("this node will be alone"), "{alone}");
     assert_eq!(
         lines,
         [
@@ -106,8 +108,8 @@ fn unknown_names_are_refused_in_toml() {
 fn what_may_be_a_secret_is_never_shown() {
     let text = "cluster.secret=visible\ncluster.secrt=visible\npassword.encoder.secret=visible\n\
                 confluent.license=visible\nnum.io.threads=8\n";
-    let given = given(text, &[], &[]);
-    let all = super::super::explain(&given);
+    let mut given = given(text, &[], &[]);
+    let all = super::super::explain(&mut given);
     let named = |name: &str| all.iter().find(|row| row.name == name).unwrap();
     for name in [
         "cluster.secret",

@@ -1,0 +1,123 @@
+use super::*;
+
+const THREE: &str = "controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093";
+const COMBINED: &str = "process.roles=broker,controller";
+const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
+
+/// Of node 2 on a machine with four CPUs. Lines with a name of corelog's own are its settings.
+fn outcome(lines: &[&str], directory: &Directory) -> Outcome {
+    let (mut kafka, mut settings) = (BTreeMap::new(), Settings::default());
+    settings.node_id = Some(NodeId(2));
+    for (name, value) in lines.iter().map(|line| line.split_once('=').unwrap()) {
+        match Settings::has(name) {
+            true => settings.set(name, value).unwrap(),
+            false => drop(kafka.insert(name.to_owned(), value.to_owned())),
+        }
+    }
+    decide(&kafka, &settings, directory, 4)
+}
+
+/// `says` is a part of the last line, or of the refusal; empty if nothing is said.
+#[track_caller]
+fn check_in(directory: &Directory, lines: &[&str], settings: &str, says: &str) {
+    let found = outcome(lines, directory);
+    let set = found.settings.iter().map(|(k, v)| format!("{k}={v}"));
+    assert_eq!(set.collect::<Vec<_>>().join(" "), settings);
+    let refusal = found.refusal.map(|why| format!("refused: {why}"));
+    let said = refusal.or(found.lines.last().cloned()).unwrap_or_default();
+    assert!(said.contains(says), "{said}");
+    assert_eq!(said.is_empty(), says.is_empty(), "{said}");
+}
+
+#[track_caller]
+fn check(lines: &[&str], settings: &str, says: &str) {
+    check_in(&Directory::Empty, lines, settings, says);
+}
+
+#[test]
+fn controllers_that_are_brokers_form_a_cluster() {
+    let join = "join=a:9093,b:9093,c:9093";
+    let all = format!("{join} peers.advertise=b:9093 peers.listen=:9093");
+    check(&[THREE, COMBINED, LISTENERS], &all, "stands for --join");
+    let named = format!("{join} peers.advertise=b:9093");
+    check(&[THREE], &named, "stands for --join");
+    let servers = "controller.quorum.bootstrap.servers=C:9093, b:9093,a:9093";
+    let told = "advertised.listeners=CONTROLLER://b:9093";
+    check(&[servers, COMBINED, LISTENERS, told], &all, "stands for");
+    // The start finds this node by the addresses of its machine.
+    let unnamed = format!("{join} peers.listen=:9093");
+    check(&[servers, COMBINED, LISTENERS], &unnamed, "stands for");
+    let local = "controller.quorum.bootstrap.servers=localhost:9093,localhost:19093";
+    let on_loopback = "join=localhost:9093,localhost:19093 peers.advertise=localhost:9093";
+    check(&[local, COMBINED, LISTENERS], on_loopback, "stands for");
+}
+
+#[test]
+fn own_settings_count_more() {
+    check(&[THREE, COMBINED, "join=x:9292"], "", "");
+    check(&["zookeeper.connect=z:2181", "join=x:9292"], "", "");
+    let named = "join=a:9093,b:9093,c:9093 peers.advertise=b:9093";
+    let elsewhere = "peers.listen=127.0.0.1:7";
+    check(&[THREE, LISTENERS, elsewhere], named, "at b:9093");
+}
+
+#[test]
+fn a_single_node_starts_without_a_word() {
+    for only in [
+        "controller.quorum.voters=2@broker:29093",
+        "controller.quorum.voters=2@0.0.0.0:9093,",
+        "controller.quorum.voters=",
+        "controller.quorum.bootstrap.servers=localhost:9093",
+        "controller.quorum.bootstrap.servers=b:9093",
+    ] {
+        let told = "advertised.listeners=PLAINTEXT://b:9092";
+        check(&[only, COMBINED, LISTENERS, told], "", "");
+    }
+}
+
+#[test]
+fn a_node_that_cannot_know_the_other_brokers_says_so() {
+    let told = "kafka.advertise=IN://localhost:1,OUT://b:2";
+    let line = "--join b:9292,HOST2:9292,HOST3:9292";
+    check(&["zookeeper.connect=z:2181", told], "", line);
+    let alone = "warning: this node will be alone";
+    check(&["zookeeper.connect=z:2181", THREE], "", alone);
+    let one = "controller.quorum.voters=1@a:9093";
+    check(&[one, "process.roles=broker"], "", alone);
+    let first = "controller.quorum.bootstrap.servers=a:9093";
+    check(&[first, COMBINED, LISTENERS], "", alone);
+    let refused = "refused: this node is none of these controllers";
+    let servers = "controller.quorum.bootstrap.servers=a:9093,c:9093";
+    check(&[servers, "process.roles=broker"], "", refused);
+    check(&[THREE, COMBINED, "node_id=4"], "", refused);
+    let wrong = "controller.quorum.voters=1@a,2@b";
+    check(&[wrong], "", "refused: it stands for --join, which is a");
+}
+
+#[test]
+fn a_directory_with_data_keeps_its_cluster() {
+    let member = |name: &str, is_alone| Directory::Member {
+        name: name.parse().ok(),
+        is_alone,
+    };
+    let (file, alone) = ([THREE, COMBINED, LISTENERS], member("", true));
+    check_in(&alone, &file, "", "--join a:9093,b:9093,c:9093");
+    check_in(&alone, &[THREE, "process.roles=broker"], "", "stays alone");
+    check_in(&alone, &["controller.quorum.voters=2@a,1@b"], "", "alone");
+    check_in(&alone, &["controller.quorum.voters=2@b:9093"], "", "");
+    let listens = "peers.advertise=b:9093 peers.listen=:9093";
+    check_in(&member("b:9093", false), &file, listens, "");
+    check_in(&member("b:9292", false), &file, "", "");
+    check_in(&member("b:9292", false), &["zookeeper.connect=z:1"], "", "");
+}
+
+#[test]
+fn the_ports_of_the_cores_fit_between_the_listeners() {
+    let named = "join=a:9093,b:9093,c:9093 peers.advertise=b:9093";
+    let near = "kafka.listen=IN://:9092,OUT://:9095";
+    check(&[THREE, near], &format!("{named} cores=2"), "2 of 4 cores");
+    check(&[THREE, near, "cores=4"], named, "Start with --cores 2");
+    let one_machine = "controller.quorum.voters=2@a:9093,3@a:9099";
+    let one_core = "join=a:9093,a:9099 peers.advertise=a:9093 cores=1";
+    check(&[one_machine], one_core, "1 of 4 cores");
+}
