@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_consensus::{Beginning, Forgot};
 use corelog_coordinator::transactions::Mark;
-use corelog_log::{Position, ReadPlan, RestoredGroup, SegmentFile};
+use corelog_log::{Position, ReadPlan, SegmentFile};
 use corelog_partition::Aside;
 
 use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
@@ -32,8 +32,6 @@ pub(crate) enum Job {
     Ids(IdsJob),
     /// Damaged records of a partition that other nodes have too.
     Mend(GroupId),
-    /// A damaged log that may be the only one with a vote, as the start has found it.
-    OnlyVoter(Box<RestoredGroup>),
 }
 
 /// A batch waits until this node knows all producer ids that were given out.

@@ -7,6 +7,7 @@
 
 mod admin;
 mod api;
+mod condition;
 mod coordinators;
 mod core;
 mod effects;

@@ -301,14 +301,13 @@ pub(crate) fn epoch_at<R: Runtime>(shard: &Shard<R>, id: GroupId, offset: Offset
 /// # Errors
 /// `TimedOut` while this node starts: its copies are not all up, and a missing one may have most. The same of
 /// another core, because who asks may not know yet on how many cores this node runs. The same of a damaged copy
-/// that is, or may be, the only one with a vote: a learner with fewer records must not take its place.
+/// that is the only one with a vote: a learner with fewer records must not take its place.
 fn remains<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Result<Option<CopyLeft>> {
     let is_read_only = shard.replicas.get(&id).is_some_and(|replica| {
         let leads = replica.partition().leading().is_some();
         leads && replica.assigned.is_lone() && replica.check_health().is_err()
     });
-    let may_have_most = is_read_only || shard.boot.unsure.contains(&id);
-    match shard.boot.is_complete() && shard.site.owns(id) && !may_have_most {
+    match shard.boot.is_complete() && shard.site.owns(id) && !is_read_only {
         true => Ok(copy_left(shard, id)),
         false => Err(Error::TimedOut),
     }
@@ -325,7 +324,7 @@ fn copy_left<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<CopyLeft> {
         },
         last: shard.consensus.last(id)?,
         offsets: log.start..log.end,
-        is_whole: !shard.forgetful.contains(&id),
+        is_whole: !shard.conditions.of(id).is_recovering() && !shard.consensus.is_contradicted(id),
         roster: shard.consensus.roster(id)?.clone(),
     })
 }

@@ -17,6 +17,7 @@ use corelog_rt::Runtime;
 
 use crate::admin::AdminRequest;
 use crate::api::{Counters, Leadership, PartitionKey, Produced, Quorum};
+use crate::condition::{self, Conditions};
 use crate::coordinators::{self, Coordinators, Hosted, ImageTopics, label};
 use crate::effects::Effects;
 use crate::findings::Findings;
@@ -57,15 +58,7 @@ pub(crate) struct Shard<R: Runtime> {
     /// Replicas with committed batches that wait until more members hold them.
     pub(crate) spreading: BTreeSet<GroupId>,
     pub(crate) consensus: Consensus,
-    /// Groups of which the log takes nothing: it has refused an entry, so what follows cannot be appended
-    /// either, or it is damaged (true), and its copy says that it has forgotten everything.
-    pub(crate) refused: BTreeMap<GroupId, bool>,
-    /// Groups whose files are being removed.
-    pub(crate) leaving: BTreeSet<GroupId>,
-    /// Groups of which the copy here may lack what it has acknowledged, until it is whole again.
-    pub(crate) forgetful: BTreeSet<GroupId>,
-    /// Groups of which the copy here has failed, or was damaged at the start. Some are in use again.
-    pub(crate) failed: BTreeSet<GroupId>,
+    pub(crate) conditions: Conditions,
     /// Damaged offsets that are being fetched from other copies.
     pub(crate) damaged: BTreeMap<GroupId, Vec<Range<Offset>>>,
     /// When consensus wants to be asked again, if nothing happens before.
@@ -97,10 +90,7 @@ impl<R: Runtime> Shard<R> {
             findings: Findings::default(),
             blocked: VecDeque::new(),
             spreading: BTreeSet::new(),
-            refused: BTreeMap::new(),
-            leaving: BTreeSet::new(),
-            forgetful: BTreeSet::new(),
-            failed: BTreeSet::new(),
+            conditions: Conditions::default(),
             damaged: BTreeMap::new(),
             flush_due: None,
             inputs: Vec::new(),
@@ -403,13 +393,12 @@ impl<R: Runtime> Shard<R> {
         fx.flush = true;
     }
 
-    pub(crate) fn has_refused(&self, id: GroupId) -> Option<bool> {
-        self.refused.get(&id).copied()
-    }
-
     /// A group's log or engine failed: other copies go on. Fine if the group is not here.
     pub(crate) fn fail(&mut self, id: GroupId, why: &str, fx: &mut Effects) {
         let has_peers = self.has_peers();
+        if id == GroupId::METADATA || self.replicas.contains_key(&id) {
+            self.conditions.note(id, condition::Event::Failed);
+        }
         match &mut self.controller {
             Some(controller) if id == GroupId::METADATA => controller.fail(why, has_peers, fx),
             _ => {
@@ -421,7 +410,6 @@ impl<R: Runtime> Shard<R> {
                     is_damaged,
                 });
                 self.with(id, fx, |replica, cx| replica.fail(why.to_owned(), cx));
-                self.failed.insert(id);
             }
         }
     }

@@ -338,6 +338,7 @@ impl Bench {
                 | Out::Refused { .. }
                 | Out::Read { .. }
                 | Out::Lacks { .. }
+                | Out::Contradicted { .. }
                 | Out::Shortened { .. } => {}
             }
         }

@@ -56,6 +56,13 @@ pub enum Forgot {
     Everything,
 }
 
+impl Forgot {
+    /// The replica has lost its state: it never campaigns, and its vote doesn't count.
+    pub fn is_state(self) -> bool {
+        matches!(self, Self::Votes | Self::Everything)
+    }
+}
+
 /// Where a log begins that its leader gives to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Beginning {
@@ -278,6 +285,12 @@ pub enum Out {
     /// what was acknowledged.
     Shortened {
         group: GroupId,
+    },
+    /// A leader has other entries where this voter has committed ones. The voter keeps its log and refuses that leader,
+    /// for as long as [`Consensus::contradicted`](crate::Consensus::contradicted) names the group.
+    Contradicted {
+        group: GroupId,
+        why: String,
     },
     /// The engine failed: the group is out of use on this broker.
     Quarantined {

@@ -10,6 +10,7 @@ use raft::{RawNode, StateRole};
 
 use crate::api::{Forgot, Limits, Out, Restored, Spec};
 use crate::change::Wish;
+use crate::contradiction::Contradiction;
 use crate::durable::Durable;
 use crate::fetch::Fetches;
 use crate::judge::Verdict;
@@ -52,6 +53,7 @@ pub(crate) struct Engine {
     /// How often its log was to begin anew.
     pub(crate) begun: u64,
     pub(crate) memory: Memory,
+    pub(crate) contradiction: Contradiction,
     pub(crate) stand: Stand,
     pub(crate) rest: Rest,
     pub(crate) said: Option<Said>,
@@ -115,13 +117,7 @@ impl Engine {
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
             ..Config::default()
         };
-        // Whatever a lone replica holds is what there is. It may have got others since.
-        let changes = |entry: &Entry| entry.kind == EntryKind::Members;
-        let has_changed = restored.entries.iter().any(changes);
-        let forgot = match members.is_lone() && !has_changed {
-            true => Default::default(),
-            false => restored.forgot,
-        };
+        let forgot = restored.forgot;
         let store = Store::new(conf, restored)?;
         let durable = Durable::new(store.last().0, store.hard_state());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -138,6 +134,7 @@ impl Engine {
             life,
             begun: 0,
             memory: Memory::new(forgot, life),
+            contradiction: Contradiction::default(),
             stand: Stand::default(),
             rest: Rest::default(),
             said: None,
@@ -167,6 +164,7 @@ impl Engine {
         if self.alone.is_some() {
             return;
         }
+        self.end_contradiction();
         let role = self.said_now();
         if role != self.timeout.0 {
             self.turn.is_changed = true;
@@ -251,11 +249,17 @@ impl Engine {
         if from == me || message.raft.to != me || !self.is_known(&message) {
             return;
         }
+        if self.contradiction.refuses(from) {
+            return;
+        }
         self.memory.restrain(&mut message);
         match self.judge(&message.raft) {
             Verdict::Sound => {}
             Verdict::Senseless => return,
-            Verdict::Contradiction(forgot, why) => return self.forget_more(forgot, why, out),
+            Verdict::LostState(why) => return self.forget_more(Forgot::Votes, why, out),
+            Verdict::Contradiction(why) => {
+                return self.contradict((from, message.raft.term), why, out);
+            }
         }
         let (kind, term) = (message.raft.get_msg_type(), message.raft.term);
         let is_present = term == self.node.raft.term;

@@ -18,8 +18,10 @@ pub(crate) enum Verdict {
     Sound,
     /// No sound member says this to this replica as it is now: late, doubled, or forged.
     Senseless,
-    /// Somebody has forgotten what was agreed on: this replica, as far as it can know.
-    Contradiction(Forgot, String),
+    /// This replica has acknowledged what it doesn't hold.
+    LostState(String),
+    /// The leader has other entries where this replica has committed ones: see `contradiction.rs`.
+    Contradiction(String),
 }
 
 impl Engine {
@@ -76,14 +78,11 @@ impl Engine {
         let mut old = before.chain(entries).take_while(|(at, _)| *at <= committed);
         match old.find(|(index, term)| !self.agrees(*index, *term)) {
             None => Verdict::Sound,
-            Some((index, term)) => Verdict::Contradiction(
-                Forgot::Everything,
-                format!(
-                    "the leader of term {} has an entry of term {term} at index {index}, \
+            Some((index, term)) => Verdict::Contradiction(format!(
+                "the leader of term {} has an entry of term {term} at index {index}, \
                      where another was committed",
-                    m.term
-                ),
-            ),
+                m.term
+            )),
         }
     }
 
@@ -101,7 +100,7 @@ impl Engine {
             log.last_index(),
             log.last_term()
         );
-        Verdict::Contradiction(Forgot::Votes, why)
+        Verdict::LostState(why)
     }
 
     /// A follower acknowledges, or misses, an entry that this leader has.

@@ -20,6 +20,7 @@ mod begin;
 mod change;
 #[cfg(test)]
 mod changing_test;
+mod contradiction;
 mod durable;
 mod engine;
 mod fetch;

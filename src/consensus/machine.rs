@@ -333,6 +333,19 @@ impl Consensus {
         Some((term, index))
     }
 
+    /// The groups in which this replica refuses a leader: see [`Out::Contradicted`].
+    pub fn contradicted(&self) -> impl Iterator<Item = GroupId> {
+        self.shared
+            .iter()
+            .copied()
+            .filter(|group| self.is_contradicted(*group))
+    }
+
+    pub fn is_contradicted(&self, group: GroupId) -> bool {
+        let engine = self.groups.get(&group);
+        engine.is_some_and(|engine| engine.contradiction.lasts())
+    }
+
     fn shared(&self) -> Vec<GroupId> {
         self.shared.iter().copied().collect()
     }

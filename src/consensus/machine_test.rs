@@ -62,6 +62,7 @@ pub(crate) fn words(out: &Out) -> String {
         Out::Send { .. } => "send".into(),
         Out::Read { from, .. } => format!("read from {from}"),
         Out::Forgotten { why, .. } => format!("forgotten: {why}"),
+        Out::Contradicted { why, .. } => format!("contradicted: {why}"),
         Out::Recalled { .. } => "recalled".into(),
         Out::Shortened { .. } => "the end may be lost".into(),
         Out::Members { roster, .. } => {

@@ -16,7 +16,12 @@
 //! 3. Once it holds the log up to the first such index (*recall*), it has forgotten nothing that
 //!    counts: whatever it acknowledged before, to this leader or to an earlier one, is in there.
 //!
-//! If votes may be forgotten too, it may have promised a later term to another candidate, and what it
+//! A replica that may have forgotten its votes too *has lost its state*. It never campaigns, whatever members its log
+//! names: that log may end before the others came. Its vote never makes up for that of a replica with its state. It only
+//! completes an election in which all voters agree, and those with their state meet every quorum, as one of two does.
+//! Then the elected replica has every committed entry. Without that, the group waits for an operator.
+//!
+//! Such a replica may have promised a later term to another candidate, and what it
 //! says now would contradict that. So its leader first makes sure that there is none: every other voter
 //! answers a heartbeat that was sent after the new life was heard of, and so is in no later term. Only
 //! then do the rules above go on. The leader's number of the heartbeat comes back in the answer.
@@ -299,8 +304,14 @@ impl Engine {
         if voters.contains(&vote.from) {
             ballot.granted.push(message);
         }
-        if ballot.granted.len() == voters.len() {
-            return ballot.granted.iter().map(|all| all.raft.clone()).collect();
+        let granted = &ballot.granted;
+        let has_state = |id| {
+            granted
+                .iter()
+                .all(|v| v.raft.from != id || v.forgot != VOTES)
+        };
+        if granted.len() == voters.len() && self.members.roster().meets_every_quorum(has_state) {
+            return granted.iter().map(|all| all.raft.clone()).collect();
         }
         match is_sound {
             true => vec![vote],

@@ -236,6 +236,10 @@ impl World {
             "survive" => self.survive(at, number(2)),
             // Its disk is another one.
             "replace" => self.replace(at),
+            // Its next start finds a sound log, and knows that its state is lost.
+            "lost" => self.nodes[at].disk.forgot = Forgot::Votes,
+            // It has lost its disk, and nobody knows.
+            "wipe" => self.nodes[at].disk = Default::default(),
             // The log of this member begins at its last entry.
             "shorten" => self.shorten(at),
             // The disk of this member has little room.

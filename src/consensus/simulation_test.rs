@@ -132,6 +132,7 @@ impl Sim {
                 Out::Quarantined { reason, .. } => {
                     self.expect(false, || format!("quarantined: {reason}"));
                 }
+                Out::Contradicted { why, .. } => self.expect(false, || why),
                 Out::Forgotten { why, .. } => {
                     let is_known = self.nodes[at].disk.forgot != Forgot::Nothing;
                     self.expect(is_known, || format!("forgotten: {why}"));

@@ -6,7 +6,7 @@ use corelog_base::{Monotonic, NodeId};
 use raft::prelude::{Message, MessageType};
 use raft::{INVALID_ID, ProgressState, StateRole};
 
-use crate::api::{Forgot, Out};
+use crate::api::Out;
 use crate::engine::Engine;
 use crate::judge::TERM_MAX;
 
@@ -84,8 +84,7 @@ impl Engine {
 
     pub(crate) fn may_stand(&self) -> bool {
         let raft = &self.node.raft;
-        let has_log = self.memory.forgot != Forgot::Everything;
-        has_log
+        !self.memory.forgot.is_state()
             && !self.stand.gives_up
             && raft.promotable()
             && raft.term < TERM_MAX

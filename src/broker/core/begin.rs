@@ -13,9 +13,10 @@ use super::follow::{bring_up, join_with, metadata_spec, placed_at};
 use super::history::Missed;
 use super::{Core, history};
 use crate::api::PartitionKey;
+use crate::condition::Event;
 use crate::effects::Effects;
 use crate::job::{BeginJob, Job, OfferJob};
-use crate::metadata::{Placed, join};
+use crate::metadata::Placed;
 use crate::replica::{rest, say_start};
 use crate::shard::Shard;
 
@@ -83,7 +84,7 @@ fn end<R: Runtime>(shard: &mut Shard<R>, job: &mut BeginJob, fx: &mut Effects) -
     };
     (job.hard_state, job.forgot) = kept;
     job.has_ended = true;
-    shard.refused.remove(&group);
+    shard.conditions.note(group, Event::Started(job.forgot));
     if let Some(places) = shard.damaged.get_mut(&group) {
         places.clear();
     }
@@ -213,7 +214,7 @@ fn go_on<R: Runtime>(shard: &mut Shard<R>, job: &BeginJob, fx: &mut Effects) {
         };
         let found = restored(shard, job, key);
         let (spec, wish) = metadata_spec(shard);
-        return join(spec, wish, (Some(&found), job.forgot), fx);
+        return join_with(shard, spec, wish, (Some(&found), job.forgot), fx);
     }
     if let Some(placed) = place(shard, job) {
         let found = restored(shard, job, placed.key);

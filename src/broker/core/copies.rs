@@ -1,5 +1,6 @@
 //! Which copies of partitions keep up: each leader looks, and tells every node what is new.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, NodeId, TimestampMs};
@@ -9,10 +10,11 @@ use corelog_rt::Runtime;
 use super::leaders::LAG_MAX;
 use super::{Core, peers};
 use crate::api::PartitionKey;
+use crate::condition::Condition;
 use crate::message::Message;
 use crate::remote::Frame;
 use crate::shard::Shard;
-use crate::survey::{Behind, ClusterHealth, CopiesNews, Reached};
+use crate::survey::{Behind, ClusterHealth, CopiesNews, Reached, Survey};
 
 /// Looks at the partitions that this core leads. Called by the clock.
 pub(super) fn look_at_copies<R: Runtime>(here: &Rc<Core<R>>) {
@@ -21,7 +23,7 @@ pub(super) fn look_at_copies<R: Runtime>(here: &Rc<Core<R>>) {
     let found = here.shard.with(|shard| {
         here.survey.with(|survey| {
             let was_behind = |group| !survey.behind(group).is_empty();
-            let mut found = out_of_use(shard, now, was_behind);
+            let mut found = out_of_use(shard, now, survey);
             if !others.is_empty() {
                 found.extend(behind_here(shard, now, was_behind));
                 found.extend(metadata_behind(shard, now));
@@ -129,26 +131,29 @@ pub(crate) fn missing<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Vec<Behi
 
 /// Partitions with one copy that takes nothing, because it is damaged or its disk has failed; and those that were so
 /// until now.
-fn out_of_use<R: Runtime>(
-    shard: &Shard<R>,
-    now: TimestampMs,
-    was_behind: impl Fn(GroupId) -> bool,
-) -> CopiesNews {
-    let lone = shard.failed.iter().filter_map(|group| {
-        let replica = shard.replicas.get(group)?;
-        replica.assigned.is_lone().then_some((*group, replica))
-    });
-    let told = lone.filter_map(|(group, replica)| {
-        let has_failed = replica.check_health().is_err();
-        let behind = Behind {
-            node: shard.site.node,
-            since: now,
-            has_forgotten: shard.has_refused(group) != Some(false),
-        };
-        (has_failed || was_behind(group))
-            .then(|| (group, has_failed.then_some(behind).into_iter().collect()))
-    });
-    told.collect()
+fn out_of_use<R: Runtime>(shard: &Shard<R>, now: TimestampMs, survey: &Survey) -> CopiesNews {
+    let is_lone = |group| {
+        let replica = shard.replicas.get(&group);
+        replica.is_some_and(|replica| replica.assigned.is_lone())
+    };
+    let before = survey.all_behind().map(|(group, _)| (group, Vec::new()));
+    let mut told: BTreeMap<GroupId, Vec<Behind>> = before.collect();
+    for (group, condition) in shard.conditions.all() {
+        if condition == Condition::ReadOnly || condition.has_failed() {
+            let behind = Behind {
+                node: shard.site.node,
+                since: now,
+                has_forgotten: condition == Condition::ReadOnly,
+            };
+            told.insert(group, vec![behind]);
+        }
+    }
+    let is_told = |(group, behind): &(GroupId, Vec<Behind>)| {
+        // Of a partition that is getting replicas, `behind_here` tells.
+        let is_own = |known: &Behind| known.node == shard.site.node;
+        is_lone(*group) && (!behind.is_empty() || survey.behind(*group).iter().any(is_own))
+    };
+    told.into_iter().filter(is_told).collect()
 }
 
 /// The same for the metadata, if this core leads its group. What it decides on needs a majority of its copies.

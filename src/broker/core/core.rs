@@ -167,7 +167,8 @@ impl<R: Runtime> Core<R> {
     fn hear_peer(self: &Rc<Self>, mut message: PeerMessage) {
         let group = message.group();
         let after = message.appends_after();
-        if after.is_some() && self.shard.with(|shard| shard.has_refused(group)) == Some(false) {
+        let has_failed = |shard: &mut Shard<R>| shard.conditions.of(group).has_failed();
+        if after.is_some() && self.shard.with(has_failed) {
             return;
         }
         let after = after.filter(|_| group != GroupId::METADATA);

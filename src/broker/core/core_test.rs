@@ -25,6 +25,7 @@ use crate::api::{
     Acks, EndMarker, FetchPart, FetchRequest, Isolation, Leadership, MarkerEpoch, MarkerPart,
     PartitionKey, ProducePart, ProduceRequest, Source,
 };
+use crate::condition::{Condition, Event};
 use crate::effects::Effects;
 use crate::job::{BeginJob, FlushJob, Flushed, Job, MarkJob};
 use crate::message::{Reply, Request};
@@ -354,7 +355,8 @@ fn a_copy_that_comes_back_takes_entries_though_the_one_before_had_failed() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.raise("t");
         let here = &bench.here;
-        here.shard.with(|shard| shard.refused.insert(group, false));
+        here.shard
+            .with(|shard| shard.conditions.note(group, Event::Failed));
         bench.hear([Fresh::Records(vec![moved([4, 2, 3])])]);
         here.rt.sleep(Duration::from_secs(1)).await;
         assert!(!here.shard.with(|shard| shard.replicas.contains_key(&group)));
@@ -364,7 +366,10 @@ fn a_copy_that_comes_back_takes_entries_though_the_one_before_had_failed() {
             here.shard.with(|shard| shard.replicas[&group].assigned.me),
             11
         );
-        assert_eq!(here.shard.with(|shard| shard.has_refused(group)), None);
+        assert_eq!(
+            here.shard.with(|shard| shard.conditions.of(group)),
+            Condition::Serving
+        );
     });
 }
 
@@ -450,7 +455,10 @@ fn a_copy_that_begins_anew_still_lacks_what_it_has_forgotten() {
         let here = &bench.here;
         begin_anew(here, group, 50, Forgot::Records);
         here.rt.sleep(Duration::from_secs(1)).await;
-        assert!(here.shard.with(|shard| shard.forgetful.contains(&group)));
+        assert!(
+            here.shard
+                .with(|shard| shard.conditions.of(group).is_recovering())
+        );
     });
 }
 
@@ -463,7 +471,10 @@ fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
         begin_anew(here, group, 0, Forgot::Nothing);
         here.rt.sleep(Duration::from_millis(500)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
-        assert_eq!(here.shard.with(|shard| shard.has_refused(group)), None);
+        assert_eq!(
+            here.shard.with(|shard| shard.conditions.of(group)),
+            Condition::Serving
+        );
         let leadership = Leadership {
             leader: Some(NodeId(3)),
             epoch: LeaderEpoch::of(Term(4)),
@@ -474,8 +485,8 @@ fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
         assert_eq!(bench.asked(), [NodeId(2)]);
         // It takes nothing until it hears where its log begins.
         assert_eq!(
-            here.shard.with(|shard| shard.has_refused(group)),
-            Some(true)
+            here.shard.with(|shard| shard.conditions.of(group)),
+            Condition::Corrupt
         );
     });
 }

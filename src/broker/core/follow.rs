@@ -4,26 +4,25 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, Member, PartitionIndex, ProducerId, TopicId};
-use corelog_cluster::{Change, Durability, Image};
+use corelog_base::{CoreId, GroupId, Member, PartitionIndex, TopicId};
+use corelog_cluster::{Change, Image};
 use corelog_consensus::{Forgot, In, Spec, Wish};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
+use super::rescue;
 use super::survive::survive;
-use super::{only_voter, rescue};
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::coordinators::label;
+use crate::condition::{Condition, Event};
 use crate::effects::Effects;
 use crate::job::{Job, RemoveJob};
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
-    Controller, Placed, Published, Replay, config, create_metadata_log, empty_log, join, placed,
-    raise, term_by_clock,
+    Case, Controller, Placed, Published, Replay, config, create_metadata_log, join, placed, raise,
 };
-use crate::replica::{Assignment, Replica, bound_producers, followed, lead_read_only};
+use crate::replica::{Assignment, Replica, followed, lead_read_only};
 use crate::shard::Shard;
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
@@ -41,13 +40,20 @@ pub(crate) fn control<R: Runtime>(shard: &mut Shard<R>, replay: &Replay, fx: &mu
     let found = replay.restored.as_ref();
     let (spec, wish) = metadata_spec(shard);
     let copies = spec.voters.len() + spec.learners.len();
-    let forgot = shard.boot.forgot(copies, found, || true);
+    let forgot = match copies {
+        // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
+        1 => Forgot::Nothing,
+        _ => shard
+            .boot
+            .case((spec.me, TopicId::METADATA), found, copies)
+            .forgot(),
+    };
     if found.is_none() {
         create_metadata_log(&shard.site);
-        shard
-            .site
-            .log
-            .set_forgetful(GroupId::METADATA, forgot != Forgot::Nothing);
+    }
+    if forgot != Forgot::Everything {
+        let log = &shard.site.log;
+        log.set_forgetful(GroupId::METADATA, forgot.is_state());
     }
     join_with(shard, spec, wish, (found, forgot), fx);
 }
@@ -87,11 +93,7 @@ pub(super) fn join_with<R: Runtime>(
     known: (Option<&RestoredGroup>, Forgot),
     fx: &mut Effects,
 ) {
-    // What its log has refused before was another replica's, or lies in a log that is gone.
-    shard.refused.remove(&spec.group);
-    if known.1 == Forgot::Everything {
-        shard.refused.insert(spec.group, true);
-    }
+    shard.conditions.note(spec.group, Event::Started(known.1));
     join(spec, wish, known, fx);
 }
 
@@ -131,7 +133,11 @@ pub(crate) fn follow<R: Runtime>(
             fx.nodes.extend(news.nodes.iter().cloned());
             fx.removed.extend(news.removed.iter().copied());
             for change in &news.changes {
-                take_change(shard, change, &mut raising, fx);
+                match shard.boot.is_complete() {
+                    true => take_change(shard, change, &mut raising, fx),
+                    false => replay_change(shard, change, fx),
+                }
+                shard.coordinators.note(change);
             }
             if shard.image.members_epoch() != members_epoch && shard.site.core() == METADATA_CORE {
                 let group = GroupId::METADATA;
@@ -144,25 +150,8 @@ pub(crate) fn follow<R: Runtime>(
                 shard.deleted.note(*topic, name);
             }
         }
-        Step::Complete => {
-            if shard.site.core() == METADATA_CORE && !shard.boot.is_complete() {
-                for doubt in shard.image.doubts() {
-                    tracing::warn!("{doubt}: it was set before this was refused, and still counts");
-                }
-            }
-            shard.boot.know();
-            raise_left_out(shard, fx);
-            for gone in shard.boot.complete(shard.image.next_group()) {
-                // It may be here again, as another replica.
-                shard.leaving.insert(gone.group);
-                fx.jobs.push(Job::Remove(gone));
-            }
-            // Before producers come: whose id was not given out yet is none that was forgotten.
-            let next = ProducerId(shard.image.next_producer());
-            for replica in shard.replicas.values_mut() {
-                bound_producers(replica, next);
-            }
-        }
+        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut raising, fx),
+        Step::Complete => {}
     }
     if raising.is_empty() {
         fx.applied.push((from, update.version));
@@ -170,7 +159,59 @@ pub(crate) fn follow<R: Runtime>(
         let until = shard.site.rt.now() + RAISE_WAIT_MAX;
         shard.boot.wait_for(update.version, raising, until);
     }
+    if matches!(update.step, Step::Complete) {
+        for gone in shard.boot.complete(&shard.image) {
+            // It may be here again, as another replica.
+            shard.conditions.note(gone.group, Event::Left);
+            fx.jobs.push(Job::Remove(gone));
+        }
+    }
     shard.boot.check_ready();
+}
+
+/// The metadata that a start reads may be old, so no replica starts, stops or is configured by it.
+fn replay_change<R: Runtime>(shard: &mut Shard<R>, change: &Change, fx: &mut Effects) {
+    let image = &shard.image;
+    match change {
+        Change::Everything | Change::BrokersConfigured => {
+            let all = image.topics().map(|topic| topic.id);
+            shard.boot.note_settings(image, all);
+        }
+        Change::TopicCreated { topic } | Change::TopicConfigured { topic } => {
+            shard.boot.note_settings(image, [*topic].into_iter());
+        }
+        Change::TopicDeleted { groups, .. } => forget_groups(shard, groups, fx),
+        _ => {}
+    }
+}
+
+/// Nobody leads these groups any more: their topic is deleted.
+fn forget_groups<R: Runtime>(
+    shard: &mut Shard<R>,
+    groups: &[(PartitionIndex, GroupId)],
+    fx: &mut Effects,
+) {
+    for (_, group) in groups {
+        shard.leaders.remove(group);
+        fx.deleted.push(*group);
+    }
+}
+
+/// The metadata is current for the first time: all replicas of this core start, once.
+fn start_replicas<R: Runtime>(
+    shard: &mut Shard<R>,
+    raising: &mut BTreeSet<GroupId>,
+    fx: &mut Effects,
+) {
+    if shard.site.core() == METADATA_CORE {
+        for doubt in shard.image.doubts() {
+            tracing::warn!("{doubt}: it was set before this was refused, and still counts");
+        }
+    }
+    let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
+    for topic in topics {
+        raise_topic(shard, topic, raising, fx);
+    }
 }
 
 fn take_change<R: Runtime>(
@@ -220,15 +261,13 @@ fn take_change<R: Runtime>(
                     partition: *partition,
                 };
                 lower(shard, *group, key, &Error::UnknownPartition, fx);
-                shard.leaders.remove(group);
-                fx.deleted.push(*group);
             }
+            forget_groups(shard, groups, fx);
         }
         Change::TopicConfigured { topic } => configure(shard, *topic),
         Change::BrokersConfigured => configure_all(shard),
         Change::Nothing => {}
     }
-    shard.coordinators.note(change);
 }
 
 /// Brings up the replicas of a topic that this core owns and does not have yet.
@@ -268,7 +307,7 @@ fn raise_placed<R: Runtime>(
     fx: &mut Effects,
 ) {
     let (group, topic) = (placed.group, placed.key.topic);
-    if shard.replicas.contains_key(&group) || shard.leaving.contains(&group) {
+    if shard.replicas.contains_key(&group) || shard.conditions.of(group) == Condition::Removing {
         return;
     }
     let name = shard.image.topic(topic).map(|topic| topic.name.as_str());
@@ -277,34 +316,36 @@ fn raise_placed<R: Runtime>(
         shard.coordinators.rescues.expect_file(group);
     }
     let found = shard.boot.take_stashed(group);
-    let is_late = shard.boot.may_be_late();
-    if let Some(found) = found.as_ref().filter(|f| placed.must_wait(f, is_late)) {
+    let is_lost = shard
+        .boot
+        .directory(placed.me.id, topic)
+        .has_lost_promises();
+    if let Some(found) = found.as_ref().filter(|found| placed.is_other(found)) {
         shard.boot.put_back(found.clone());
+        // The next start doesn't know what this directory has lost. So this one lasts until the new log says it.
+        raising.extend(is_lost.then_some(group));
         return;
     }
-    if found.is_none() && is_late {
-        return;
-    }
-    // Whether partitions with peers have a leader is not in this node's hands, so a start doesn't
-    // wait for them. A change does, for a while.
     let copies = placed.copies(found.as_ref());
-    let may_wait = copies == 1 || shard.boot.is_complete();
-    let is_flushed = || shard.image.settings(topic).durability == Durability::Disk;
-    let forgot = shard.boot.forgot(copies, found.as_ref(), is_flushed);
-    if bring_up(shard, placed, (found.as_ref(), forgot), fx) && may_wait {
-        raising.insert(group);
+    let case = shard
+        .boot
+        .case((placed.me.id, topic), found.as_ref(), copies);
+    tracing::debug!(group = group.0, ?case, "a replica starts");
+    if is_lost && placed.survives() {
+        shard.site.log.set_replica(group, placed.me.id);
     }
-}
-
-/// Once the metadata is known: replicas that the log doesn't have, and that are here all the same; and those that
-/// have left.
-fn raise_left_out<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
-    let here = shard.replicas.keys().copied().collect();
-    lower_moved(shard, here, fx);
-    let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
-    for topic in topics {
-        // Nobody waits for them: they have others.
-        raise_topic(shard, topic, &mut BTreeSet::new(), fx);
+    if !bring_up(shard, placed, (found.as_ref(), case.forgot()), fx) {
+        return;
+    }
+    // An operator's word is for the log that was looked at, and not for what a later loss has left of it.
+    let was_chosen = !is_lost && found.is_none_or(|found| found.replica != placed.me.id);
+    if case != Case::LostState || was_chosen {
+        survive(shard, placed, fx);
+    }
+    // Whether other partitions get a leader is not in this node's hands, so a start doesn't wait for them. A change
+    // does, for a while.
+    if copies == 1 && case != Case::LostState || shard.boot.is_complete() {
+        raising.insert(group);
     }
 }
 
@@ -320,7 +361,9 @@ fn wish<R: Runtime>(
         && shard.replicas.contains_key(&placed.group)
     {
         let group = placed.group;
-        survive(shard, &placed, fx);
+        if shard.replicas[&group].assigned.me != placed.me.id {
+            survive(shard, &placed, fx);
+        }
         let wish = rescue::wish_for(shard, &placed, shard.replicas[&group].assigned.me);
         fx.inputs.extend(wish.map(|wish| In::Wish { group, wish }));
         // Nodes that have lost their replica have nobody else to tell them.
@@ -344,9 +387,6 @@ fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
 
 /// Partitions of these groups may have moved to other nodes.
 fn lower_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>, fx: &mut Effects) {
-    if shard.boot.may_be_late() {
-        return;
-    }
     for group in groups {
         let replica = shard.replicas.get(&group);
         let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
@@ -372,9 +412,14 @@ pub(super) fn bring_up<R: Runtime>(
     fx: &mut Effects,
 ) -> bool {
     let (group, node) = (placed.group, shard.site.node);
-    let copies = placed.copies(found);
-    let known = (&shard.boot, &shard.deleted);
-    let mut replica = raise(placed, found, forgot, &shard.image, known, &shard.site);
+    let mut replica = raise(
+        placed,
+        found,
+        forgot,
+        &shard.image,
+        &shard.deleted,
+        &shard.site,
+    );
     if let Err(why) = replica.check_health()
         && replica.assigned.is_lone()
     {
@@ -383,30 +428,15 @@ pub(super) fn bring_up<R: Runtime>(
         let wall = shard.site.rt.wall();
         let leadership = lead_read_only(&mut replica, found, node, wall);
         shard.replicas.insert(group, Box::new(replica));
-        shard.failed.insert(group);
+        shard.conditions.note(group, Event::StartedReadOnly);
         shard.leaders.insert(group, leadership);
         fx.leaders.push((group, leadership));
         rescue::begin(shard, group, found, None, fx);
         return false;
     }
     shard.replicas.insert(group, Box::new(replica));
-    if let Some(found) = found.filter(|found| placed.may_be_only_voter(found)) {
-        only_voter::begin(shard, placed, found, fx);
-        return true;
-    }
-    let is_lost = found.is_none() && copies == 1 && shard.boot.may_be_replaced();
-    let anew = is_lost.then(|| {
-        let partition = label(&shard.image, placed.key);
-        tracing::error!(
-            partition,
-            "its only copy was lost with a data directory: it begins anew"
-        );
-        empty_log(group, placed.key, term_by_clock(shard.site.rt.wall()))
-    });
-    let known = (found.or(anew.as_ref()), forgot);
     let wish = rescue::wish_for(shard, placed, placed.me.id);
-    join_with(shard, placed.spec(), wish, known, fx);
-    survive(shard, placed, fx);
+    join_with(shard, placed.spec(), wish, (found, forgot), fx);
     true
 }
 
@@ -423,9 +453,7 @@ fn lower<R: Runtime>(
         return;
     }
     shard.replicas.remove(&id);
-    shard.leaving.insert(id);
-    shard.forgetful.remove(&id);
-    shard.failed.remove(&id);
+    shard.conditions.note(id, Event::Left);
     fx.inputs.push(In::Remove { group: id });
     fx.jobs.push(Job::Remove(RemoveJob { group: id, key }));
     shard.raised(id, fx);
@@ -438,8 +466,9 @@ pub(super) fn left<R: Runtime>(
     key: PartitionKey,
     fx: &mut Effects,
 ) {
-    shard.leaving.remove(&group);
+    shard.conditions.note(group, Event::Removed);
     raise_partition(shard, key, &mut BTreeSet::new(), fx);
+    shard.raised(group, fx);
 }
 
 fn configure<R: Runtime>(shard: &mut Shard<R>, topic: TopicId) {

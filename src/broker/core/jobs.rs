@@ -8,7 +8,7 @@ use corelog_rt::{Runtime, timeout};
 
 use super::controller::catch_up_metadata;
 use super::follow::left;
-use super::{Core, aside, begin, feed, history, load, markers, mend, only_voter, peers, rescue};
+use super::{Core, aside, begin, feed, history, load, markers, mend, peers, rescue};
 use crate::api::{Fetched, Isolation, OffsetFound};
 use crate::items::FetchItem;
 use crate::job::{FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, RemoveJob, Sought};
@@ -50,7 +50,6 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
             Job::History(job) => history::tell(&task, job).await,
             Job::Ids(job) => hear_of_ids(&task, job).await,
             Job::Mend(group) => mend::run(&task, group).await,
-            Job::OnlyVoter(found) => only_voter::run(&task, &found).await,
         }
         drop(pass);
     });

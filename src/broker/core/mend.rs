@@ -275,7 +275,7 @@ fn begin_anew<R: Runtime>(shard: &Shard<R>, sound: &[Member], group: GroupId, fx
     if leader.is_some_and(|leader| leader != shard.site.node)
         && 2 * sound.len() > roster.voters.len()
         && !roster.is_between()
-        && !shard.forgetful.contains(&group)
+        && !shard.conditions.of(group).is_recovering()
     {
         let why = "its log is damaged, and begins anew".to_owned();
         fx.inputs.push(In::Forget { group, why });

@@ -71,7 +71,9 @@ fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
             here.rt.sleep(Duration::from_millis(100)).await;
             bench.answer(says);
         }
-        let has_forgotten = here.shard.with(|shard| shard.forgetful.contains(&group));
+        let has_forgotten = here
+            .shard
+            .with(|shard| shard.conditions.of(group).is_recovering());
         assert_eq!(has_forgotten, is_given_up);
     });
 }

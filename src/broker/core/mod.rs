@@ -23,7 +23,6 @@ mod load;
 mod markers;
 mod mend;
 mod moves;
-mod only_voter;
 mod pace;
 pub(crate) mod peers;
 mod pending;

@@ -376,9 +376,15 @@ fn raise_anew<R: Runtime>(shard: &mut Shard<R>, id: GroupId, term: Term, fx: &mu
     let Some(placed) = placed_at(shard, key) else {
         return;
     };
-    let known = (&shard.boot, &shard.deleted);
     let none = Forgot::Nothing;
-    let replica = raise(&placed, None, none, &shard.image, known, &shard.site);
+    let replica = raise(
+        &placed,
+        None,
+        none,
+        &shard.image,
+        &shard.deleted,
+        &shard.site,
+    );
     let health = replica.check_health();
     shard.replicas.insert(id, Box::new(replica));
     if let Err(why) = health {

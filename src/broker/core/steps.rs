@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{Entry, GroupId, HardState, LeaderEpoch, Offset, ProducerId};
 use corelog_cluster::is_internal;
-use corelog_consensus::{Forgot, In, Out, Role, Roster};
+use corelog_consensus::{In, Out, Role, Roster};
 use corelog_log::{Error, Event, Kind};
 use corelog_rt::Runtime;
 
@@ -13,6 +13,7 @@ use super::begin::begin;
 use super::follow::{end_raises, publish};
 use super::{mend, rescue};
 use crate::api::Leadership;
+use crate::condition::{self, Condition};
 use crate::effects::Effects;
 use crate::job::{BeginJob, CatchupJob, Job, OfferJob};
 use crate::metadata::config;
@@ -118,14 +119,19 @@ fn append<R: Runtime>(
     hard_state: Option<HardState>,
     fx: &mut Effects,
 ) {
-    if let Some(is_forgetful) = shard.has_refused(group) {
-        // The vote of a copy that may forget it counts only if all agree.
-        if let Some(hard_state) = hard_state.filter(|_| is_forgetful) {
-            fx.inputs.push(In::HardStatePersisted { group, hard_state });
+    match shard.conditions.of(group) {
+        // Its vote doesn't count, so nobody minds that it is stored nowhere.
+        Condition::Corrupt => {
+            let stored = hard_state.map(|hard_state| In::HardStatePersisted { group, hard_state });
+            fx.inputs.extend(stored);
         }
-    } else if let Err(error) = shard.site.log.append(group, entries, hard_state) {
-        shard.refused.insert(group, false);
-        append_failed(shard, group, &error, fx);
+        // The log has refused an entry, so what follows cannot be appended either.
+        Condition::Failed { .. } | Condition::ReadOnly | Condition::Removing => {}
+        Condition::Serving | Condition::Recovering(_) => {
+            if let Err(error) = shard.site.log.append(group, entries, hard_state) {
+                append_failed(shard, group, &error, fx);
+            }
+        }
     }
 }
 
@@ -158,26 +164,29 @@ fn take_memory<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
             fx,
         ),
         Out::Forgotten { group, forgot, why } => {
-            if forgot != Forgot::Records {
+            if forgot.is_state() {
                 shard.site.log.set_forgetful(group, true);
             }
-            shard.forgetful.insert(group);
+            shard.conditions.note(group, condition::Event::Lost(forgot));
             let partition = shard.label(group);
             tracing::warn!(partition, "this copy waits to be whole again: {why}");
         }
+        Out::Contradicted { group, why } => {
+            let partition = shard.label(group);
+            tracing::error!(
+                partition,
+                "this replica keeps its log, and refuses its leader: {why}"
+            );
+        }
         Out::Shortened { group } => {
-            // Until the metadata is complete, ids may have been given out of which it does not tell.
-            let next = match shard.boot.is_complete() {
-                true => ProducerId(shard.image.next_producer()),
-                false => ProducerId(i64::MAX),
-            };
+            let next = ProducerId(shard.image.next_producer());
             if let Some(replica) = shard.replicas.get_mut(&group) {
                 lose_end(replica, next);
             }
         }
         Out::Recalled { group } => {
             shard.site.log.set_forgetful(group, false);
-            shard.forgetful.remove(&group);
+            shard.conditions.note(group, condition::Event::Repaired);
             let partition = shard.label(group);
             tracing::info!(partition, "this copy is whole again");
         }
@@ -196,8 +205,9 @@ fn take_members<R: Runtime>(shard: &mut Shard<R>, group: GroupId, roster: &Roste
 
 /// Other nodes may still send entries to one that stops: its log is closed, and nothing is wrong.
 fn append_failed<R: Runtime>(shard: &mut Shard<R>, id: GroupId, error: &Error, fx: &mut Effects) {
-    if error.kind != Kind::Closed {
-        shard.fail(id, &format!("append: {error}"), fx);
+    match error.kind {
+        Kind::Closed => shard.conditions.note(id, condition::Event::Failed),
+        _ => shard.fail(id, &format!("append: {error}"), fx),
     }
 }
 

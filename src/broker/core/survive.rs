@@ -1,6 +1,7 @@
 //! A partition has lost the majority of its copies for good, and goes on with the one that is here. See `survive.rs` in
 //! consensus.
 
+use corelog_base::Term;
 use corelog_consensus::In;
 use corelog_rt::Runtime;
 
@@ -18,6 +19,7 @@ pub(super) fn survive<R: Runtime>(shard: &mut Shard<R>, placed: &Placed, fx: &mu
     };
     replica.assigned.me = me.id;
     shard.site.log.set_replica(group, me.id);
-    let term = term_by_clock(shard.site.rt.wall());
+    let known = u64::try_from(shard.leadership(group).epoch.0).unwrap_or(0);
+    let term = term_by_clock(shard.site.rt.wall()).max(Term(known));
     fx.inputs.push(In::Survive { group, me, term });
 }

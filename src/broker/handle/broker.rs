@@ -181,7 +181,7 @@ impl<R: Runtime> Broker<R> {
             log,
             shard: shard.counters,
             groups: shard.replicas.len() as u64,
-            forgetful: shard.forgetful.len() as u64,
+            forgetful: shard.conditions.recovering().count() as u64,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Findings that follow from what a core holds anyway. They are made when somebody asks, and never stored.
 
 mod disk;
+mod replicas;
 mod sources;
 
 pub(crate) use sources::{report, summaries};

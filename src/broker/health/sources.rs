@@ -9,6 +9,7 @@ use crate::shard::Shard;
 pub(crate) fn report<R: Runtime>(shard: &Shard<R>) -> Vec<Reported> {
     let mut found = shard.findings.clone();
     super::disk::find(shard, &mut found);
+    super::replicas::find(shard, &mut found);
     found.report(shard.site.node, &shard.image)
 }
 

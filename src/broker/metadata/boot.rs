@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{EntryKind, GroupId, Member, Monotonic, NodeId, TimestampMs};
-use corelog_consensus::{Forgot, Roster};
+use corelog_base::{EntryKind, GroupId, Member, Monotonic, NodeId, TimestampMs, TopicId};
+use corelog_cluster::{Durability, Image};
+use corelog_consensus::Roster;
 use corelog_log::{Checkpoint, RestoredGroup};
 use corelog_rt::Notify;
 
+use super::start_case::{Case, Directory, Facts, Found};
 use crate::api::PartitionKey;
 use crate::job::RemoveJob;
 use crate::replica::{Kept, Restored};
@@ -44,12 +46,11 @@ pub(crate) struct Boot {
     lost: Lost,
     /// What the scan found for this core, until the metadata says what it is.
     stashed: BTreeMap<GroupId, Stashed>,
-    /// Damaged copies that don't know yet whether another copy has a vote: see `core/only_voter.rs`.
-    pub(crate) unsure: BTreeSet<GroupId>,
-    /// The metadata is known up to an entry of its present leader.
-    is_known: bool,
-    /// And every replica that it names was raised.
-    complete: bool,
+    /// Topics that acknowledged before a flush at some time of the metadata that this start has read.
+    unflushed: BTreeSet<TopicId>,
+    /// Set once the metadata is known up to an entry of its present leader, and its replicas are started: the first
+    /// replica id that was not given out then. What this directory has lost is no matter of later replicas.
+    complete_at: Option<u64>,
     /// By the update's version.
     raising: BTreeMap<u64, Raising>,
     /// Set when the above two make the core ready.
@@ -66,9 +67,8 @@ impl Boot {
             metadata_learners,
             lost,
             stashed: BTreeMap::new(),
-            unsure: BTreeSet::new(),
-            is_known: false,
-            complete: false,
+            unflushed: BTreeSet::new(),
+            complete_at: None,
             raising: BTreeMap::new(),
             became_ready: Notify::new(),
         }
@@ -107,27 +107,15 @@ impl Boot {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.complete
+        self.complete_at.is_some()
     }
 
-    /// The journal may have lost even the name of a group that was not found.
-    pub(crate) fn may_be_lost(&self) -> bool {
-        self.lost.names && !self.complete
-    }
-
-    /// What the log does not have was in a data directory that this one has replaced.
-    pub(crate) fn may_be_replaced(&self) -> bool {
-        self.lost.all_before && !self.complete
-    }
-
-    /// Replicas may have come to this node, or left it, and the metadata here doesn't say so yet.
-    pub(crate) fn may_be_late(&self) -> bool {
-        !self.is_known && self.has_peers()
-    }
-
-    /// What the metadata says is true.
-    pub(crate) fn know(&mut self) {
-        self.is_known = true;
+    /// The metadata is read, and these topics have the settings of this image at present.
+    pub(crate) fn note_settings(&mut self, image: &Image, topics: impl Iterator<Item = TopicId>) {
+        if self.lost.power {
+            let is_unflushed = |id: &TopicId| image.settings(*id).durability != Durability::Disk;
+            self.unflushed.extend(topics.filter(is_unflushed));
+        }
     }
 
     /// What the log has of a group is of another replica, and its files go.
@@ -135,27 +123,43 @@ impl Boot {
         self.stash(vec![found]);
     }
 
-    /// What a replica may have forgotten, by what its log has. `copies` are all of its partition. Once the
-    /// metadata is complete, a replica that the log does not have is a new one. `is_flushed`: whether it
-    /// acknowledges only what is.
-    pub(crate) fn forgot(
-        &self,
-        copies: usize,
-        found: Option<&RestoredGroup>,
-        is_flushed: impl FnOnce() -> bool,
-    ) -> Forgot {
-        match found {
-            _ if copies == 1 => Forgot::Nothing,
-            Some(found) if !found.damage.is_empty() => Forgot::Everything,
-            Some(found) if found.is_forgetful => Forgot::Votes,
-            None if self.may_be_lost() || self.may_be_replaced() => Forgot::Votes,
-            Some(_) if self.lost.power && !is_flushed() => Forgot::Records,
-            _ => Forgot::Nothing,
+    /// What has happened to this directory while it had a replica of a topic.
+    pub(crate) fn directory(&self, replica: u64, topic: TopicId) -> Directory {
+        let is_unflushed = self.unflushed.contains(&topic);
+        match self.lost {
+            _ if self.complete_at.is_some_and(|next| replica >= next) => Directory::Intact,
+            Lost {
+                all_before: true, ..
+            } => Directory::LostState,
+            Lost { names: true, .. } if is_unflushed => Directory::UnflushedAndLostNames,
+            Lost { names: true, .. } => Directory::LostNames,
+            _ if is_unflushed => Directory::Unflushed,
+            _ => Directory::Intact,
         }
     }
 
+    /// How a replica starts, by what its log has. `copies` are all of its partition.
+    pub(crate) fn case(
+        &self,
+        (replica, topic): (u64, TopicId),
+        found: Option<&RestoredGroup>,
+        copies: usize,
+    ) -> Case {
+        let facts = Facts {
+            found: match found {
+                None => Found::Nothing,
+                Some(found) if !found.damage.is_empty() => Found::Corrupt,
+                Some(found) if found.is_forgetful => Found::Recovering,
+                Some(_) => Found::Sound,
+            },
+            directory: self.directory(replica, topic),
+            is_only: copies == 1,
+        };
+        facts.case()
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
-        self.complete && self.raising.is_empty()
+        self.is_complete() && self.raising.is_empty()
     }
 
     pub(crate) fn check_ready(&self) {
@@ -167,9 +171,9 @@ impl Boot {
     /// The metadata is known to be complete. A group whose id was given out (below `next`) and that
     /// is not there was deleted, because ids are never reused, and its files go. What the metadata
     /// has never heard of is kept and reported.
-    pub(crate) fn complete(&mut self, next: GroupId) -> Vec<RemoveJob> {
-        self.complete = true;
-        let unknown = self.stashed.split_off(&next);
+    pub(crate) fn complete(&mut self, image: &Image) -> Vec<RemoveJob> {
+        self.complete_at.get_or_insert(image.next_replica());
+        let unknown = self.stashed.split_off(&image.next_group());
         let deleted = std::mem::replace(&mut self.stashed, unknown);
         for (id, Stashed { found, .. }) in &self.stashed {
             tracing::warn!(
@@ -193,7 +197,7 @@ impl Boot {
     /// An update waits until these groups are up, or until `until`. A start waits for its groups without
     /// an end: no other node has to do with them.
     pub(crate) fn wait_for(&mut self, version: u64, groups: BTreeSet<GroupId>, until: Monotonic) {
-        let until = self.complete.then_some(until);
+        let until = self.is_complete().then_some(until);
         self.raising.insert(version, Raising { groups, until });
     }
 
@@ -255,7 +259,7 @@ fn most_said(found: &RestoredGroup, count: impl Fn(&Roster) -> usize) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{Entry, LogIndex, Offset, PartitionIndex, Term, TopicId};
+    use corelog_base::{Entry, LogIndex, Offset, PartitionIndex, Term};
 
     use super::*;
     use crate::metadata::empty_log;
@@ -269,7 +273,7 @@ mod tests {
             boot.wait_for(version, BTreeSet::from([GroupId(group)]), soon);
         };
         wait(&mut boot, 1, 7);
-        boot.complete(GroupId(100));
+        boot.complete(&Image::default());
         wait(&mut boot, 2, 8);
         assert_eq!(boot.overdue(late), [2]);
         assert!(!boot.is_ready());

@@ -10,6 +10,7 @@ mod plan;
 mod producer_ids;
 mod raise;
 mod replay;
+mod start_case;
 
 pub(crate) use boot::{Boot, Lost, copies_said, voters_elsewhere};
 pub(crate) use controller::{Controller, not_controller};
@@ -22,3 +23,4 @@ pub(crate) use raise::{
     Placed, config, create_metadata_log, empty_log, join, placed, raise, term_by_clock,
 };
 pub(crate) use replay::{Replay, apply_entry};
+pub(crate) use start_case::Case;

@@ -8,7 +8,7 @@ use corelog_consensus::{Forgot, In, Restored as RestoredMember, Roster, Spec, Wi
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
 use corelog_rt::Runtime;
 
-use super::{Boot, Deleted, copies_said, voters_elsewhere};
+use super::{Deleted, copies_said, voters_elsewhere};
 use crate::api::PartitionKey;
 use crate::effects::Effects;
 use crate::replica::{Assignment, Kept, Replica, Restored, bound_producers};
@@ -61,17 +61,10 @@ impl Placed {
         })
     }
 
-    /// Whether this log is of another replica: the partition has left this node and come back, or the metadata
-    /// here does not say yet that it has.
+    /// Whether this log is of another replica: the partition has left this node and come back.
     pub(crate) fn is_other(&self, found: &RestoredGroup) -> bool {
         let is_it = |id: u64| found.replica == id;
         found.replica != 0 && !is_it(self.me.id) && !self.survives.is_some_and(is_it)
-    }
-
-    /// Whether this log can't be taken now: it is of another replica, or damaged. `is_late` says that the metadata here may
-    /// be old: others may have got votes since, and go on without a damaged one.
-    pub(crate) fn must_wait(&self, found: &RestoredGroup, is_late: bool) -> bool {
-        self.is_other(found) || is_late && self.is_damaged_voter(found)
     }
 
     /// Whether this replica is to go on alone, as another member.
@@ -105,7 +98,7 @@ impl Placed {
     }
 
     /// Whether what the log has of this replica is damaged, and no other one has a vote beside it.
-    pub(crate) fn is_damaged_voter(&self, found: &RestoredGroup) -> bool {
+    fn is_damaged_voter(&self, found: &RestoredGroup) -> bool {
         if found.damage.is_empty() || !self.is_first_alone() {
             return false;
         }
@@ -117,18 +110,6 @@ impl Placed {
             .all(|lost| lost.last <= found.settled.index);
         // The log may end before a change of members that is over by now.
         self.others.is_empty() || is_settled && voters_elsewhere(found, self.me.node) == 0
-    }
-
-    /// Whether what the log has of this replica is damaged, and only the others know whether they have a vote.
-    pub(crate) fn may_be_only_voter(&self, found: &RestoredGroup) -> bool {
-        let is_first = self.is_first_alone() && !self.survives();
-        !found.damage.is_empty() && is_first && !self.is_damaged_voter(found)
-    }
-
-    /// The same place without the others, because none of them has a vote.
-    pub(crate) fn alone(self) -> Self {
-        let others = Vec::new();
-        Self { others, ..self }
     }
 
     /// Whether the metadata has no other replica than the one here, but for those that are being added.
@@ -151,7 +132,7 @@ pub(crate) fn raise<R: Runtime>(
     found: Option<&RestoredGroup>,
     forgot: Forgot,
     image: &Image,
-    (boot, deleted): (&Boot, &Deleted),
+    deleted: &Deleted,
     site: &Site<R>,
 ) -> Replica {
     let Placed { group, key, me, .. } = placed;
@@ -175,30 +156,26 @@ pub(crate) fn raise<R: Runtime>(
             Restored::of(found, kept, site.rt.wall())
         }
         None => {
-            let lost = boot.may_be_lost() && !boot.may_be_replaced() && assigned.is_lone();
+            let lost = forgot == Forgot::Everything;
             let made = match lost {
                 true => log.create_damaged_group(*group, key.topic, key.partition),
                 false => log.create_group(*group, key.topic, key.partition, config),
             };
-            log.set_forgetful(*group, forgot != Forgot::Nothing);
             if image.changes() > 0 {
                 log.set_replica(*group, me.id);
             }
             let damage = lost.then(|| "its journal is damaged beyond naming it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
             let failure = made.err().map(|error| error.to_string());
-            let mut partition = deleted.partition(name);
-            if boot.may_be_replaced() && assigned.is_lone() {
-                partition.producers_mut().assume_torn();
-            }
-            Restored::begun(partition, failure.or(damage))
+            Restored::begun(deleted.partition(name), failure.or(damage))
         }
     };
+    if forgot == Forgot::Votes {
+        log.set_forgetful(*group, true);
+    }
     let log = log.slot(*group).map_or(Key::Id(*group), Key::Slot);
     let mut replica = Replica::new(assigned, known, log);
-    if boot.is_complete() {
-        bound_producers(&mut replica, ProducerId(image.next_producer()));
-    }
+    bound_producers(&mut replica, ProducerId(image.next_producer()));
     replica
 }
 
