@@ -157,6 +157,11 @@ impl Findings {
         }
     }
 
+    /// The sentence of a finding that is set.
+    pub(crate) fn why(&self, kind: FindingKind, subject: Subject) -> Option<&str> {
+        self.0.get(&(subject, kind)).map(|finding| &*finding.why)
+    }
+
     /// These groups were deleted.
     pub(crate) fn forget(&mut self, groups: &[GroupId]) {
         let gone: BTreeSet<Subject> = groups.iter().copied().map(Subject::Group).collect();

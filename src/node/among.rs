@@ -1,6 +1,7 @@
 //! Finds this node among those that `--join` names, or among the members of their cluster: a node that has lost
 //! its data directory may name any of them. One that is no member is to become one.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use corelog_cluster::ClusterId;
@@ -65,7 +66,7 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
         Found::Elsewhere(why) => why,
     };
     let (mut silent, mut is_wrong) = (Vec::new(), true);
-    for name in names {
+    for name in &each_address(names).await {
         let answer = ask(&name.to_string(), &settings.secret()).await;
         is_wrong &= matches!(
             answer,
@@ -103,6 +104,21 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
     Ok(Found::Elsewhere(format!(
         "{waits}: it joins once a member answers. If it is to be a founder instead: {why}"
     )))
+}
+
+/// A name with several addresses may stand for several nodes: then each address is asked.
+async fn each_address(names: &[Name]) -> Vec<Name> {
+    let mut all = Vec::new();
+    for name in names {
+        let mut addresses = own::resolve(name).await.unwrap_or_default();
+        addresses.retain(|address| !address.is_loopback());
+        let at = |address| Name::of(SocketAddr::new(address, name.port));
+        match addresses.len() {
+            0 | 1 => all.push(name.clone()),
+            _ => all.extend(addresses.into_iter().map(at)),
+        }
+    }
+    all
 }
 
 /// The members' names, as the node called `asked` tells them.
@@ -172,7 +188,8 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
     use tokio::sync::watch;
 
-    use crate::founding::{answer_all, introduce};
+    use crate::answers::answer_all;
+    use crate::founding::introduce;
 
     #[tokio::test]
     async fn a_blank_node_waits_until_a_member_answers() {
@@ -201,6 +218,7 @@ mod tests {
                 socket.listen(8).unwrap(),
                 Secret::default(),
                 about,
+                drop,
             ));
             waits("has no cluster yet").await;
             let founded = member.alone(NodeId(1)).founded([7; 16]);
@@ -223,7 +241,12 @@ mod tests {
         let (names, name) = ([Name::of(listen)], Name::of(listen));
         let about = introduce(&Own { name, listen }, &Member::new(), &names, 1);
         let (_tell, about) = watch::channel(about);
-        tokio::spawn(answer_all(listener, Secret::new("another one"), about));
+        tokio::spawn(answer_all(
+            listener,
+            Secret::new("another one"),
+            about,
+            drop,
+        ));
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let (past, say) = (Past::Blank(Member::new()), |why| panic!("{why}"));

@@ -20,8 +20,13 @@ const REFUSED_MAX: usize = 64;
 /// Why nodes are no members yet, by their names.
 type Refused = Arc<Mutex<BTreeMap<String, String>>>;
 
-/// Lets nodes in until it is dropped.
-pub(crate) async fn attend(directories: &Directories, secret: &Secret, desk: &Desk) {
+/// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::rival`].
+pub(crate) async fn attend(
+    directories: &Directories,
+    secret: &Secret,
+    desk: &Desk,
+    members: impl Fn(Introduction),
+) {
     let refused = Refused::default();
     let (call, mut calls) = mpsc::channel(CALLS_MAX);
     let known = Arc::clone(&refused);
@@ -31,7 +36,7 @@ pub(crate) async fn attend(directories: &Directories, secret: &Secret, desk: &De
         known.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
-        let answer = let_in(&name, secret, desk).await;
+        let answer = let_in(&name, secret, desk, &members).await;
         let mut refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
         refused.remove(&name);
         if let Err(why) = answer {
@@ -49,7 +54,12 @@ pub(crate) fn knows(says: &Introduction, level: u16) -> bool {
     *says.versions.end() >= level
 }
 
-async fn let_in(name: &str, secret: &Secret, desk: &Desk) -> Result<(), String> {
+async fn let_in(
+    name: &str,
+    secret: &Secret,
+    desk: &Desk,
+    members: impl Fn(Introduction),
+) -> Result<(), String> {
     let says = ask(name, secret).await;
     let says = says.map_err(|why| {
         format!(
@@ -64,7 +74,8 @@ async fn let_in(name: &str, secret: &Secret, desk: &Desk) -> Result<(), String> 
         ));
     }
     if says.founded.is_some() {
-        // It has been let in since it called.
+        // It has been let in since it called, or belongs to another cluster.
+        members(says);
         return Ok(());
     }
     // Before this node has the metadata, it can't let anybody in.
@@ -98,7 +109,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::founding::answer_all;
+    use crate::answers::answer_all;
     use crate::roll::Roll;
 
     /// What a node is told that knows levels up to `known` and calls a cluster at level 4.
@@ -123,7 +134,7 @@ mod tests {
         let (entrants, entered) = flume::bounded::<Entrant>(1);
         let desk = Desk { roll, entrants };
         tokio::select! {
-            () = answer_all(listener, secret.clone(), about) => unreachable!("it answers until it is dropped"),
+            () = answer_all(listener, secret.clone(), about, drop) => unreachable!("it answers until it is dropped"),
             _ = async {
                 // The call comes before this node has the metadata.
                 tokio::task::yield_now().await;
@@ -132,7 +143,7 @@ mod tests {
                 entrant.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = let_in(&name, &secret, &desk) => answer,
+            answer = let_in(&name, &secret, &desk, drop) => answer,
         }
     }
 

@@ -268,6 +268,11 @@ impl Conductor {
         }
     }
 
+    /// Why `/ready` waits although the cores serve.
+    pub(crate) fn unready(&self) -> Option<String> {
+        self.plan.rival.get().cloned()
+    }
+
     pub(crate) fn figures(&self) -> &[Option<Figures>] {
         &self.figures
     }

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::ops::Add;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use corelog_base::{CoreId, Member, NodeId, entropy};
@@ -30,6 +30,8 @@ use crate::way::{Way, Ways};
 const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Between two tries in a cluster.
 const REGISTER_EVERY: Duration = Duration::from_millis(200);
+/// Between two looks at [`Plan::rival`].
+const RIVAL_LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// What all cores know.
 pub(crate) struct Plan {
@@ -45,6 +47,8 @@ pub(crate) struct Plan {
     /// None in a cluster of one that other nodes can't join.
     pub(crate) ways: Option<Ways>,
     pub(crate) clerk: Clerk,
+    /// Why this node takes no writes: see [`crate::rival`].
+    pub(crate) rival: OnceLock<String>,
     pub(crate) findings: Reporter,
     pub(crate) local: Arc<Local>,
     pub(crate) log: corelog_log::Options,
@@ -259,6 +263,7 @@ async fn obey<R: Runtime>(
             Ok((Stage::Started(broker, way), Report::Started))
         }
         (Order::Serve, Stage::Started(broker, way)) => {
+            heed_rival(&broker, plan);
             let doors = Doors::open(&broker, plan).await?;
             publish_figures(rt, &broker, &doors, seat);
             Ok((Stage::Serving(broker, way, doors), Report::Serving))
@@ -369,6 +374,22 @@ async fn register<R: Runtime>(broker: &Broker<R>, plan: &Plan) -> Result<(), Str
         },
         _ => unreachable!("a registration is done or not"),
     }
+}
+
+/// Makes this core refuse writes, now or once the node has a rival.
+fn heed_rival<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
+    if let Some(why) = plan.rival.get() {
+        return broker.refuse_writes(why);
+    }
+    let (core, plan) = (broker.clone(), Arc::clone(plan));
+    broker.runtime().spawn(async move {
+        loop {
+            core.runtime().sleep(RIVAL_LOOK_EVERY).await;
+            if let Some(why) = plan.rival.get() {
+                return core.refuse_writes(why);
+            }
+        }
+    });
 }
 
 /// Sends this core's figures to the conductor once a second: no core ever serves HTTP.

@@ -11,6 +11,9 @@
 //!
 //! So two clusters would need a node that has agreed to both. Answers may be lost, late or repeated,
 //! nodes may be killed at any moment, and somebody may empty a directory in between: at worst nobody founds.
+//!
+//! A node that names only itself has nobody to ask. It may be a member of a cluster that has lost its data directory.
+//! So it listens first: the other members dial its address, and call it once it answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +26,8 @@ use crate::rejoin::{Answers, cluster, come_back, named};
 
 /// From this version on, a member answers those that call it.
 const LETS_NODES_IN: u16 = 3;
+/// Any caller names all other members.
+const CALLERS_MAX: usize = 5;
 
 /// A node that looks for its cluster.
 #[derive(Clone, Debug)]
@@ -34,6 +39,8 @@ pub(crate) struct Founding {
     heard: Answers,
     /// It was a member, and has lost its data directory.
     comes_back: bool,
+    /// Members that have called this node, which names only itself.
+    callers: BTreeSet<String>,
 }
 
 impl Founding {
@@ -48,6 +55,7 @@ impl Founding {
             others: BTreeSet::new(),
             heard: Answers::new(),
             comes_back: false,
+            callers: BTreeSet::new(),
         }
     }
 
@@ -61,7 +69,7 @@ impl Founding {
         let known = cluster(&self.heard).and_then(Result::ok);
         let members = known.into_iter().flat_map(|(_, founded)| founded.members);
         let mut names: BTreeSet<String> = members.map(|member| member.name).collect();
-        names.extend(self.me.join.iter().cloned());
+        names.extend(self.me.join.iter().chain(&self.callers).cloned());
         names.remove(&self.me.name);
         names
     }
@@ -70,6 +78,18 @@ impl Founding {
     pub(crate) fn hear(&mut self, name: &str, answer: Result<Introduction, String>) {
         self.heard.insert(name.to_owned(), answer);
         self.count();
+    }
+
+    /// Whether nobody is asked before this node forms a cluster.
+    fn is_alone(&self) -> bool {
+        self.me.join.len() == 1
+    }
+
+    /// The node at `name` has called. From now on, this node forms no cluster without its answer.
+    pub(crate) fn called_by(&mut self, name: String) {
+        if self.is_alone() && self.callers.len() < CALLERS_MAX {
+            self.callers.insert(name);
+        }
     }
 
     /// It is written down.
@@ -104,6 +124,14 @@ impl Founding {
             {
                 self.others.insert(member.name.clone());
             }
+        }
+    }
+
+    /// As [`Founding::decide`]. `listens` is why a node that names only itself forms no cluster yet.
+    pub(crate) fn decide_unless(&self, listens: Option<String>) -> Decision {
+        match (self.decide(), listens) {
+            (Decision::Agree(_), Some(why)) if self.is_alone() => Decision::Wait(why),
+            (decision, _) => decision,
         }
     }
 

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 use corelog_base::{Random, entropy, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
-use corelog_peers::{HEAD_BYTES, Introduction, Question, Refusal, Secret, answer};
+use corelog_peers::{HEAD_BYTES, Introduction, Question, Refusal, Secret};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::answers::{Knocker, Listening, answer_all};
 use crate::decision::{Decision, waits_for};
 use crate::disk::on_disk;
 use crate::found::{Founding, id_of};
@@ -28,11 +29,11 @@ use crate::own::{Own, resolve};
 use crate::recover::{SAVE, went_on};
 
 /// How long after an answer the same node is asked again.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+pub(crate) const ASK_EVERY: Duration = Duration::from_millis(200);
 /// A node that takes longer for its answer is silent.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Connections that wait for an answer at a time.
-const ASKERS_MAX: usize = 64;
+pub(crate) const ASKERS_MAX: usize = 64;
 /// How often the log repeats what the start waits for.
 const SAY_EVERY: Duration = Duration::from_secs(5);
 /// What is over sooner is not worth a line.
@@ -78,19 +79,30 @@ pub(crate) async fn found(
     let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
     let (about, told) = watch::channel(founding.about().clone());
     let mut tasks = JoinSet::new();
-    tasks.spawn(answer_all(listener, secret.clone(), told));
+    let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
+    // A member that is not heard knocks again.
+    let knocked = move |knocker| drop(knock.try_send(knocker));
+    tasks.spawn(answer_all(listener, secret.clone(), told, knocked));
+    let mut listening = Listening::new(Instant::now());
     let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
     let (call, called) = watch::channel(None);
     let mut asked = BTreeSet::new();
     let mut waiting = Waiting::new(board);
     loop {
+        while let Ok(knocker) = knocks.try_recv() {
+            listening.hear(&knocker, Instant::now());
+            if let Knocker::Named(name) = knocker {
+                founding.called_by(name);
+            }
+        }
         for name in founding.names() {
             if asked.insert(name.clone()) {
                 let (secret, heard, called) = (secret.clone(), heard.clone(), called.clone());
                 tasks.spawn(ask_again(name, secret, heard, called));
             }
         }
-        match founding.decide() {
+        let listens = listening.waits(Instant::now());
+        match founding.decide_unless(listens) {
             Decision::Wait(why) => waiting.say(why),
             Decision::Call { member, why } => {
                 call.send_replace(Some(Call {
@@ -197,7 +209,7 @@ async fn ask_again(
         let call = called.borrow().clone();
         let call = call.filter(|call| call.member == name);
         let answer = match call {
-            Some(Call { me, .. }) => put(&name, &secret, |question| question.call(&me)).await,
+            Some(Call { me, .. }) => self::call(&name, &secret, &me).await,
             None => ask(&name, &secret).await,
         };
         let answer = answer.map_err(|why| why.to_string());
@@ -226,6 +238,15 @@ impl fmt::Display for Unanswered {
 
 pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, Unanswered> {
     put(name, secret, |question| question.encode().to_vec()).await
+}
+
+/// Tells the node at `name` that it can ask this node, under the name `me`.
+pub(crate) async fn call(
+    name: &str,
+    secret: &Secret,
+    me: &str,
+) -> Result<Introduction, Unanswered> {
+    put(name, secret, |question| question.call(me)).await
 }
 
 /// Asks with the bytes that the question is written in.
@@ -265,45 +286,6 @@ async fn put_at(
     let mut json = vec![0; length];
     stream.read_exact(&mut json).await.map_err(told)?;
     question.read(&head, &json).map_err(Unanswered::Refused)
-}
-
-/// Answers other nodes until it is dropped.
-pub(crate) async fn answer_all(
-    listener: TcpListener,
-    secret: Secret,
-    about: watch::Receiver<Introduction>,
-) {
-    let mut askers = JoinSet::new();
-    loop {
-        if askers.len() >= ASKERS_MAX {
-            askers.join_next().await;
-        }
-        while askers.try_join_next().is_some() {}
-        let Ok((stream, _)) = listener.accept().await else {
-            // No descriptors: some will be free again.
-            sleep(ASK_EVERY).await;
-            continue;
-        };
-        let (secret, about) = (secret.clone(), about.borrow().clone());
-        askers.spawn(async move {
-            // Whoever asked will ask again.
-            let _ = timeout(ANSWER_MAX, answer_one(stream, &secret, &about)).await;
-        });
-    }
-}
-
-async fn answer_one(
-    mut stream: TcpStream,
-    secret: &Secret,
-    about: &Introduction,
-) -> std::io::Result<()> {
-    let mut head = [0; HEAD_BYTES];
-    stream.read_exact(&mut head).await?;
-    match answer(&head, secret, about) {
-        Ok(answer) => stream.write_all(&answer).await?,
-        Err(refusal) => stream.write_all(&refusal.encode()).await?,
-    }
-    stream.shutdown().await
 }
 
 /// A member starts, and cannot be ready before a majority of the metadata's voters is there. `waits` is told who is

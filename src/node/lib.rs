@@ -8,6 +8,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod among;
+mod answers;
 mod belong;
 mod callers;
 mod checks;
@@ -40,6 +41,7 @@ mod recover;
 mod recovery;
 mod rejoin;
 mod removal;
+mod rival;
 mod roll;
 mod sealed;
 mod serve;

@@ -83,19 +83,47 @@ pub(crate) enum Found {
 /// It is not clear which of them it is.
 pub(crate) async fn among(settings: &mut Settings, names: &[Name]) -> Result<Found, String> {
     let led = lead(names, None).await;
-    let (listen, advertise) = (settings.peers_listen, settings.peers_advertise.as_ref());
+    let found = pick(
+        led,
+        settings.peers_listen,
+        settings.peers_advertise.as_ref(),
+    )?;
+    if let Found::Here(own) = &found {
+        serve_there(settings, own);
+    }
+    Ok(found)
+}
+
+/// A name that also leads to other machines is nobody's own: each of them would form a cluster under it.
+fn pick(
+    mut led: Vec<Led>,
+    listen: Option<SocketAddr>,
+    advertise: Option<&Name>,
+) -> Result<Found, String> {
+    // Several founders find out from each other whether a name leads to the node that advertises it.
+    let is_told = |one: &Led| led.len() > 1 && advertise == Some(&one.name);
+    let shared = led.iter().filter(|one| one.is_shared() && !is_told(one));
+    let shared: Vec<Led> = shared.cloned().collect();
+    let is_shared = |one: &Led| shared.iter().any(|other| other.name == one.name);
+    for one in led.iter_mut().filter(|one| is_shared(one)) {
+        one.here.clear();
+    }
     let port = listen.map(|listen| listen.port());
     let may_be = |led: &Led| match advertise {
         Some(name) => led.name == *name,
         None => !led.here.is_empty() && port.is_none_or(|port| port == led.name.port),
     };
-    if !led.iter().any(may_be) {
-        let why = choose(&led, listen, advertise).err();
-        return Ok(Found::Elsewhere(why.unwrap_or_else(|| nowhere(&led))));
+    if led.iter().any(|one| may_be(one) && !is_shared(one)) {
+        return find(&led, listen, advertise).map(Found::Here);
     }
-    let own = find(&led, listen, advertise)?;
-    serve_there(settings, &own);
-    Ok(Found::Here(own))
+    let why = match shared.first() {
+        Some(one) => Some(format!(
+            "{}, which is this machine and others, so it is no node's own name. List one name per founder in --join",
+            one.leads()
+        )),
+        None => choose(&led, listen, advertise).err(),
+    };
+    Ok(Found::Elsewhere(why.unwrap_or_else(|| nowhere(&led))))
 }
 
 /// The place of a node that no other one has named. `member` is one that it can reach: so this node is told by the
@@ -208,9 +236,19 @@ impl Led {
         let here = addresses.iter().flatten().copied();
         Self {
             name: name.clone(),
-            here: here.filter(|address| is_here(*address).is_ok()).collect(),
+            here: here.filter(|address| is_here(*address)).collect(),
             addresses,
         }
+    }
+
+    /// Whether it leads to this machine and to another one. An address of the other family may be this machine's
+    /// too, behind a translation.
+    fn is_shared(&self) -> bool {
+        let all = self.addresses.iter().flatten();
+        let all = all.filter(|address| !address.is_loopback());
+        let (here, elsewhere): (Vec<&IpAddr>, Vec<_>) = all.partition(|a| self.here.contains(a));
+        let has_rival = |one: &&IpAddr| elsewhere.iter().any(|o| o.is_ipv4() == one.is_ipv4());
+        here.iter().any(has_rival)
     }
 
     /// As people are told.
@@ -226,9 +264,16 @@ impl Led {
     }
 }
 
-/// Only an address of this machine can be bound. A socket for datagrams takes no port from anybody.
-fn is_here(address: IpAddr) -> io::Result<()> {
-    UdpSocket::bind((address, 0)).map(drop)
+/// With `ip_nonlocal_bind`, any address can be bound. But IPv4 has no route from an address of another machine, and
+/// IPv6 reaches an own address from that same address. A socket for datagrams takes no port from anybody, and nothing
+/// is sent.
+fn is_here(address: IpAddr) -> bool {
+    let to = SocketAddr::new(address, PEERS_PORT);
+    UdpSocket::bind((address, 0)).is_ok_and(|socket| match address {
+        _ if address.is_loopback() => true,
+        IpAddr::V4(_) => socket.connect(to).is_ok(),
+        IpAddr::V6(_) => source(to).is_ok_and(|from| from == address),
+    })
 }
 
 fn find(led: &[Led], listen: Option<SocketAddr>, advertise: Option<&Name>) -> Result<Own, String> {

@@ -231,3 +231,32 @@ async fn clients_are_served_under_the_same_name() {
     assert_eq!(listeners[0].at.port(), 7);
     assert_eq!(told(&listeners[0]), "PLAINTEXT://x:8");
 }
+
+#[test]
+fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
+    let check = |all: &[(&str, &[&str])], advertise: Option<&str>, expected: &str| {
+        let advertise = advertise.map(|text| text.parse().unwrap());
+        let found = match pick(led(all), None, advertise.as_ref()).unwrap() {
+            Found::Here(own) => format!("this is {}", own.name),
+            Found::Elsewhere(why) => why,
+        };
+        assert!(found.contains(expected), "{found}");
+    };
+    let all: (&str, &[&str]) = ("all:1", &["10.0.0.1", "+10.0.0.2"]);
+    check(&[all], None, "no node's own name");
+    check(&[all], Some("all:1"), "no node's own name");
+    check(&[all, ("c:1", &["10.0.0.3"])], None, "no node's own name");
+    check(&[all, ("b:1", &["+10.0.0.2"])], None, "this is b:1");
+    check(
+        &[all, ("c:1", &["10.0.0.3"])],
+        Some("all:1"),
+        "this is all:1",
+    );
+    for addresses in [
+        ["+10.0.0.2", "+10.1.0.2"],
+        ["+10.0.0.2", "2001:db8::1"],
+        ["+127.0.0.1", "::1"],
+    ] {
+        check(&[("b:1", &addresses)], None, "this is b:1");
+    }
+}

@@ -4,8 +4,8 @@ use std::future::pending;
 use std::io::{self, Write};
 use std::mem::ManuallyDrop;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_broker::{Finding, FindingKind, Subject};
@@ -41,7 +41,7 @@ use crate::recovery::Recovery;
 use crate::roll::{Clerk, Desk};
 use crate::watch::watch;
 use crate::watchdog::Watchdog;
-use crate::{among, belong, notify, removal, roll};
+use crate::{among, belong, notify, removal, rival, roll};
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
@@ -135,7 +135,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     signals.unless(booted).await??;
     // Not before the cores listen: a client that is closed now finds them at its next try.
     recovery.end();
-    board.set_unready(None);
+    board.set_unready(conductor.unready());
     let _ = greet(settings, &conductor.plan(), own.as_ref(), started.elapsed());
     notify::ready();
     let ended = tokio::select! {
@@ -224,6 +224,10 @@ async fn join(
     plan.learners = replicas(&member.learners);
     plan.is_replaced = member.replaces;
     plan.node.incarnation = member.incarnation;
+    if let Some(why) = rival::noted(&settings.data).await {
+        tracing::error!("{why}");
+        plan.rival = why.into();
+    }
     if let Some(own) = own {
         plan.node.peers = Some(Endpoint {
             host: own.name.host.clone(),
@@ -254,7 +258,7 @@ async fn serve_until(
                 let why = stuck.map(|core| format!("core {core} makes no progress"));
                 let finding = why.clone().map(Finding::new);
                 conductor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
-                board.set_unready(why);
+                board.set_unready(why.or_else(|| conductor.unready()));
                 board.set_metrics(render(conductor.figures(), &alive));
             }
         }
@@ -373,6 +377,7 @@ fn plan(settings: &Settings, identity: Identity, cores: u16, clerk: Clerk) -> Re
         is_replaced: false,
         ways: None,
         clerk,
+        rival: OnceLock::new(),
         findings: Reporter::new(),
         node: Node {
             id: identity.node,

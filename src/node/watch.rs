@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, succeeds};
@@ -18,13 +18,13 @@ use tokio::time::sleep;
 use crate::callers::{attend, knows};
 use crate::cores::Plan;
 use crate::end::End;
-use crate::founding::ask;
+use crate::founding::{ask, call};
 use crate::identity::Identity;
 use crate::member::{Member, Peer};
 use crate::recover::went_on;
-use crate::removal;
 use crate::roll::{Desk, Roll};
 use crate::way::Ways;
+use crate::{removal, rival};
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -55,6 +55,8 @@ enum News {
     Removed,
     /// The member has left for a cluster of its own, and has everything that it had.
     WentOn(ClusterId),
+    /// A node with the member's name has formed a cluster of its own, or is about to.
+    Alone,
 }
 
 /// Runs until it is dropped, unless this data directory is out; then it says so.
@@ -68,7 +70,11 @@ pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, d
         return pending().await;
     };
     let mut roll = desk.roll.clone();
-    let attending = attend(directories, secret, &desk);
+    let (caller, mut callers) = mpsc::channel(1);
+    // A member that is not heard calls again.
+    let attending = attend(directories, secret, &desk, |says| {
+        drop(caller.try_send(says))
+    });
     let (told, mut heard) = mpsc::channel(1);
     let mut watch = Watch {
         dir: &plan.dir,
@@ -90,6 +96,10 @@ pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, d
         loop {
             let out = tokio::select! {
                 Some(heard) = heard.recv() => watch.hear(heard).await,
+                Some(says) = callers.recv() => {
+                    watch.called_by(&says, &plan.rival).await;
+                    None
+                }
                 Ok(()) = roll.changed() => {
                     let roll = roll.borrow_and_update().clone();
                     watch.keep_up(roll).await
@@ -191,6 +201,16 @@ impl Watch<'_> {
                 self.identity.cluster,
                 self.dir.display()
             ))),
+            News::Alone => {
+                if let Some(me) = self.name.clone() {
+                    let secret = self.secret.clone();
+                    // It is called again after the next look.
+                    let calling = async move { drop(call(&heard.says.name, &secret, &me).await) };
+                    self.tasks.spawn(calling);
+                    while self.tasks.try_join_next().is_some() {}
+                }
+                None
+            }
             News::Removed => Some(self.removed().await),
             News::WentOn(cluster) => {
                 if self.went_on.insert(heard.node) {
@@ -204,6 +224,18 @@ impl Watch<'_> {
                 }
                 None
             }
+        }
+    }
+
+    /// A member of some cluster has called. `noted` gets why this node takes no more writes, if that follows.
+    async fn called_by(&self, says: &Introduction, noted: &OnceLock<String>) {
+        let me = (self.identity, &self.member);
+        let name = self.name.as_deref();
+        if let Some(why) = name.and_then(|name| rival::judge(self.dir, me, name, says))
+            && noted.set(why.clone()).is_ok()
+        {
+            tracing::error!("{why}");
+            rival::note(self.dir, why).await;
         }
     }
 
@@ -330,6 +362,13 @@ fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
     }
     let is_here = says.agreed == cluster || says.founded.as_ref().map(|f| f.cluster) == cluster;
     let known = member.all().find(|peer| peer.replica.node == *node);
+    let is_alone = match &says.founded {
+        Some(founded) => founded.members.len() == 1,
+        None => says.join.len() == 1,
+    };
+    if is_alone && !is_here && known.is_some_and(|known| known.name == says.name) {
+        return News::Alone;
+    }
     // It may have become a new member, because its old directory was given up.
     let founded = says.founded.as_ref();
     let is_another =

@@ -27,6 +27,8 @@ const REST_MAX: Duration = Duration::from_millis(250);
 const STEADY: Duration = Duration::from_secs(1);
 /// The kernel asks again after a second, and then ever more seldom: it is faster to start anew.
 const CONNECT_WAIT: Duration = Duration::from_secs(1);
+/// A node that has something to send dials an address again within this time, also while the machine there is off.
+pub const REDIAL_MAX: Duration = CONNECT_WAIT.saturating_add(REST_MAX);
 
 /// Where a link leads.
 #[derive(Clone, Copy, Debug)]

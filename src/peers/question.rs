@@ -18,7 +18,7 @@
 //! | n | an [`Introduction`] in JSON |
 //!
 //! A node that wants to become a member of a cluster *calls* one: it asks, and says its own name. The answer
-//! is that to a question.
+//! is that to a question. A member calls too, if a node that is alone has the name of another member.
 //!
 //! | call: bytes | field |
 //! |---|---|
@@ -247,7 +247,7 @@ pub(crate) fn name_bytes(head: &[u8; HEAD_BYTES]) -> Result<usize, Refusal> {
 ///
 /// # Errors
 /// It has not proven that it knows the secret.
-pub(crate) fn caller<'a>(
+pub fn caller<'a>(
     head: &[u8; HEAD_BYTES],
     name: &'a [u8],
     secret: &Secret,

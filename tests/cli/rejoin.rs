@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::founding::{Node, nodes};
-use super::run;
+use super::{BINARY, run};
 
 /// Asks again until the answer is right. The time is ample on a busy machine.
 #[track_caller]
@@ -261,4 +263,83 @@ fn a_member_without_its_data_joins_as_a_new_one_while_another_is_away() {
     nodes[3].join(&join);
     is_healthy(&nodes[0]);
     is_healthy(&nodes[4]);
+}
+
+/// A node alone, and two that have joined it.
+fn grown() -> Vec<Node> {
+    let (mut nodes, _) = nodes(3);
+    let first = nodes[0].name();
+    nodes[0].start(&["--listen-peers", &first]);
+    nodes[0].is_ready();
+    for node in &mut nodes[1..] {
+        node.join(&first);
+        node.is_ready();
+    }
+    for node in &nodes {
+        until(|| node.voters(), |voters| *voters == 3);
+    }
+    is_healthy(&nodes[0]);
+    nodes
+}
+
+#[test]
+fn a_member_without_its_data_that_names_only_itself_takes_its_place() {
+    let mut nodes = grown();
+    let (identity, name) = (nodes[0].identity(), nodes[0].name());
+    nodes[0].kill();
+    nodes[0].lose_data();
+    nodes[0].join(&name);
+    nodes[0].says("Try:");
+    assert_eq!(nodes[0].identity(), identity);
+}
+
+/// The first complaint of a producer, which would try again for long.
+fn refusal(kafka: &str) -> String {
+    let mut producer = Command::new(BINARY)
+        .args(["produce", "orders", "-b", kafka])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    producer.stdin.take().unwrap().write_all(b"b\n").unwrap();
+    let complaint = BufReader::new(producer.stderr.take().unwrap())
+        .lines()
+        .next();
+    producer.kill().unwrap();
+    producer.wait().unwrap();
+    complaint.expect("the record is refused").unwrap()
+}
+
+#[test]
+fn a_new_cluster_under_the_name_of_a_member_takes_no_writes() {
+    let mut nodes = grown();
+    let name = nodes[0].name();
+    nodes.iter_mut().for_each(Node::kill);
+    nodes[0].lose_data();
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
+    let kafka = nodes[0].kafka();
+    assert_eq!(run(&kafka, &["produce", "orders"], "a\n").0, 0);
+    nodes[1].join(&name);
+    let takes_none = |node: &Node| {
+        let is_told = |(code, why): &(u16, String)| *code == 503 && why.contains("takes no writes");
+        until(|| node.ready(), is_told);
+        let health = || run(&kafka, &["cluster", "health"], "");
+        until(health, |(code, ..)| *code != 0);
+        let why = refusal(&kafka);
+        assert!(why.contains("takes no writes"), "{why}");
+        assert_eq!(run(&kafka, &["consume", "orders", "-e"], "").1, "a\n");
+    };
+    takes_none(&nodes[0]);
+    // It remembers that, also while nobody calls.
+    nodes[1].kill();
+    nodes[0].kill();
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].says("Try:");
+    takes_none(&nodes[0]);
+    nodes[0].kill();
+    std::fs::remove_file(nodes[0].data().join("rival")).unwrap();
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
+    assert_eq!(run(&kafka, &["produce", "orders"], "c\n").0, 0);
 }

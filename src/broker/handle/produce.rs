@@ -9,9 +9,12 @@ use corelog_rt::{Runtime, timeout};
 
 use crate::api::{ProduceRequest, Produced};
 use crate::core::{Core, route, spread};
+use crate::findings::{Finding, FindingKind, Subject};
 use crate::items::ProduceItem;
 use crate::message::{ProduceVisit, Reply, Request};
 use crate::{Broker, Error, Outcomes, Result};
+
+const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 
 /// A produce request whose batches are on their way, in the order of submission.
 pub struct SubmittedProduce<R: Runtime> {
@@ -29,6 +32,11 @@ struct Visit {
 }
 
 impl<R: Runtime> Broker<R> {
+    /// From now on this core refuses all batches of its clients. They and the cluster's health are told why.
+    pub fn refuse_writes(&self, why: &str) {
+        self.put_finding(TAKES_NO_WRITES, Subject::Node, Some(Finding::new(why)));
+    }
+
     /// Sends every batch to the core that owns its partition. When this returns, the batches are
     /// behind all that was submitted before and before all that is submitted after, so a
     /// connection awaits this in order and the outcomes side by side. Not cancel-safe: a drop
@@ -39,8 +47,15 @@ impl<R: Runtime> Broker<R> {
         let mut outcomes: Vec<Option<Result<Produced>>> = Vec::new();
         let mut planned: Vec<(Vec<usize>, Vec<ProduceItem>)> = Vec::new();
         planned.resize_with(usize::from(here.cores), Default::default);
+        let refusal = here.shard.with(|shard| {
+            let why = shard.findings.why(TAKES_NO_WRITES, Subject::Node);
+            why.map(str::to_owned)
+        });
         for (index, part) in request.parts.into_iter().enumerate() {
-            let routed = route(&here, part.key);
+            let routed = match &refusal {
+                Some(why) => Err(Error::ReadOnly(why.clone())),
+                None => route(&here, part.key),
+            };
             outcomes.push(routed.as_ref().err().cloned().map(Err));
             if let Ok((group, core)) = routed {
                 let (parts, items) = &mut planned[usize::from(core.0)];

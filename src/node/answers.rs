@@ -1,0 +1,146 @@
+//! A node without a cluster answers questions, and notes who takes it for a member.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use corelog_base::NodeId;
+use corelog_cluster::ClusterId;
+use corelog_peers::{HEAD_BYTES, Introduction, Knock, REDIAL_MAX, Secret, answer, caller};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::founding::{ANSWER_MAX, ASK_EVERY, ASKERS_MAX};
+
+/// If no member has dialed this node for so long, none is running.
+const QUIET_MIN: Duration = REDIAL_MAX.saturating_mul(2);
+
+/// A node that expects a member of its cluster here.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Knocker {
+    /// It has dialed this address. That doesn't say where it can be asked.
+    Dialing {
+        cluster: ClusterId,
+        node: NodeId,
+        from: IpAddr,
+    },
+    /// It has called, and can be asked under this name.
+    Named(String),
+}
+
+/// The time for which a node that names only itself listens before it forms a cluster.
+pub(crate) struct Listening {
+    until: Instant,
+    why: String,
+}
+
+impl Listening {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            until: now + QUIET_MIN,
+            why: "listens for members of an existing cluster before it forms a new one".into(),
+        }
+    }
+
+    /// The time starts again.
+    pub(crate) fn hear(&mut self, knocker: &Knocker, now: Instant) {
+        self.until = now + QUIET_MIN;
+        if let Knocker::Dialing {
+            cluster,
+            node,
+            from,
+        } = knocker
+        {
+            self.why = format!(
+                "forms no new cluster, because node {node} of cluster {cluster} expects a member here and dials it from \
+                 {from}: name that node in --join. If that cluster was given up, stop its nodes"
+            );
+        }
+    }
+
+    /// Why the node forms no cluster yet. None once it may.
+    pub(crate) fn waits(&self, now: Instant) -> Option<String> {
+        (now < self.until).then(|| self.why.clone())
+    }
+}
+
+/// Answers other nodes until it is dropped.
+pub(crate) async fn answer_all(
+    listener: TcpListener,
+    secret: Secret,
+    about: watch::Receiver<Introduction>,
+    knocked: impl Fn(Knocker) + Clone + Send + Sync + 'static,
+) {
+    let mut askers = JoinSet::new();
+    loop {
+        if askers.len() >= ASKERS_MAX {
+            askers.join_next().await;
+        }
+        while askers.try_join_next().is_some() {}
+        let Ok((stream, _)) = listener.accept().await else {
+            // No descriptors: some will be free again.
+            sleep(ASK_EVERY).await;
+            continue;
+        };
+        let (secret, about, knocked) = (secret.clone(), about.borrow().clone(), knocked.clone());
+        askers.spawn(async move {
+            // Whoever asked will ask again.
+            let _ = timeout(ANSWER_MAX, answer_one(stream, &secret, &about, knocked)).await;
+        });
+    }
+}
+
+async fn answer_one(
+    mut stream: TcpStream,
+    secret: &Secret,
+    about: &Introduction,
+    knocked: impl Fn(Knocker),
+) -> io::Result<()> {
+    let mut head = [0; HEAD_BYTES];
+    stream.read_exact(&mut head).await?;
+    match Knock::of(&head) {
+        Some(Knock::Hello { cluster, node }) => knocked(Knocker::Dialing {
+            cluster: ClusterId(cluster),
+            node,
+            from: stream.peer_addr()?.ip(),
+        }),
+        Some(Knock::Call { name_bytes }) => {
+            let mut name = vec![0; name_bytes];
+            stream.read_exact(&mut name).await?;
+            if let Ok(name) = caller(&head, &name, secret) {
+                knocked(Knocker::Named(name.to_owned()));
+            }
+        }
+        None => {}
+    }
+    match answer(&head, secret, about) {
+        Ok(answer) => stream.write_all(&answer).await?,
+        Err(refusal) => stream.write_all(&refusal.encode()).await?,
+    }
+    stream.shutdown().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_listens_until_no_member_has_dialed_it_for_two_intervals() {
+        let start = Instant::now();
+        let mut listening = Listening::new(start);
+        assert!(listening.waits(start + REDIAL_MAX).is_some());
+        assert_eq!(listening.waits(start + 2 * REDIAL_MAX), None);
+        let knocker = Knocker::Dialing {
+            cluster: ClusterId([7; 16]),
+            node: NodeId(2),
+            from: [10, 0, 0, 2].into(),
+        };
+        listening.hear(&knocker, start + REDIAL_MAX);
+        let why = listening.waits(start + 2 * REDIAL_MAX).unwrap();
+        assert!(why.contains("10.0.0.2: name that node in --join"), "{why}");
+        assert_eq!(listening.waits(start + 3 * REDIAL_MAX), None);
+    }
+}
