@@ -29,7 +29,7 @@ pub(crate) struct Conductor {
     seats: Vec<flume::Sender<Order>>,
     reports: flume::Receiver<Report>,
     plan: Arc<Plan>,
-    /// The latest of each core; None before its first second of service.
+    /// The latest of each core; None before it serves.
     figures: Vec<Option<Figures>>,
     /// None before the logs are opened, and once a core has failed: then nobody knows what is flushed.
     power: Option<Power>,
@@ -270,7 +270,13 @@ impl Conductor {
 
     /// Why `/ready` waits although the cores serve.
     pub(crate) fn unready(&self) -> Option<String> {
-        self.plan.rival.get().cloned()
+        let cores = self.figures.iter().flatten();
+        let waiting = cores.filter(|core| core.awaits_repair);
+        let replicas: u64 = waiting.map(|core| core.broker.forgetful).sum();
+        let repairs = (replicas > 0).then(|| {
+            format!("repairing: replicas that still have to get their records back from other nodes: {replicas}")
+        });
+        self.plan.rival.get().cloned().or(repairs)
     }
 
     pub(crate) fn figures(&self) -> &[Option<Figures>] {

@@ -19,7 +19,7 @@ use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
-use corelog_rt::Runtime;
+use corelog_rt::{Runtime, Shared};
 use futures_lite::future::{or, zip};
 
 use crate::findings::Reporter;
@@ -30,6 +30,8 @@ use crate::way::{Way, Ways};
 const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Between two tries in a cluster.
 const REGISTER_EVERY: Duration = Duration::from_millis(200);
+/// Between two reports of figures.
+const FIGURES_EVERY: Duration = Duration::from_secs(1);
 /// Between two looks at [`Plan::rival`].
 const RIVAL_LOOK_EVERY: Duration = Duration::from_millis(250);
 
@@ -119,6 +121,8 @@ pub struct Figures {
     pub native: corelog_front::Counters,
     /// Free bytes of the core's pool for frames.
     pub frame_bytes_free: u64,
+    /// Some replica has lost its state, and is to get its records back from another node.
+    pub awaits_repair: bool,
 }
 
 /// A core's end of the conductor's channels.
@@ -166,7 +170,7 @@ impl<R: Runtime> Doors<R> {
         Ok(doors)
     }
 
-    fn figures(&self, broker: &Broker<R>) -> Figures {
+    fn figures(&self, broker: &Broker<R>, awaits_repair: bool) -> Figures {
         let native = self.native.as_ref().map(Door::counters);
         Figures {
             broker: broker.stats(),
@@ -178,6 +182,7 @@ impl<R: Runtime> Doors<R> {
             native: native.unwrap_or_default(),
             // All of a core's doors share it.
             frame_bytes_free: self.kafka.first().map_or(0, Door::free_frame_bytes),
+            awaits_repair,
         }
     }
 
@@ -265,7 +270,7 @@ async fn obey<R: Runtime>(
         (Order::Serve, Stage::Started(broker, way)) => {
             heed_rival(&broker, plan);
             let doors = Doors::open(&broker, plan).await?;
-            publish_figures(rt, &broker, &doors, seat);
+            publish_figures(&broker, &doors, seat).await;
             Ok((Stage::Serving(broker, way, doors), Report::Serving))
         }
         (Order::HandOver, stage) => {
@@ -392,22 +397,33 @@ fn heed_rival<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
     });
 }
 
-/// Sends this core's figures to the conductor once a second: no core ever serves HTTP.
-fn publish_figures<R: Runtime>(rt: &R, broker: &Broker<R>, doors: &Doors<R>, seat: &Seat) {
-    let (task, broker, doors, reports) = (
-        rt.clone(),
-        broker.clone(),
-        doors.clone(),
-        seat.reports.clone(),
-    );
+/// Sends this core's figures to the conductor, at once and then once a second: no core ever serves HTTP.
+async fn publish_figures<R: Runtime>(broker: &Broker<R>, doors: &Doors<R>, seat: &Seat) {
+    let rt = broker.runtime();
+    // Consensus has a turn to say which of the replicas that have just started have lost their state.
+    rt.yield_now().await;
+    // Other nodes may be slow to answer, and the figures don't wait for them.
+    let awaits = Shared::new(broker.stats().forgetful > 0);
+    let (core, known) = (broker.clone(), awaits.clone());
     rt.spawn(async move {
         loop {
-            task.sleep(Duration::from_secs(1)).await;
-            let figures = doors.figures(&broker);
-            let report = Report::Figures(task.core(), Box::new(figures));
-            if reports.send(report).is_err() {
-                return;
-            }
+            let awaits = core.awaits_repair().await;
+            known.with(|known| *known = awaits);
+            core.runtime().sleep(FIGURES_EVERY).await;
+        }
+    });
+    let (core, doors, reports) = (broker.clone(), doors.clone(), seat.reports.clone());
+    let publish = move || {
+        let figures = doors.figures(&core, awaits.with(|awaits| *awaits));
+        let report = Report::Figures(core.core(), Box::new(figures));
+        reports.send(report).is_ok()
+    };
+    let mut is_heard = publish();
+    let clock = rt.clone();
+    rt.spawn(async move {
+        while is_heard {
+            clock.sleep(FIGURES_EVERY).await;
+            is_heard = publish();
         }
     });
 }

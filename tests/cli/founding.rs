@@ -89,7 +89,12 @@ impl Node {
     #[track_caller]
     pub(super) fn is_ready(&self) {
         self.says("Try:");
-        assert_eq!(self.ready(), (200, "ready\n".to_owned()));
+        let until = Instant::now() + WAIT_MAX;
+        let mut ready = self.ready();
+        while ready.1.starts_with("repairing") && Instant::now() < until {
+            ready = self.ready();
+        }
+        assert_eq!(ready, (200, "ready\n".to_owned()));
     }
 
     /// What `/ready` answers.

@@ -343,3 +343,41 @@ fn a_new_cluster_under_the_name_of_a_member_takes_no_writes() {
     nodes[0].is_ready();
     assert_eq!(run(&kafka, &["produce", "orders"], "c\n").0, 0);
 }
+
+/// An orchestrator replaces the next disk once `/ready` says so.
+#[test]
+fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
+    let (mut nodes, _, join) = three_and_one();
+    let kafka = nodes[0].kafka();
+    for (topic, replicas) in [("orders", "3"), ("lone", "1")] {
+        let create = ["topic", "create", topic, "-p", "3", "-r", replicas];
+        assert_eq!(run(&kafka, &create, "").0, 0);
+    }
+    let records = format!("{}\n", "x".repeat(10_000)).repeat(600);
+    assert_eq!(run(&kafka, &["produce", "orders", "-q"], &records).0, 0);
+    is_healthy(&nodes[0]);
+    nodes[2].kill();
+    nodes[2].lose_data();
+    let (name, slowly) = (
+        nodes[2].name(),
+        "broker.follower.replication.throttled.rate=1000",
+    );
+    nodes[2].start(&["--join", &join, "--listen-peers", &name, "-s", slowly]);
+    nodes[2].says("Try:");
+    let waits = |node: &Node| {
+        let (code, why) = node.ready();
+        assert!(code == 503 && why.starts_with("repairing"), "{code} {why}");
+    };
+    waits(&nodes[2]);
+    assert_eq!(run(&nodes[2].kafka(), &["topic", "list"], "").0, 0);
+    // No partition has a leader while the others restart.
+    nodes[..2].iter_mut().for_each(Node::kill);
+    let end = Instant::now() + Duration::from_secs(4);
+    while Instant::now() < end {
+        waits(&nodes[2]);
+    }
+    nodes[2].kill();
+    nodes.iter_mut().for_each(|node| node.join(&join));
+    // The partition whose only replica was here doesn't hold it up.
+    nodes[2].is_ready();
+}

@@ -7,6 +7,7 @@ mod fetch;
 mod health;
 mod leaderless;
 mod produce;
+mod repair;
 mod scatter;
 mod transactions;
 
