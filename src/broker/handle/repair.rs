@@ -36,7 +36,7 @@ impl<R: Runtime> Broker<R> {
     fn leaderless_without_state(&self) -> Option<Vec<(GroupId, Vec<NodeId>)>> {
         self.0.shard.with(|shard| {
             let mut leaderless = Vec::new();
-            for &group in &shard.forgetful {
+            for group in shard.conditions.recovering() {
                 let leader = shard.leadership(group).leader;
                 if group == GroupId::METADATA || leader.is_some_and(|node| node != self.node()) {
                     return None;
