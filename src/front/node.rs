@@ -323,10 +323,15 @@ impl Node {
 
     /// Changes a bit of the largest segment.
     pub(super) fn damage_segment(&self, position: u64) {
+        self.damage_largest("log", position);
+    }
+
+    /// Changes a bit of the largest file of this kind.
+    pub(super) fn damage_largest(&self, extension: &str, position: u64) {
         self.server.disk(|disk| {
             let files = disk.files().into_iter();
-            let segments = files.filter(|(path, _)| path.extension().is_some_and(|e| e == "log"));
-            let (path, _) = segments.max_by_key(|(_, bytes)| *bytes).unwrap();
+            let found = files.filter(|(path, _)| path.extension().is_some_and(|e| e == extension));
+            let (path, _) = found.max_by_key(|(_, bytes)| *bytes).unwrap();
             disk.flip(&path, position, 1);
         });
     }

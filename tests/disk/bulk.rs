@@ -57,3 +57,43 @@ fn bulk_goes_on_from_segment_to_segment() {
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
     });
 }
+
+/// The journal has only references to these batches, so the segment's file is their only copy.
+#[test]
+fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
+    const SIZE: usize = 20_000;
+    in_folder(|rt, path| async move {
+        let mut options = options(&path);
+        options.bulk.entry_bytes_min = 1 << 10;
+        options.bulk.bytes_ahead_min = 1 << 16;
+        options.bulk.wait_max = Duration::from_secs(60);
+        let log = create(&rt, options, 1 << 20).await;
+        write_ahead(&log, 1..=1, SIZE).await;
+        log.settle_all(GROUP).await.unwrap();
+        // The first segment is closed for its age, and an empty one begins.
+        while log.stats(GROUP).unwrap().segments < 2 {
+            log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
+            rt.sleep(Duration::from_millis(1)).await;
+        }
+        let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
+        log.append(GROUP, entries, None).unwrap();
+        let is_last = |e: &Event| matches!(e, Event::Persisted { index, .. } if index.0 == 6);
+        while !log.events().await.iter().any(is_last) {}
+        assert!(log.core_stats().bulk_bytes_written > 0);
+        log.close().await.unwrap();
+        drop(log);
+        let newest = crate::mend::segments(&path).pop().unwrap().1;
+        fs::remove_file(newest.with_extension("map")).unwrap();
+        again(&rt, &path).await.close().await.unwrap();
+        let log = again(&rt, &path).await;
+        log.commit(GROUP, LogIndex(6));
+        log.settle_all(GROUP).await.unwrap();
+        log.close().await.unwrap();
+        drop(log);
+        assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
+        let log = again(&rt, &path).await;
+        let all = (1..=6).flat_map(|index| batch_entry(index, SIZE).data.to_vec());
+        assert!(read_all(&log, 0, 6 * RECORDS).await == all.collect::<Vec<u8>>());
+        log.close().await.unwrap();
+    });
+}

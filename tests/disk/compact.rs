@@ -125,14 +125,19 @@ pub(crate) async fn written(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
 
 /// Asks for compaction until a pass has ended.
 pub(crate) async fn compact(rt: &RingRuntime, log: &Log<RingRuntime>) {
-    let end = Offset(ENTRIES as i64 * RECORDS);
     while log.core_stats().compaction.passes == 0 {
-        if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), end) {
-            assert_eq!(start.offset, Offset(0), "only the index moves");
-            log.set_start(GROUP, start);
-        }
-        rt.yield_now().await;
+        ask_to_compact(rt, log).await;
     }
+}
+
+/// Asks once, and lets the log work.
+pub(crate) async fn ask_to_compact(rt: &RingRuntime, log: &Log<RingRuntime>) {
+    let end = Offset(ENTRIES as i64 * RECORDS);
+    if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), end) {
+        assert_eq!(start.offset, Offset(0), "only the index moves");
+        log.set_start(GROUP, start);
+    }
+    rt.yield_now().await;
 }
 
 async fn read(log: &Log<RingRuntime>, from: Offset, upto: Offset) -> Vec<Bytes> {

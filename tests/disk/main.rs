@@ -19,6 +19,7 @@ use corelog_rt::{Runtime, oneshot};
 
 mod ahead;
 mod anew;
+mod aside;
 mod bulk;
 mod common;
 mod compact;

@@ -3,12 +3,12 @@
 use std::fs;
 use std::ops::Range;
 
-use corelog_base::{LogIndex, Offset};
-use corelog_log::{Event, Kind, Log, Read, salvage, verify};
+use corelog_base::{LogIndex, Offset, TimestampMs};
+use corelog_log::{Event, Kind, Log, Options, Read, ScrubOptions, salvage, verify};
 use corelog_rt::ring::RingRuntime;
 
 use crate::common::{GROUP, in_folder};
-use crate::compact::{RECORDS, entry, open, write_from, written};
+use crate::compact::{RECORDS, compact, entry, open, open_with, options, write_from, written};
 use crate::mend::segments;
 
 /// Appends and commits entries until the log has taken them, and has said what is lost if something is.
@@ -152,5 +152,88 @@ fn a_start_names_what_is_gone_of_segments() {
         assert_eq!(refused(&log, Offset(0)).await, Some(Kind::Damaged));
         assert!(log.holes(GROUP, Offset(0)..third).await.is_err());
         log.close().await.unwrap();
+    });
+}
+
+/// A log whose scrubber is off: whatever is named, the start has found.
+async fn start(rt: &RingRuntime, path: &std::path::Path) -> Log<RingRuntime> {
+    let scrub = ScrubOptions {
+        bytes_per_second: 0,
+        ..ScrubOptions::default()
+    };
+    let log = open_with(
+        rt,
+        Options {
+            scrub,
+            ..options(path)
+        },
+        false,
+    )
+    .await;
+    log.look_for_damage();
+    log
+}
+
+/// A merged segment would cover the gap, and the next start would take a file in it for one that was replaced.
+#[test]
+fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
+    in_folder(|rt, path| async move {
+        for lost in [&["map"][..], &["map", "log"]] {
+            let path = path.join(lost.concat());
+            written(&rt, &path).await.close().await.unwrap();
+            let found = segments(&path);
+            let (gap, file) = (found[2].0..found[3].0, &found[2].1);
+            for ending in lost {
+                fs::remove_file(file.with_extension(ending)).unwrap();
+            }
+            for _ in 0..2 {
+                let log = start(&rt, &path).await;
+                assert_eq!(missed(&log, gap.start).await, std::slice::from_ref(&gap));
+                // All ends are known, so a sound log would ask for a new start index now.
+                let (now, end) = (TimestampMs(i64::MAX / 2), Offset(i64::MAX));
+                assert_eq!(log.compact(GROUP, now, end), None);
+                let listed = log.segments_below_start(GROUP).await;
+                assert_eq!(listed.unwrap_err().range, Some(gap.clone()));
+                assert_eq!(refused(&log, gap.start).await, Some(Kind::Damaged));
+                log.close().await.unwrap();
+            }
+            assert_eq!(file.exists(), lost == ["map"]);
+            let findings = verify(&rt, &path).await.unwrap();
+            assert_eq!(findings[0].offsets, Some(gap.clone()));
+            // Below the log start, a gap is no corruption.
+            let log = start(&rt, &path).await;
+            missed(&log, gap.start).await;
+            let behind = log.start_at(GROUP, gap.end, LogIndex(u64::MAX));
+            log.set_start(GROUP, behind.unwrap());
+            assert!(log.segments_below_start(GROUP).await.is_ok());
+            log.close().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_start_names_older_segments_that_are_too_short() {
+    in_folder(|rt, path| async move {
+        for way in ["plain", "compacted"] {
+            let path = path.join(way);
+            let log = written(&rt, &path).await;
+            let folder = segments(&path)[0].1.with_file_name("");
+            if way == "compacted" {
+                compact(&rt, &log).await;
+            }
+            log.close().await.unwrap();
+            let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap());
+            let files = files.filter(|entry| entry.metadata().unwrap().len() > 0);
+            let files = files.map(|entry| entry.path());
+            let logs = files.filter(|path| path.extension().unwrap() == "log");
+            let first = logs.min().unwrap();
+            let is_compacted = first.to_str().unwrap().ends_with(".00000001.log");
+            assert_eq!(is_compacted, way == "compacted");
+            let file = fs::File::options().write(true).open(first).unwrap();
+            file.set_len(100).unwrap();
+            let log = start(&rt, &path).await;
+            assert_eq!(missed(&log, Offset(0)).await.len(), 1);
+            log.close().await.unwrap();
+        }
     });
 }

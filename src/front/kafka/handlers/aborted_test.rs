@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{
-    Acks, EndMarker, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch, MarkerPart,
-    PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+    Acks, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch,
+    MarkerPart, PartitionKey, ProducePart, ProduceRequest, Source, Verified,
 };
+use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
 use corelog_rt::Runtime;
 
@@ -67,7 +68,7 @@ async fn abort(node: &Node, topic: TopicId, ids: std::ops::Range<i64>) {
     assert!(ended.iter().all(Result::is_ok), "{:?}", ended.first());
 }
 
-async fn fetch(node: &Node, topic: TopicId, offset: i64) -> Fetched {
+async fn try_fetch(node: &Node, topic: TopicId, offset: i64) -> Result<Fetched, Error> {
     let request = FetchRequest {
         source: Source::Leader,
         isolation: Isolation::Committed,
@@ -82,21 +83,86 @@ async fn fetch(node: &Node, topic: TopicId, offset: i64) -> Fetched {
         }],
     };
     let mut found = node.broker(0).fetch(request).await;
-    found.pop().unwrap().unwrap()
+    found.pop().unwrap()
+}
+
+async fn fetch(node: &Node, topic: TopicId, offset: i64) -> Fetched {
+    try_fetch(node, topic, offset).await.unwrap()
+}
+
+/// A topic with so many aborted transactions that the oldest are in a file.
+async fn with_a_file(node: &Node, transactions: i64) -> TopicId {
+    let configs = [("segment.bytes", "1048576"), ("retention.ms", "-1")];
+    let topic = node.topic("t", &configs).await;
+    for first in (0..transactions).step_by(AT_ONCE as usize) {
+        abort(node, topic, first..first + AT_ONCE).await;
+    }
+    while node.count_files("aside") == 0 {
+        node.runtime().sleep(Duration::from_secs(1)).await;
+    }
+    // The file is named by the next turn of its partition.
+    node.runtime().sleep(Duration::from_secs(1)).await;
+    topic
+}
+
+/// Checks that each batch with records is named as aborted, and counts these batches.
+fn count_named(found: &Fetched) -> usize {
+    let bytes = found.batches.concat();
+    let headers = corelog_record::batches(&bytes).map(|batch| batch.unwrap().0);
+    let data = headers.filter(|h| h.record_count > 0 && !h.attributes.is_control());
+    let check = |header: &BatchHeader| {
+        let wanted = (header.producer_id, header.base_offset);
+        let mut named = found.aborted.iter().map(|a| (a.producer, a.first));
+        assert!(named.any(|named| named == wanted), "{wanted:?}");
+    };
+    data.inspect(check).count()
+}
+
+#[test]
+fn readers_are_refused_where_a_list_is_corrupt() {
+    check(|node| async move {
+        let topic = with_a_file(&node, 24_000).await;
+        node.damage_largest("aside", 100);
+        let refused = try_fetch(&node, topic, 0).await;
+        assert!(matches!(&refused, Err(Error::Storage(why)) if why.contains(".aside")));
+        assert!(count_named(&fetch(&node, topic, 46_000).await) > 100);
+    });
+}
+
+/// Such a reader holds batches that the pass removes, and the partition forgets their transactions with them.
+#[test]
+fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
+    check(|node| async move {
+        let topic = with_a_file(&node, 24_000).await;
+        let change = ConfigChange {
+            name: "cleanup.policy".into(),
+            operation: ConfigOperation::Set,
+            value: Some("compact".into()),
+        };
+        let request = AdminRequest::AlterConfigs {
+            resources: vec![(ConfigResource::Topic("t".into()), vec![change])],
+            replace: false,
+            validate_only: false,
+        };
+        let broker = node.broker(0);
+        broker.admin(request, Duration::from_secs(5)).await.unwrap();
+        let read = |core| node.broker(core).stats().log.compaction.read_bytes;
+        while read(0) + read(1) == 0 {
+            node.runtime().sleep(Duration::from_millis(1)).await;
+        }
+        // One fetch follows the other, and each spends its time waiting for the file.
+        let mut before = 0;
+        while count_named(&fetch(&node, topic, 0).await) > 0 {
+            before += 1;
+        }
+        assert!(before > 0, "the pass was over before the first fetch");
+    });
 }
 
 #[test]
 fn readers_hear_of_aborted_transactions_however_many_there_are() {
     check(|node| async move {
-        let topic = node.topic("t", &[]).await;
-        for first in (0..TRANSACTIONS).step_by(AT_ONCE as usize) {
-            abort(&node, topic, first..first + AT_ONCE).await;
-        }
-        while node.count_files("aside") == 0 {
-            node.runtime().sleep(Duration::from_secs(1)).await;
-        }
-        // The file is named by the next turn of its partition.
-        node.runtime().sleep(Duration::from_secs(1)).await;
+        let topic = with_a_file(&node, TRANSACTIONS).await;
         // Each run of data is followed by one of markers.
         for offset in [0, 500, 2_000, 20_700, 2 * (TRANSACTIONS - AT_ONCE)] {
             let found = fetch(&node, topic, offset).await;

@@ -1,0 +1,174 @@
+//! Lists of aborted transactions that are lost, corrupt, or of no use any more.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_base::{CoreId, GroupId, LogIndex, Offset, ProducerId};
+use corelog_log::{
+    AbortedRange, AsideFile, Checkpoint, Checkpoints, Event, JournalId, Kind, LastOf, Log, Options,
+    ScrubOptions, scan, verify_with,
+};
+use corelog_rt::Runtime;
+use corelog_rt::ring::RingRuntime;
+
+use crate::common::{GROUP, in_folder};
+use crate::compact::{ask_to_compact, compact, config, open, options, write_from};
+use crate::mend::segments;
+
+const FILE: AsideFile = AsideFile {
+    first: Offset(10),
+    last: Offset(99),
+};
+
+/// Names one file, for ever.
+struct Owner;
+
+impl Checkpoints for Owner {
+    fn checkpoint(&self, _group: GroupId) -> Option<Checkpoint> {
+        Some(Checkpoint {
+            index: LogIndex(1),
+            data: Bytes::new(),
+        })
+    }
+
+    fn aborted(&self, _group: GroupId, _from: Offset, _upto: Offset) -> Vec<AbortedRange> {
+        Vec::new()
+    }
+
+    fn aborted_aside(&self, _group: GroupId, from: Offset, upto: Offset) -> Vec<AsideFile> {
+        Vec::from_iter((FILE.last >= from && FILE.first < upto).then_some(FILE))
+    }
+
+    fn last_of(&self, _group: GroupId, _producer: ProducerId) -> Option<LastOf> {
+        None
+    }
+}
+
+async fn reopen(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<RingRuntime> {
+    let scrub = ScrubOptions {
+        bytes_per_second,
+        every: Duration::from_millis(1),
+    };
+    let options = Options {
+        scrub,
+        ..options(path)
+    };
+    let ids = [JournalId(1)];
+    let found = scan(rt, path, &ids).await.unwrap();
+    let share = found.share_out(&ids, 1, |_| CoreId(0)).remove(0);
+    let log = Log::open(rt.clone(), options, share, Box::new(Owner));
+    let log = log.await.unwrap();
+    log.configure(GROUP, config());
+    log
+}
+
+/// Leaves a closed log of several segments with the file, and gives the file's path.
+async fn write(rt: &RingRuntime, path: &Path) -> PathBuf {
+    open(rt, path, true).await.close().await.unwrap();
+    let log = reopen(rt, path, 0).await;
+    let (topic, partition) = (crate::TOPIC, crate::PARTITION);
+    log.create_group(GROUP, topic, partition, config()).unwrap();
+    write_from(&log, 1, 200).await;
+    log.settle_all(GROUP).await.unwrap();
+    log.put_aside(GROUP, FILE.last, b"rows").await.unwrap();
+    log.close().await.unwrap();
+    let first = &segments(path)[0].1;
+    first.with_file_name(format!("{:020}.aside", FILE.last.0))
+}
+
+async fn findings(rt: &RingRuntime, path: &Path) -> Vec<(PathBuf, String)> {
+    let found = verify_with(rt, path, &|_| vec![FILE]).await.unwrap();
+    found.into_iter().map(|f| (f.path, f.what)).collect()
+}
+
+async fn is_named(log: &Log<RingRuntime>) {
+    let range = FILE.first..FILE.last.plus(1);
+    let group = GROUP;
+    let told = Event::Damaged { group, range };
+    while !log.events().await.contains(&told) {}
+}
+
+#[test]
+fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
+    in_folder(|rt, path| async move {
+        let file = write(&rt, &path).await;
+        assert_eq!(findings(&rt, &path).await, []);
+        let sound = fs::read(&file).unwrap();
+        let flipped = [&sound[..sound.len() - 1], b"z"].concat();
+        let flaws = [None, Some(&flipped[..]), Some(&sound[..7])];
+        for bytes in flaws {
+            match bytes {
+                Some(bytes) => fs::write(&file, bytes).unwrap(),
+                None => fs::remove_file(&file).unwrap(),
+            }
+            let flaw = bytes.map_or("missing", |_| "corrupt");
+            let what = format!("the list of aborted transactions is {flaw}");
+            assert_eq!(findings(&rt, &path).await, [(file.clone(), what)]);
+            // A pass finds it by itself, if it comes before the check of the start.
+            let log = reopen(&rt, &path, 0).await;
+            while log.core_stats().compaction.given_up == 0 {
+                ask_to_compact(&rt, &log).await;
+            }
+            assert_eq!(log.compacted_upto(GROUP), Offset(0));
+            log.close().await.unwrap();
+            // A start finds it, though the scrubber is off.
+            let log = reopen(&rt, &path, 0).await;
+            log.look_for_damage();
+            is_named(&log).await;
+            let read = log.read_aside(GROUP, FILE.last).await;
+            assert_eq!(read.unwrap_err().kind, Kind::Damaged);
+            // Another replica that is being rebuilt gets an error for the names, or for the contents.
+            assert_eq!(log.aside(GROUP).await.is_err(), bytes.is_none());
+            log.close().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
+    in_folder(|rt, path| async move {
+        let file = write(&rt, &path).await;
+        let log = reopen(&rt, &path, 1 << 30).await;
+        log.look_for_damage();
+        while log.core_stats().scrub.passes == 0 {
+            rt.sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(log.core_stats().scrub.damaged, 0);
+        let sound = fs::read(&file).unwrap();
+        fs::remove_file(&file).unwrap();
+        is_named(&log).await;
+        fs::write(&file, sound).unwrap();
+        compact(&rt, &log).await;
+        log.close().await.unwrap();
+    });
+}
+
+/// A file goes without waiting for a checkpoint, so the last checkpoint may still name it.
+#[test]
+fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
+    in_folder(|rt, path| async move {
+        for way in ["deleted", "compacted"] {
+            let path = path.join(way);
+            let file = write(&rt, &path).await;
+            let log = reopen(&rt, &path, 0).await;
+            log.drop_aside(GROUP, FILE.last).await.unwrap();
+            assert!(file.exists(), "it is still needed");
+            if way == "compacted" {
+                compact(&rt, &log).await;
+            } else {
+                let start = log.start_at(GROUP, FILE.last.plus(1), LogIndex(u64::MAX));
+                log.set_start(GROUP, start.unwrap());
+            }
+            log.drop_aside(GROUP, FILE.last).await.unwrap();
+            assert!(!file.exists());
+            log.close().await.unwrap();
+            assert_eq!(findings(&rt, &path).await, []);
+            let log = reopen(&rt, &path, 0).await;
+            assert_eq!(log.read_aside(GROUP, FILE.last).await.unwrap(), None);
+            assert_eq!(log.aside(GROUP).await.unwrap(), []);
+            log.close().await.unwrap();
+        }
+    });
+}
