@@ -13,7 +13,8 @@ const SECTORS: usize = PAGE_BYTES / SECTOR_BYTES;
 pub(crate) type Page = Option<Rc<[u8; PAGE_BYTES]>>;
 
 fn page_of(bytes: &[u8]) -> Page {
-    if bytes.iter().all(|b| *b == 0) {
+    // A comparison of slices is many times faster than a loop over bytes.
+    if *bytes == [0; PAGE_BYTES][..bytes.len()] {
         return None;
     }
     let mut page = [0; PAGE_BYTES];

@@ -1,4 +1,4 @@
-//! Seeds of every workload in each `cargo test`; more of them by `just sim`.
+//! Seeds of every workload in each `cargo test`. `.ci/run` runs some hundred more, and `just sim` any number.
 //!
 //! The first seed is the same in every run, so that a failure is one of the change's, not of luck.
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 40;
 /// Enough to see a pattern; the rest is saved.
 const FAILURES_MAX: usize = 3;
 
@@ -76,7 +76,7 @@ fn seeds_that_found_something_stay_sound() {
 }
 
 /// Fewer: most of it is what the log goes through anyway.
-const MOVED_SEEDS: u64 = 50;
+const MOVED_SEEDS: u64 = 10;
 
 /// Files were copied to another disk, or share their blocks with a copy.
 #[test]
@@ -91,7 +91,7 @@ fn a_log_on_changing_disks_keeps_its_promise() {
 }
 
 /// Fewer: the naive side of the comparison takes its time.
-const COMPACTED_SEEDS: u64 = 60;
+const COMPACTED_SEEDS: u64 = 20;
 
 #[test]
 fn a_compacted_log_keeps_its_promise() {
@@ -133,7 +133,7 @@ fn three_nodes_mend_a_rotten_disk() {
 }
 
 /// Fewer: it is what the others go through, and one thing more.
-const WRITTEN_SEEDS: u64 = 60;
+const WRITTEN_SEEDS: u64 = 20;
 
 /// Records are acknowledged before they are flushed, and a minority of the copies loses its power.
 #[test]
