@@ -20,14 +20,20 @@ check:
     cargo test --workspace
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
+# Between two commits: format, lints, tidy and the unit tests. No seeds of whole nodes, and no real processes
+quick:
+    cargo fmt --all --check
+    cargo clippy --workspace --all-targets -- -D warnings
+    cargo test --workspace --lib --test tidy
+
 # Format, and what clippy can mend by itself
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# The gate: everything that must hold before a change lands
-ci:
-    .ci/run
+# The gate: everything that must hold before a change lands; or some of its steps: just ci lints sim-three
+ci *STEPS:
+    .ci/run {{STEPS}}
 
 # Seeds of the simulator, whose workloads --help names: just sim --workload members --seeds 1000 --seed 7
 sim *ARGUMENTS:

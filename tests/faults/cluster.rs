@@ -210,7 +210,7 @@ impl Node {
         }
     }
 
-    fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.broker.as_mut().is_some_and(Broker::is_running)
     }
 }

@@ -54,6 +54,8 @@ enum Name {
     NodesStop,
     NodesCut,
     NodesMembers,
+    /// A random operator, on one to five nodes whatever `--nodes` says.
+    NodesOperator,
     NodesTransactions,
     /// Nodes change between the binary and the one of `--older`.
     NodesVersions,
@@ -92,6 +94,7 @@ impl Name {
             Self::NodesStop => scenarios::nodes_stop(run).await,
             Self::NodesCut => scenarios::nodes_cut(run).await,
             Self::NodesMembers => scenarios::nodes_members(run).await,
+            Self::NodesOperator => scenarios::nodes_operator(run).await,
             Self::NodesTransactions => scenarios::nodes_transactions(run).await,
             Self::NodesVersions => scenarios::nodes_versions(run).await,
             Self::NodesFlips => scenarios::nodes_flips(run).await,

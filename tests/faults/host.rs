@@ -1,6 +1,6 @@
 //! What a test finds around it: the binary, free ports, and whether a broker has started.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
@@ -54,6 +54,13 @@ pub fn is_started(broker: &mut Child) -> bool {
     let output = broker.stdout.take().expect("its output is piped");
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);
     lines.any(|line| line.starts_with("Try:"))
+}
+
+/// Says that a check can't run on this machine. The line passes the capture of `cargo test`, which hides what a test
+/// that succeeds has printed. `.ci/run` fails for the word `SKIPPED`.
+pub fn say_skipped(check: &str, why: &str) {
+    // Nobody is left to tell if this fails.
+    let _ = std::io::stderr().write_all(format!("\n{check}: SKIPPED: {why}\n").as_bytes());
 }
 
 /// Runs a command that must succeed.

@@ -15,7 +15,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// # Errors
 /// If the broker does not answer.
 pub(crate) async fn figures(setup: &Setup, name: &str) -> Result<Vec<u64>, String> {
-    let text = timeout(ANSWER_WITHIN, metrics(&setup.http())).await;
+    let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/metrics")).await;
     let text = text.map_err(|_| "no answer at the HTTP port")?;
     let text = text.map_err(|e| format!("ask for metrics: {e}"))?;
     let lines = text.lines().filter_map(|line| {
@@ -26,9 +26,15 @@ pub(crate) async fn figures(setup: &Setup, name: &str) -> Result<Vec<u64>, Strin
     Ok(lines.collect())
 }
 
-async fn metrics(address: &str) -> std::io::Result<String> {
+/// Whether `/ready` says yes.
+pub(crate) async fn is_ready(setup: &Setup) -> bool {
+    let text = timeout(ANSWER_WITHIN, get(&setup.http(), "/ready")).await;
+    text.is_ok_and(|text| text.is_ok_and(|text| text.starts_with("HTTP/1.1 200")))
+}
+
+async fn get(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    let request = "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use corelog_base::Random;
 
-use crate::{Anomalies, Bench, Counts, History, Name, Setup};
+use crate::{Anomalies, Bench, Counts, History, Name, Setup, say_skipped};
 
 /// What the command line says.
 #[derive(Clone, Debug)]
@@ -54,8 +54,7 @@ pub struct Outcome {
     pub binary: String,
     /// Histories that contain anomalies, kept.
     pub kept: Vec<PathBuf>,
-    /// Why nothing was tried.
-    pub skipped: Option<String>,
+    is_skipped: bool,
 }
 
 impl Run {
@@ -129,20 +128,32 @@ impl Run {
 
     /// Adds what a history has found, and keeps its file if it found something.
     pub fn close(&mut self, bench: &Bench) {
+        self.keep(bench);
+        let mut history = bench.history();
+        if history.findings().0.is_empty() {
+            // It has said what it had to say.
+            let _ = fs::remove_file(history.path());
+            self.outcome.kept.pop();
+        }
+    }
+
+    /// Adds what a history has found, and keeps its file.
+    pub(crate) fn keep(&mut self, bench: &Bench) {
         let mut history = bench.history();
         let (anomalies, counts) = history.findings();
         self.outcome.anomalies.absorb(anomalies);
         self.outcome.counts.add(counts);
-        if anomalies.is_empty() {
-            // It has said what it had to say.
-            let _ = fs::remove_file(history.path());
-        } else {
-            self.outcome.kept.push(history.path().to_owned());
-        }
+        self.outcome.kept.push(history.path().to_owned());
     }
 
     pub fn fail(&mut self, what: String) {
         self.outcome.anomalies.add(Name::Unavailable, || what);
+    }
+
+    /// This machine lacks what the scenario needs.
+    pub(crate) fn skip(&mut self, why: &str) {
+        say_skipped(&self.outcome.name, why);
+        self.outcome.is_skipped = true;
     }
 
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display) {
@@ -201,6 +212,11 @@ impl Outcome {
         self.anomalies.is_empty()
     }
 
+    /// Whether nothing was tried.
+    pub fn is_skipped(&self) -> bool {
+        self.is_skipped
+    }
+
     /// Of the recoveries, in ms.
     fn percentile(&self, per_cent: usize) -> u128 {
         let mut sorted = self.recoveries.clone();
@@ -212,8 +228,8 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(why) = &self.skipped {
-            return write!(f, "{}: SKIPPED: {why}", self.name);
+        if self.is_skipped() {
+            return write!(f, "{}: not run", self.name);
         }
         write!(f, "{}", self.anomalies)?;
         for path in &self.kept {

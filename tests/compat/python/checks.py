@@ -13,7 +13,7 @@ import groups
 import moves
 import streams
 import transactions
-from clients import java, run
+from clients import Skipped, java, run
 from kills import kills_lose_nothing
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -216,7 +216,7 @@ def administration(context):
 def segments_are_kafkas(context):
     """Apache Kafka's dump tool reads a sealed segment of ours, and finds every record."""
     if context.options.kafka or context.options.nodes > 1:
-        return
+        raise Skipped("it reads the files of a single corelog")
     topic = context.topic("segment.bytes=1048576", partitions=1)
     perf = java("org.apache.kafka.tools.ProducerPerformance", "--topic", topic)
     size = ["--num-records", "4000", "--record-size", "1000", "--throughput", "-1"]

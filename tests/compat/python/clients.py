@@ -9,6 +9,10 @@ HERE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 JARS = os.path.join(HERE, "java", "target")
 
 
+class Skipped(Exception):
+    """A check can't run against this broker. The text says why."""
+
+
 def run(command, **options):
     """Runs a client; its output as text, or an error that shows what it said."""
     done = subprocess.run(command, capture_output=True, timeout=180, **options)

@@ -5,7 +5,7 @@ import re
 import time
 
 from admin import COMMANDS, tools
-from clients import run
+from clients import Skipped, run
 
 MOVED_SECONDS = 60
 ELECTED_SECONDS = 30
@@ -27,7 +27,7 @@ def partitions_are_moved_by_tools(context):
     """A plan is made, carried out with a throttle, listed, verified and cancelled. One node has nowhere to go."""
     nodes = nodes_of(context)
     if len(nodes) < 3:
-        return
+        raise Skipped("it needs three nodes or more")
     server = ["--bootstrap-server", context.bootstrap]
     reassign = [f"{COMMANDS}.reassign.ReassignPartitionsCommand", *server]
     topic = context.topic(partitions=2)
@@ -76,7 +76,7 @@ def leaders_are_elected_without_a_majority(context):
     """Each two of three nodes share a partition. One node is killed, and the others go on with what they have."""
     nodes = nodes_of(context)
     if len(nodes) != 3:
-        return
+        raise Skipped("it needs three nodes")
     server, name = ["--bootstrap-server", context.bootstrap], "compat-pairs"
     describe = [f"{COMMANDS}.TopicCommand", *server, "--describe", "--topic", name]
     pairs = ",".join(f"{one}:{other}" for one, other in zip(nodes, nodes[1:] + nodes[:1]))

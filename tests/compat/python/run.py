@@ -1,9 +1,10 @@
 """Real clients against the broker: every producer's records are read by every consumer.
 
-    run.py --build DIR --binary PATH [--runtime ring|glommio] [--only NAME …] [--clients NAME …]
-           [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka]
+    run.py --build DIR --binary PATH [--runtime ring|glommio] [--only NAME …] [--without NAME …]
+           [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka]
 
---only and --clients narrow what runs. With --nodes 3, clients see a cluster, and where one broker is
+--only, --without and --clients narrow what runs.
+With --nodes 3, clients see a cluster, and where one broker is
 killed otherwise, each node is killed in its turn while the others serve. --kafka runs the same checks against Apache Kafka, which must
 pass them all.
 """
@@ -15,7 +16,7 @@ import traceback
 
 import checks
 from broker import Corelog, Kafka
-from clients import all_clients
+from clients import Skipped, all_clients
 from cluster import Cluster
 
 
@@ -25,6 +26,7 @@ def main():
     parser.add_argument("--binary")
     parser.add_argument("--kafka", action="store_true")
     parser.add_argument("--only", nargs="*", default=[])
+    parser.add_argument("--without", nargs="*", default=[])
     parser.add_argument("--clients", nargs="*", default=[])
     parser.add_argument("--runtime", default=None)
     parser.add_argument("--rounds", type=int, default=50)
@@ -45,20 +47,22 @@ def main():
     if options.clients:
         clients = [client for client in clients if client.name in options.clients]
     known = {check.__name__ for check in checks.ALL}
-    if not clients or not known.issuperset(options.only):
+    if not clients or not known.issuperset(options.only + options.without):
         parser.error(f"checks are {', '.join(sorted(known))}")
     context = checks.Context(options, broker, clients)
     broker.start()
     passed = failed = 0
     for check in checks.ALL:
         name = check.__name__
-        if options.only and name not in options.only:
+        if name in options.without or (options.only and name not in options.only):
             continue
         started = time.monotonic()
         try:
             check(context)
             passed += 1
             print(f"pass {name} ({time.monotonic() - started:.1f} s)", flush=True)
+        except Skipped as why:
+            print(f"{name}: SKIPPED: {why}", flush=True)
         except Exception:
             failed += 1
             print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)

@@ -5,7 +5,7 @@ import os
 import shutil
 import time
 
-from clients import JARS, java, run
+from clients import JARS, Skipped, java, run
 from groups import PARTITIONS, Member, produce_lines
 from transactions import committed_lines
 
@@ -94,7 +94,7 @@ def streams_count_exactly_once(context):
 def streams_share_out_tasks(context):
     """Two instances by the group protocol of Kafka Streams' own: one is killed, and the other does its work."""
     if context.options.kafka:
-        return
+        raise Skipped("it runs against corelog only")
     source = context.topic(partitions=PARTITIONS)
     target = context.topic(partitions=1)
     name = f"tasks-{source}"

@@ -5,7 +5,7 @@ import re
 import time
 
 import errors
-from clients import HERE, java, run
+from clients import HERE, Skipped, java, run
 from groups import PARTITIONS, Member, produce, restart_and_produce
 
 RECORDS = 3000
@@ -112,7 +112,7 @@ def corelog(context, *arguments):
 def transactions_are_ended_from_outside(context):
     """An open transaction is aborted by its id; one that no coordinator knows, in its partition."""
     if context.options.binary is None:
-        return
+        raise Skipped("it needs the command line of corelog")
     topic = context.topic(partitions=1)
     code = (
         "import sys; from confluent_kafka import Producer;"

@@ -22,7 +22,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// What keeps the scenario from being run.
 pub async fn clock(run: &mut Run) -> Result<(), String> {
     let Some(library) = LIBRARIES.iter().find(|path| Path::new(path).exists()) else {
-        run.outcome.skipped = Some("libfaketime is not installed".to_owned());
+        run.skip("libfaketime is not installed");
         return Ok(());
     };
     let mut setup = run.setup()?;

@@ -30,7 +30,7 @@ pub async fn disk_full(run: &mut Run) -> Result<(), String> {
         let mount = match Mount::make(&run.plan.dir, run.outcome.rounds, DISK_BYTES, inodes) {
             Ok(mount) => mount,
             Err(why) => {
-                run.outcome.skipped = Some(why);
+                run.skip(&why);
                 return Ok(());
             }
         };

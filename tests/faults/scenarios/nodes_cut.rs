@@ -43,7 +43,7 @@ pub async fn nodes_cut(run: &mut Run) -> Result<(), String> {
     let network = match Network::make(run.plan.nodes) {
         Ok(network) => network,
         Err(why) => {
-            run.outcome.skipped = Some(why);
+            run.skip(&why);
             return Ok(());
         }
     };

@@ -44,8 +44,7 @@ pub async fn planted(run: &mut Run) -> Result<(), String> {
             "power" => super::power(&mut inner).await?,
             _ => super::bit_flip(&mut inner).await?,
         }
-        if let Some(why) = inner.outcome.skipped {
-            println!("{}: skipped: {why}", case.bug);
+        if inner.outcome.is_skipped() {
             run.round(String::new);
             continue;
         }

@@ -32,11 +32,14 @@ pub async fn power(run: &mut Run) -> Result<(), String> {
     let mut stages = 0;
     while run.outcome.rounds < run.plan.rounds {
         let image = run.plan.dir.join("image");
-        mount::make_image(&image, DISK_BYTES, Inodes::Plenty)?;
+        if let Err(why) = mount::make_image(&image, DISK_BYTES, Inodes::Plenty) {
+            run.skip(&why);
+            return Ok(());
+        }
         let mut epoch = match Epoch::begin(run, image, &mut stages).await {
             Ok(epoch) => epoch,
             Err(Begin::Impossible(why)) => {
-                run.outcome.skipped = Some(why);
+                run.skip(&why);
                 return Ok(());
             }
             Err(Begin::Failed(why)) => return Err(why),

@@ -27,12 +27,15 @@ pub async fn slow_disk(run: &mut Run) -> Result<(), String> {
         let number = run.outcome.rounds;
         let image = run.plan.dir.join(format!("image-{number}"));
         let served = run.plan.dir.join(format!("served-{number}"));
-        mount::make_image(&image, DISK_BYTES, Inodes::Plenty)?;
+        if let Err(why) = mount::make_image(&image, DISK_BYTES, Inodes::Plenty) {
+            run.skip(&why);
+            return Ok(());
+        }
         std::fs::create_dir_all(&served).map_err(|e| e.to_string())?;
         let disk = match Disk::serve(&image, &served) {
             Ok(disk) => disk,
             Err(why) => {
-                run.outcome.skipped = Some(why);
+                run.skip(&why);
                 return Ok(());
             }
         };

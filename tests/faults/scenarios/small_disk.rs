@@ -48,7 +48,7 @@ pub async fn small_disk(run: &mut Run) -> Result<(), String> {
         let mount = match Mount::make(&run.plan.dir, round, bytes, Inodes::Plenty) {
             Ok(mount) => mount,
             Err(why) => {
-                run.outcome.skipped = Some(why);
+                run.skip(&why);
                 return Ok(());
             }
         };

@@ -2,7 +2,7 @@
 //! one that `cargo build` makes beside these tests.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use corelog_faults::{
@@ -161,7 +161,8 @@ fn nodes_that_do_not_hear_each_other_lose_nothing() {
     let mut faults = Command::new(env!("CARGO_BIN_EXE_corelog-faults"));
     faults.args(["nodes-cut", "--rounds", "3", "--binary"]);
     faults.arg(run.plan.binary).arg("--dir").arg(&run.plan.dir);
-    let ended = faults.output().unwrap();
+    // It says there if it is skipped.
+    let ended = faults.stderr(Stdio::inherit()).output().unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{said}");
     remove(&run.plan.dir).unwrap();

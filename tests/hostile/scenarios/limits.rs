@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corelog_faults::{Setup, pause};
+use corelog_faults::{Setup, pause, say_skipped};
 use corelog_record::Codec;
 use corelog_wire::kafka::{ApiVersionsRequest, CreateTopicsResponse, ErrorCode};
 use tokio::sync::watch;
@@ -217,7 +217,7 @@ impl Drop for Cgroup {
 async fn cgroup(plan: &Plan, report: &mut Report) -> Result<(), String> {
     let name = format!("corelog-hostile-{}", plan.port);
     let Some(cgroup) = Cgroup::create(&name, CGROUP_BYTES) else {
-        report.figure("cgroup", "skipped: none can be made here");
+        say_skipped("limits of a cgroup", "it needs root, and a memory cgroup");
         return Ok(());
     };
     let enter = format!("echo $$ > {}/cgroup.procs", cgroup.dir.display());
