@@ -191,6 +191,7 @@ impl<R: Runtime> Shard<R> {
                 now: self.site.rt.now(),
                 wall: self.site.rt.wall(),
                 steady: self.rounds.clock(&self.site),
+                permitted: self.rounds.permitted(),
                 topics: &ImageTopics(&self.image),
                 settings: &settings,
             },

@@ -46,8 +46,11 @@ pub struct At<'a> {
     /// What records are stamped with.
     pub wall: TimestampMs,
     /// What stamps are compared with to see how old something is. At most `wall`: it does not jump
-    /// ahead with that, so that nothing expires early.
+    /// ahead with that, so that nothing times out early.
     pub steady: TimestampMs,
+    /// What offsets and transactional ids expire by: the time of the node's last permit to delete. It stands still while
+    /// `settings` may be old.
+    pub permitted: TimestampMs,
     pub topics: &'a dyn Topics,
     pub settings: &'a Settings,
 }

@@ -38,6 +38,7 @@ fn with_cx(look: impl FnOnce(&mut Cx<'_>)) -> Effects {
             now: Monotonic(1),
             wall: TimestampMs(1),
             steady: TimestampMs(1),
+            permitted: TimestampMs(1),
             topics: &ImageTopics(&image),
             settings: &settings(&image),
         },

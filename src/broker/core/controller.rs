@@ -165,7 +165,7 @@ pub(crate) async fn quorum<R: Runtime>(here: &Rc<Core<R>>) -> Result<Quorum> {
     };
     let asked = peers::ask_node(here, node, METADATA_CORE, Question::Quorum, ANSWER_MAX);
     match asked.await {
-        Ok(Answer::Quorum(found)) => found,
+        Ok(Answer::Quorum(found, _)) => found,
         _ => Err(Error::NotController { leader: None }),
     }
 }
@@ -189,6 +189,11 @@ pub(crate) async fn catch_up_metadata<R: Runtime>(here: &Rc<Core<R>>) -> bool {
     let Ok(quorum) = quorum(here).await else {
         return false;
     };
+    follow_quorum(here, &quorum).await
+}
+
+/// Waits until this node has applied what the controller had committed. False if it doesn't get there in time.
+pub(super) async fn follow_quorum<R: Runtime>(here: &Rc<Core<R>>, quorum: &Quorum) -> bool {
     let last = u64::try_from(quorum.high_watermark - 1).unwrap_or(0);
     follow(here, LogIndex(last), ANSWER_MAX).await
 }

@@ -26,6 +26,7 @@ mod moves;
 mod pace;
 pub(crate) mod peers;
 mod pending;
+mod permit;
 #[cfg(test)]
 mod replaced_test;
 mod rescue;
@@ -41,5 +42,6 @@ mod window;
 pub(crate) use core::Core;
 pub(crate) use leave::hand_over;
 pub use peers::{NoPeers, Peers, Traffic};
+pub(crate) use permit::wait_for_permit;
 pub(crate) use scatter::{ANSWER_MAX, led_elsewhere, route, scatter, spread, write_markers};
 pub use start::{Lanes, Opened, Setup, lanes};

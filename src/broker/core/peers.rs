@@ -176,7 +176,10 @@ pub(super) fn answer<R: Runtime>(here: &Core<R>, node: NodeId, to: ReplyTo, repl
             }),
             reply,
         },
-        Reply::Quorum(found) => Answer::Quorum(found),
+        Reply::Quorum(found) => {
+            let clock = here.shard.with(|shard| shard.rounds.clock(&shard.site));
+            Answer::Quorum(found, Some(clock))
+        }
         Reply::Produce(outcomes) => Answer::Produced(outcomes),
         // The coordinator has the request: its answer follows.
         Reply::Coordinating => return,

@@ -11,13 +11,13 @@ use corelog_rt::Runtime;
 
 use super::begin::begin;
 use super::follow::{end_raises, publish};
-use super::{mend, rescue};
+use super::{mend, permit, rescue};
 use crate::api::Leadership;
 use crate::condition::{self, Condition};
 use crate::effects::Effects;
 use crate::job::{BeginJob, CatchupJob, Job, OfferJob};
 use crate::metadata::config;
-use crate::replica::{confirm, lose_end, overhear, settle};
+use crate::replica::{Deletion, confirm, lose_end, overhear, settle};
 use crate::shard::Shard;
 
 /// Takes every output that consensus has, and those that follow from it.
@@ -364,8 +364,11 @@ pub(crate) fn tick<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     flush(shard, fx);
 }
 
-/// Retention, expiry and the like, for a part of the replicas at a time.
-pub(crate) fn upkeep<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+/// Retention, expiry and the like, for a part of the replicas at a time. Gives the deletions that wait for a permit.
+pub(crate) fn upkeep<R: Runtime>(
+    shard: &mut Shard<R>,
+    fx: &mut Effects,
+) -> Vec<(GroupId, Deletion)> {
     release_blocked(shard, fx);
     shard.consensus.set_short(shard.site.log.is_short());
     if shard.site.log.is_stalled() {
@@ -375,15 +378,24 @@ pub(crate) fn upkeep<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     }
     let next_producer = ProducerId(shard.image.next_producer());
     let next_producer = shard.boot.is_complete().then_some(next_producer);
+    let permit = permit::alone(shard);
     let settings = shard.image.broker_settings();
+    let mut waiting = Vec::new();
     let round = shard.rounds.next(&shard.site, settings, next_producer);
     for id in shard.rounds.due(shard.replicas.keys().copied()) {
-        shard.with(id, fx, |replica, cx| replica.look_after(&round, cx));
+        shard.with(id, fx, |replica, cx| {
+            match (replica.look_after(&round, cx), permit) {
+                (Some(noted), Some(permit)) => replica.delete(noted, permit, cx),
+                (Some(noted), None) => waiting.push((id, noted)),
+                (None, _) => {}
+            }
+        });
     }
     if let Some(controller) = &mut shard.controller {
         controller.shorten_log(fx);
         shorten_metadata(shard, fx);
     }
+    waiting
 }
 
 /// The log may have room again. Who finds none keeps its place before those behind, so that each

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{Core, controller, copies, feed, layout, leaders, moves, peers, steps};
+use super::{Core, controller, copies, feed, layout, leaders, moves, peers, permit, steps};
 use crate::message::METADATA_CORE;
 use crate::returns::Returns;
 
@@ -72,7 +72,8 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
         let mut returns = Returns::default();
         loop {
             core.rt.sleep(UPKEEP).await;
-            core.run(|shard, fx| steps::upkeep(shard, fx));
+            let due = core.run(|shard, fx| steps::upkeep(shard, fx));
+            permit::renew(&core, due);
             controller::look_after(&core);
             copies::look_at_copies(&core);
             leaders::give_back(&core, &mut returns);

@@ -7,7 +7,7 @@ use crate::api::{
     EpochFound, EpochPart, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey,
     PartitionSize, ProducerInfo, TrimPart,
 };
-use crate::core::{ANSWER_MAX, led_elsewhere, peers, scatter};
+use crate::core::{ANSWER_MAX, led_elsewhere, peers, scatter, wait_for_permit};
 use crate::items::{EpochItem, OffsetItem, TrimItem};
 use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
@@ -72,6 +72,9 @@ impl<R: Runtime> Broker<R> {
 
     /// Moves log starts forward (DeleteRecords). Answers the new starts once they are committed.
     pub async fn trim(&self, parts: Vec<TrimPart>) -> Outcomes<Offset> {
+        if let Err(error) = wait_for_permit(&self.0).await {
+            return parts.iter().map(|_| Err(error.clone())).collect();
+        }
         let keyed = parts.into_iter().map(|part| {
             (part.key, move |group| TrimItem {
                 group,

@@ -4,13 +4,12 @@
 //! |---|---|
 //! | 1 | version: 1 |
 //! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings |
-//! | 2 | core of a question's asker; 0 for other kinds |
-//! | 4 | 0 |
+//! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{CoreId, GroupId, LogIndex, Offset};
+use corelog_base::{CoreId, GroupId, LogIndex, Offset, TimestampMs};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
 use rkyv::api::high::{HighDeserializer, HighValidator};
@@ -32,6 +31,8 @@ use crate::{Outcomes, Result};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 16;
+/// Of the field that has an asker's core, or a clock.
+const SENDER_BYTES: usize = 6;
 const RAFT: u8 = 1;
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 3;
@@ -97,7 +98,8 @@ pub(crate) enum Answer {
         applied: LogIndex,
         reply: Result<AdminReply>,
     },
-    Quorum(Result<Quorum>),
+    /// With the clock of the node that answers, which doesn't follow jumps ahead.
+    Quorum(Result<Quorum>, Option<TimestampMs>),
     Produced(Outcomes<Produced>),
     /// Also what a coordinator of share groups refuses.
     Transaction(corelog_coordinator::Result<transactions::Reply>),
@@ -133,7 +135,7 @@ impl Question {
 impl Frame {
     /// Gathered: records of Raft messages are not copied.
     pub(crate) fn encode(&self) -> Vec<Bytes> {
-        let mut asker = CoreId(0);
+        let mut sender = 0;
         let (kind, slot, body) = match self {
             Frame::Raft(message) => (RAFT, 0, message.encode()),
             Frame::Question {
@@ -141,7 +143,7 @@ impl Frame {
                 slot,
                 question,
             } => {
-                asker = *core;
+                sender = u64::from(core.0);
                 if let Some(question) = QuestionV3::of(question) {
                     (QUESTION_3, *slot, vec![archive(&question)])
                 } else if let Some(question) = QuestionV2::of(question) {
@@ -151,6 +153,10 @@ impl Frame {
                 }
             }
             Frame::Answer { slot, answer } => {
+                if let Answer::Quorum(_, Some(clock)) = answer {
+                    let latest = (1 << (8 * SENDER_BYTES)) - 1;
+                    sender = clock.0.clamp(1, latest).unsigned_abs();
+                }
                 if let Some(answer) = AnswerV3::of(answer) {
                     (ANSWER_3, *slot, vec![archive(&answer)])
                 } else if let Some(admitted) = AdmittedV2::of(answer) {
@@ -160,7 +166,7 @@ impl Frame {
                 }
             }
             Frame::AskFindings { core, slot } => {
-                asker = *core;
+                sender = u64::from(core.0);
                 (ASK_FINDINGS, *slot, Vec::new())
             }
             Frame::Findings { slot, found } => {
@@ -179,8 +185,7 @@ impl Frame {
         let mut header = BytesMut::with_capacity(HEADER_BYTES);
         header.put_u8(VERSION);
         header.put_u8(kind);
-        header.put_u16_le(asker.0);
-        header.put_u32_le(0);
+        header.put_uint_le(sender, SENDER_BYTES);
         header.put_u64_le(slot);
         std::iter::once(header.freeze()).chain(body).collect()
     }
@@ -194,8 +199,8 @@ impl Frame {
             return Err(FrameError);
         }
         let kind = bytes.get_u8();
-        let core = CoreId(bytes.get_u16_le());
-        bytes.advance(4);
+        let (low, high) = (bytes.get_u16_le(), bytes.get_u32_le());
+        let (core, clock) = (CoreId(low), i64::from(high) << 16 | i64::from(low));
         let slot = bytes.get_u64_le();
         match kind {
             RAFT => {
@@ -225,10 +230,13 @@ impl Frame {
                 slot,
                 answer: read::<AdmittedV2>(&bytes)?.into(),
             }),
-            ANSWER => Ok(Frame::Answer {
-                slot,
-                answer: Answer::try_from(read::<AnswerV1>(&bytes)?)?,
-            }),
+            ANSWER => {
+                let mut answer = Answer::try_from(read::<AnswerV1>(&bytes)?)?;
+                if let Answer::Quorum(_, told) = &mut answer {
+                    *told = (clock > 0).then_some(TimestampMs(clock));
+                }
+                Ok(Frame::Answer { slot, answer })
+            }
             ASK_FINDINGS => Ok(Frame::AskFindings { core, slot }),
             FINDINGS => {
                 let found: Vec<SummaryV1> = read(&bytes)?;

@@ -325,7 +325,7 @@ fn answers_arrive_with_every_error() {
         check_answer(Answer::End(Err(error.clone())));
         let reply = Err(error.clone());
         check_answer(Answer::Admin { applied, reply });
-        check_answer(Answer::Quorum(Err(error)));
+        check_answer(Answer::Quorum(Err(error), None));
     }
     check_answer(Answer::Admin {
         applied,
@@ -341,13 +341,15 @@ fn answers_arrive_with_every_error() {
         applied,
         reply: Ok(AdminReply::Created(vec![Ok(created)])),
     });
-    check_answer(Answer::Quorum(Ok(Quorum {
+    let quorum = Quorum {
         leader: NodeId(1),
         epoch: LeaderEpoch(4),
         high_watermark: 90,
         log_end: 91,
         voters: vec![NodeId(1), NodeId(2)],
-    })));
+    };
+    let clock = TimestampMs(1_700_000_000_123);
+    check_answer(Answer::Quorum(Ok(quorum), Some(clock)));
     check_answer(Answer::Produced(vec![Ok(Produced {
         base: Offset(9),
         log_start: Offset(1),

@@ -9,6 +9,7 @@ use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{CommitWait, has_in_sync, settle_doubt};
 use super::cx::{Cx, News};
+use super::deletion::compaction_bound;
 use super::replica::{Replica, TrimWait, check_leads};
 use super::restore::{END_LOST, says_end_lost};
 use crate::api::Isolation;
@@ -137,7 +138,11 @@ fn commit(
                 // Upkeep bounds the ids: the metadata here may not be complete yet.
                 replica.partition.lose_end(entry.base_offset);
             }
-            start_moved(replica, Offset(i64::from_le_bytes(bytes)), cx);
+            let said = Offset(i64::from_le_bytes(bytes));
+            match compaction_bound(said) {
+                Some(bound) => replica.upkeep.compaction_bound = bound,
+                None => start_moved(replica, said, cx),
+            }
         }
         EntryKind::Metadata => {
             return Err(format!("metadata at index {} of a partition", entry.index));

@@ -1,20 +1,31 @@
-//! When the replicas of a core are looked after: a part of them at a time.
+//! When the replicas of a core are looked after: a part of them at a time. And when the core asks for a permit.
 
-use corelog_base::{GroupId, ProducerId, TimestampMs};
+use std::time::Duration;
+
+use corelog_base::{GroupId, Monotonic, ProducerId, TimestampMs};
 use corelog_cluster::BrokerSettings;
 
 use super::careful::Careful;
 use super::cx::Outside;
+use super::deletion::Permit;
 use super::upkeep::Round;
 use super::written::Look;
 
 /// How many replicas one step looks after, so that it stays short.
 const REPLICAS_MAX: usize = 1_000;
+/// How often a core asks for a permit while no replica needs one. Offsets, producers and transactional ids expire that
+/// much later at most.
+const PERMIT_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct Rounds {
     careful: Careful,
     /// Those to which this round has not come.
     left: Vec<GroupId>,
+    /// The time of the last permit. It stands still without a controller quorum, and so nothing expires.
+    permitted: TimestampMs,
+    /// When the last quorum read was started.
+    read_at: Option<Monotonic>,
+    is_reading: bool,
 }
 
 impl Rounds {
@@ -22,12 +33,44 @@ impl Rounds {
         Self {
             careful: Careful::new(outside.now(), outside.wall()),
             left: Vec::new(),
+            permitted: TimestampMs(0),
+            read_at: None,
+            is_reading: false,
         }
     }
 
     /// The wall clock, but for its jumps ahead: see [`Careful`].
     pub(crate) fn clock(&self, outside: &impl Outside) -> TimestampMs {
         self.careful.read(outside.now(), outside.wall())
+    }
+
+    /// What expiry goes by. 0 before the first permit.
+    pub(crate) fn permitted(&self) -> TimestampMs {
+        self.permitted
+    }
+
+    /// A node that is alone is its own quorum.
+    pub(crate) fn permit_alone(&mut self, outside: &impl Outside) -> Permit {
+        let time = self.clock(outside);
+        self.permitted = time;
+        Permit { time }
+    }
+
+    /// Whether to start a quorum read now, for so many replicas that wait. One is under way at a time.
+    pub(crate) fn start_read(&mut self, now: Monotonic, waiting: usize) -> bool {
+        let is_old = self.read_at.is_none_or(|at| now.since(at) >= PERMIT_EVERY);
+        let starts = !self.is_reading && (waiting > 0 || is_old);
+        if starts {
+            (self.is_reading, self.read_at) = (true, Some(now));
+        }
+        starts
+    }
+
+    pub(crate) fn end_read(&mut self, permit: Option<Permit>) {
+        self.is_reading = false;
+        if let Some(permit) = permit {
+            self.permitted = permit.time;
+        }
     }
 
     /// To be called once a second.
@@ -46,7 +89,7 @@ impl Rounds {
                 wall,
                 interval: settings.retention_interval,
             },
-            expiry: TimestampMs(wall.0.saturating_sub(silence.unwrap_or(i64::MAX))),
+            expiry: TimestampMs(self.permitted.0.saturating_sub(silence.unwrap_or(i64::MAX))),
             next_producer,
         }
     }

@@ -472,7 +472,7 @@ fn aborted_transactions_are_known_until_a_crash_keeps_the_log_start() {
     };
     for (flushed, known) in [(0, 1), (2, 0)] {
         bench.core.flushed_start.set(Offset(flushed));
-        bench.step(|replica, cx| replica.look_after(&round, cx));
+        bench.step(|replica, cx| _ = replica.look_after(&round, cx));
         let kept = bench.replica.partition().producers().aborted().len();
         assert_eq!(kept, known, "the log starts at {flushed} after a crash");
     }

@@ -28,6 +28,10 @@ pub(super) struct Core {
     pub(super) committed: Cell<LogIndex>,
     pub(super) flushed_start: Cell<Offset>,
     pub(super) reads: RefCell<Vec<Offset>>,
+    /// Where retention wants the log to start.
+    pub(super) retention: Cell<Option<Offset>>,
+    /// The bound with which it was last asked to compact. It does that at once.
+    pub(super) compacted: Cell<Option<Offset>>,
 }
 
 impl Outside for Core {
@@ -67,15 +71,19 @@ impl Outside for Core {
     }
 
     fn retention(&self, _group: GroupId, _ages: &Ages) -> Option<LogStart> {
-        None
+        self.retention.get().map(|offset| LogStart {
+            offset,
+            ..LogStart::default()
+        })
     }
 
-    fn compact(&self, _group: GroupId, _now: TimestampMs, _upto: Offset) -> Option<LogStart> {
+    fn compact(&self, _group: GroupId, _now: TimestampMs, upto: Offset) -> Option<LogStart> {
+        self.compacted.set(Some(upto));
         None
     }
 
     fn compacted_upto(&self, _group: GroupId) -> Offset {
-        Offset(0)
+        self.compacted.get().unwrap_or(Offset(0))
     }
 
     fn settled_upto(&self, _group: GroupId) -> Offset {

@@ -1,17 +1,17 @@
-//! What a replica does by the clock: retention, expiry, compaction, and the ends of transactions
-//! that a crash took.
+//! What a replica does by the clock: expiry, the ends of transactions that a crash took, and the first step
+//! of retention and compaction.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use corelog_base::{Monotonic, Offset, ProducerId, TimestampMs};
-use corelog_consensus::In;
 use corelog_partition::{Aborted, Aside, MarkerEpoch, Origin, ProducerInfo, Standing};
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{Append, Appender};
-use super::commit::{propose_start, shorten_log};
+use super::commit::shorten_log;
 use super::cx::Cx;
+use super::deletion::{self, Deletion};
 use super::replica::Replica;
 use super::written::{Look, Written};
 use crate::Error;
@@ -29,9 +29,11 @@ pub(crate) struct Upkeep {
     /// Where damage begins that was found by reads and logged; bounded by who adds to it.
     damage_told: BTreeSet<Offset>,
     /// When the log was asked last whether to compact it.
-    compaction_asked: Monotonic,
+    pub(super) compaction_asked: Monotonic,
+    /// A leader has permitted to compact records below. A start forgets it until a leader names the next bound.
+    pub(super) compaction_bound: Offset,
     /// For retention by age.
-    written: Written,
+    pub(super) written: Written,
     /// The log may hold more than it has to, because another member needed it.
     pub(super) start_held: bool,
     /// All copies have lost the end of the log, and the log doesn't say so yet.
@@ -72,7 +74,8 @@ pub(crate) struct Round {
 }
 
 impl Replica {
-    pub(crate) fn look_after(&mut self, round: &Round, cx: &mut Cx<'_>) {
+    /// Gives what it would delete if it had a permit.
+    pub(crate) fn look_after(&mut self, round: &Round, cx: &mut Cx<'_>) -> Option<Deletion> {
         if self.upkeep.start_held {
             shorten_log(self, cx);
         }
@@ -82,23 +85,10 @@ impl Replica {
         if let Some(next) = round.next_producer {
             producers.bound_forgotten(next);
         }
-        if self.partition.leading().is_none() && self.check_health().is_ok() {
-            // Each copy is compacted by itself.
-            compact(self, round.look, cx);
+        if self.takes_appends() {
+            end_again(self, cx);
         }
-        if !self.takes_appends() {
-            return;
-        }
-        let (start, end) = (self.partition.log_start(), self.partition.high_watermark());
-        let ages = self.upkeep.written.look(end, round.look);
-        if let Some(target) = cx.outside.retention(self.assigned.group, &ages)
-            && target.offset > start
-            && target.offset <= end
-        {
-            propose_start(self, target.offset, cx);
-        }
-        compact(self, round.look, cx);
-        end_again(self, cx);
+        deletion::note(self, round.look, cx)
     }
 
     /// Batches were taken, and then the disk had no room for them. Nobody knows when it will:
@@ -143,30 +133,6 @@ fn put_aside(replica: &mut Replica, cx: &mut Cx<'_>) {
             dropped,
         }));
     }
-}
-
-/// Asks the log to compact, if it is time to ask again.
-fn compact(replica: &mut Replica, look: Look, cx: &mut Cx<'_>) {
-    let group = replica.assigned.group;
-    let backoff = cx.image.broker_settings().compaction_backoff;
-    let waits = look.now.since(replica.upkeep.compaction_asked) < backoff;
-    if !replica.assigned.settings.cleanup.compact || waits {
-        return;
-    }
-    // What was aborted there is gone.
-    let compacted = cx.outside.compacted_upto(group);
-    replica.partition.producers_mut().trim(compacted);
-    let upto = replica.partition.last_stable();
-    let start = cx.outside.compact(group, look.wall, upto);
-    // What other members may still ask for stays as it is.
-    let start = start.filter(|start| start.index <= cx.start_upto(group));
-    let Some(start) = start else {
-        replica.upkeep.compaction_asked = look.now;
-        return;
-    };
-    // Asked again as soon as that is flushed.
-    cx.outside.set_start(group, start);
-    cx.fx.inputs.push(In::Compact { group, start });
 }
 
 /// Writes the markers again that a crash took, until they are there.

@@ -335,7 +335,7 @@ impl Group {
 
     /// Removes the offsets that have outlived their use (KIP-211).
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
-        let (retention, steady) = (cx.settings().offsets_retention, cx.at.steady);
+        let (retention, permitted) = (cx.settings().offsets_retention, cx.at.permitted);
         let members = &self.members;
         let gone = |topic: &str, offset: &Offset| {
             // A group that has members uses its offsets, but for topics that it reads no more.
@@ -360,7 +360,7 @@ impl Group {
                 },
                 Members::Share(_) => offset.time,
             };
-            has_expired(offset, since, retention, steady)
+            has_expired(offset, since, retention, permitted)
         };
         self.offsets.expire(&self.id, gone, &mut cx.records);
     }

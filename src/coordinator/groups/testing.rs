@@ -91,6 +91,7 @@ impl Bench {
             now: self.now,
             wall: self.wall(),
             steady: TimestampMs(self.wall().0 - self.behind_ms),
+            permitted: TimestampMs(self.wall().0 - self.behind_ms),
             topics: &self.topics,
             settings: &self.settings,
         };

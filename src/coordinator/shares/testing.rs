@@ -43,6 +43,7 @@ fn at(now: Monotonic, settings: &Settings) -> At<'_> {
         now,
         wall: TimestampMs(1),
         steady: TimestampMs(1),
+        permitted: TimestampMs(1),
         topics: &NoTopics,
         settings,
     }

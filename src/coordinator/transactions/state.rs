@@ -300,7 +300,7 @@ impl Transactions {
         let all = self.transactions.range::<str, _>((from, Unbounded));
         for (id, transaction) in all.take(EXPIRY_IDS) {
             let ended = matches!(transaction.phase, Phase::Empty | Phase::Complete { .. });
-            if ended && at.steady.0.saturating_sub(transaction.updated.0) > kept {
+            if ended && at.permitted.0.saturating_sub(transaction.updated.0) > kept {
                 gone.push(id.clone());
             }
             last = Some(id.clone());

@@ -54,6 +54,7 @@ impl Bench {
             now: self.now,
             wall: self.wall(),
             steady: TimestampMs(self.wall().0 - self.behind_ms),
+            permitted: TimestampMs(self.wall().0 - self.behind_ms),
             topics: &NoTopics,
             settings: &self.settings,
         };
@@ -118,6 +119,7 @@ impl Bench {
             now: self.now,
             wall: self.wall(),
             steady: self.wall(),
+            permitted: self.wall(),
             topics: &NoTopics,
             settings: &self.settings,
         }

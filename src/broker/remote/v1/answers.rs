@@ -116,7 +116,7 @@ impl From<&Answer> for AnswerV1 {
                 Ok(AdminReply::Admitted { .. }) => unreachable!("version 2 has this answer"),
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
-            Answer::Quorum(found) => {
+            Answer::Quorum(found, _) => {
                 let quorum = |quorum: &Quorum| QuorumV1 {
                     leader: quorum.leader.0,
                     epoch: quorum.epoch.0,
@@ -167,16 +167,17 @@ impl TryFrom<AnswerV1> for Answer {
             }
             AnswerV1::Refused(applied, error) => (applied, Err(Error::try_from(error)?)),
             AnswerV1::Quorum(Err(error)) => {
-                return Ok(Self::Quorum(Err(Error::try_from(error)?)));
+                return Ok(Self::Quorum(Err(Error::try_from(error)?), None));
             }
             AnswerV1::Quorum(Ok(quorum)) => {
-                return Ok(Self::Quorum(Ok(Quorum {
+                let quorum = Quorum {
                     leader: NodeId(quorum.leader),
                     epoch: LeaderEpoch(quorum.epoch),
                     high_watermark: quorum.high_watermark,
                     log_end: quorum.log_end,
                     voters: nodes_in(quorum.voters),
-                })));
+                };
+                return Ok(Self::Quorum(Ok(quorum), None));
             }
             AnswerV1::Produced(outcomes) => {
                 return Ok(Self::Produced(outcomes_in(outcomes, |produced| {
