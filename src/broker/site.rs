@@ -85,4 +85,8 @@ impl<R: Runtime> Outside for Site<R> {
     fn settled_upto(&self, group: GroupId) -> Offset {
         self.log.settled_upto(group)
     }
+
+    fn is_short(&self) -> bool {
+        self.log.is_short()
+    }
 }

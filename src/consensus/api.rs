@@ -1,7 +1,5 @@
 //! What goes into the machine, and what comes out of it.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use corelog_base::{
     Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Member, Monotonic, NodeId, Offset,
@@ -319,7 +317,7 @@ pub struct Standing {
     pub is_stuck: bool,
 }
 
-/// What a core's groups may take, and how long they wait.
+/// What a core's groups may take, and how its disk is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// What all leaders of the core together keep in memory for followers that lag; behind it
@@ -328,10 +326,6 @@ pub struct Limits {
     pub window_bytes_max: u64,
     /// Of that, for one group.
     pub group_window_bytes_max: u64,
-    /// The log is kept for a member that was heard from within this time,
-    pub absence_max: Duration,
-    /// or within this one if the disk of a member has little room.
-    pub absence_max_if_short: Duration,
     /// This node's disk has little room.
     pub is_short: bool,
     /// It takes nothing at present.
@@ -343,8 +337,6 @@ impl Default for Limits {
         Self {
             window_bytes_max: 64 << 20,
             group_window_bytes_max: 8 << 20,
-            absence_max: Duration::from_secs(7 * 86_400),
-            absence_max_if_short: Duration::from_secs(15 * 60),
             is_short: false,
             is_stuck: false,
         }

@@ -8,7 +8,7 @@ use corelog_base::{
 use raft::prelude::{ConfState, Config, Entry as RaftEntry, Message, MessageType};
 use raft::{RawNode, StateRole};
 
-use crate::api::{Forgot, Limits, Out, Restored, Spec};
+use crate::api::{Forgot, Out, Restored, Spec};
 use crate::change::Wish;
 use crate::contradiction::Contradiction;
 use crate::durable::Durable;
@@ -183,7 +183,7 @@ impl Engine {
         self.rouse_if_busy(now, out);
     }
 
-    pub(crate) fn tick(&mut self, now: Monotonic, limits: &Limits) {
+    pub(crate) fn tick(&mut self, now: Monotonic) {
         if self.leads() || self.may_stand() {
             self.node.tick();
         } else {
@@ -195,25 +195,30 @@ impl Engine {
         self.survive_if_flushed();
         if self.leads() {
             self.members.look(&self.node, now);
-            self.members.held = self.held_by_all(now, limits);
+            self.members.held = self.held_by_all();
             self.leave_if_useless(now);
             self.change(now);
             self.rest_if_quiet(now);
         }
     }
 
-    /// The last index at which the log may begin. A follower goes by what its leader says.
-    pub(crate) fn compactable(&self, now: Monotonic, limits: &Limits) -> LogIndex {
+    /// The last index at which the log may start so that all members can catch up. A follower goes by what its leader says.
+    pub(crate) fn compactable(&self) -> LogIndex {
         let held = match self.leads() {
-            true => self.held_by_all(now, limits),
+            true => self.held_by_all(),
             false => self.members.held,
         };
         held.min(self.applied).next()
     }
 
+    /// The last index at which the log may start for this replica's own sake.
+    pub(crate) fn removable(&self) -> LogIndex {
+        self.durable.index.min(self.applied).next()
+    }
+
     /// What a majority has committed may still be on its way to this leader's own disk.
-    pub(crate) fn held_by_all(&self, now: Monotonic, limits: &Limits) -> LogIndex {
-        let others = self.members.held_by_others(&self.node, now, limits);
+    pub(crate) fn held_by_all(&self) -> LogIndex {
+        let others = self.members.held_by_others(&self.node);
         others.min(self.durable.index)
     }
 
@@ -223,12 +228,7 @@ impl Engine {
         all.into_iter().flatten().min()
     }
 
-    pub(crate) fn wake(
-        &mut self,
-        now: Monotonic,
-        limits: &Limits,
-        out: &mut Vec<Out>,
-    ) -> Result<(), String> {
+    pub(crate) fn wake(&mut self, now: Monotonic, out: &mut Vec<Out>) -> Result<(), String> {
         if self.stand.due().is_some_and(|at| at <= now) {
             self.stand_now(now)?;
         }
@@ -236,7 +236,7 @@ impl Engine {
             self.tell(now);
         }
         if self.rest.due().is_some_and(|at| at <= now) {
-            self.beat(now, limits, out);
+            self.beat(now, out);
         }
         Ok(())
     }

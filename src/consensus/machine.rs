@@ -47,8 +47,8 @@ impl Consensus {
         self.limits = limits;
     }
 
-    /// Whether this node's disk has little room: then the log is kept less long for members that are
-    /// away.
+    /// Whether this node's disk has little room. Only a leader of a version before 0.2.0 acts on it: it keeps
+    /// its log less long for members that are away.
     pub fn set_short(&mut self, is_short: bool) {
         self.limits.is_short = is_short;
     }
@@ -168,10 +168,9 @@ impl Consensus {
     }
 
     fn tick(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        let limits = self.limits;
         for group in self.ticking() {
             self.call(now, group, out, |engine, _| {
-                engine.tick(now, &limits);
+                engine.tick(now);
                 Ok(())
             });
         }
@@ -221,10 +220,7 @@ impl Consensus {
             self.alarms.remove(&(at, group));
             let engine = self.groups.get_mut(&group);
             if engine.is_some_and(|engine| engine.turn.alarm.take_if(|set| *set == at).is_some()) {
-                let limits = self.limits;
-                self.call(now, group, out, |engine, out| {
-                    engine.wake(now, &limits, out)
-                });
+                self.call(now, group, out, |engine, out| engine.wake(now, out));
             }
         }
     }
@@ -318,11 +314,16 @@ impl Consensus {
         engine.map(|engine| engine.members.roster())
     }
 
-    /// The last index at which the group's log may begin: nobody needs what lies before it, but for
-    /// members that were away for longer than [`Limits::absence_max`].
-    pub fn compactable(&self, group: GroupId, now: Monotonic) -> LogIndex {
+    /// The last index at which the group's log may start so that no member needs a snapshot.
+    pub fn compactable(&self, group: GroupId) -> LogIndex {
         let engine = self.groups.get(&group);
-        engine.map_or(LogIndex(0), |engine| engine.compactable(now, &self.limits))
+        engine.map_or(LogIndex(0), |engine| engine.compactable())
+    }
+
+    /// The last index at which the group's log may start at all. A member that lacks what lies before gets a snapshot.
+    pub fn removable(&self, group: GroupId) -> LogIndex {
+        let engine = self.groups.get(&group);
+        engine.map_or(LogIndex(0), |engine| engine.removable())
     }
 
     /// The last entry of a group's log here. None if there is no such group, or its log is of no use.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{LogIndex, Member, Monotonic, NodeId};
 use raft::RawNode;
 
-use crate::api::{Limits, Standing};
+use crate::api::Standing;
 use crate::memory::Known;
 use crate::roster::Roster;
 use crate::store::Store;
@@ -31,10 +31,6 @@ pub(crate) struct Peer {
     pub(crate) is_back: bool,
     /// When it last held all that was committed, as far as this leader has seen.
     caught_up: Option<Monotonic>,
-    /// When it was last heard from and held more than before, or everything.
-    moved: Monotonic,
-    /// What it held then.
-    reached: u64,
     /// The highest commit index that was sent to it.
     pub(crate) told: u64,
     pub(crate) memory: Known,
@@ -56,8 +52,6 @@ impl Peer {
             lost: None,
             is_back: false,
             caught_up: None,
-            moved: now,
-            reached: 0,
             told: 0,
             memory: Known::default(),
             says: Says::default(),
@@ -77,11 +71,6 @@ impl Peer {
             true => time,
             false => time.saturating_add(patience),
         }
-    }
-
-    /// What it held before says nothing of what it holds now.
-    pub(crate) fn begin_again(&mut self) {
-        (self.moved, self.reached) = (self.heard, 0);
     }
 }
 
@@ -143,7 +132,7 @@ pub(crate) struct Members {
     led_since: Monotonic,
     /// At the last tick: when that was, and what was committed.
     ticked: (Monotonic, u64),
-    /// All members hold the log up to here, as far as it waits for them; said by the leader.
+    /// All members that can catch up hold the log up to here; said by the leader.
     pub(crate) held: LogIndex,
     /// This replica's disk has little room.
     pub(crate) is_short: bool,
@@ -274,7 +263,7 @@ impl Members {
         for peer in &mut self.all {
             (peer.heard, peer.is_silent, peer.caught_up) = (now, true, None);
             peer.is_back = false;
-            (peer.moved, peer.reached, peer.told) = (now, 0, 0);
+            peer.told = 0;
             (peer.memory, peer.offered, peer.begins) = (Known::default(), None, None);
         }
     }
@@ -285,11 +274,6 @@ impl Members {
     pub(crate) fn look(&mut self, node: &RawNode<Store>, now: Monotonic) {
         for at in 0..self.all.len() {
             self.all[at].caught_up = self.caught_up(&self.all[at], node);
-            let peer = &mut self.all[at];
-            let holds = holds(node, peer);
-            if holds > peer.reached || holds >= node.raft.raft_log.committed {
-                (peer.moved, peer.reached) = (peer.heard, holds);
-            }
         }
         self.ticked = (now, node.raft.raft_log.committed);
     }
@@ -360,24 +344,8 @@ impl Members {
         best.map(|peer| peer.member.id)
     }
 
-    /// Up to here the log is held by all other members, but for those that were away for too long.
-    pub(crate) fn held_by_others(
-        &self,
-        node: &RawNode<Store>,
-        now: Monotonic,
-        limits: &Limits,
-    ) -> LogIndex {
-        // One that is away may have got a larger disk.
-        let is_short_there = |peer: &Peer| peer.says.is_short && !peer.is_silent;
-        let is_short = self.is_short || self.others().any(is_short_there);
-        let absence_max = match is_short {
-            true => limits.absence_max_if_short,
-            false => limits.absence_max,
-        };
-        let is_present = |peer: &Peer| {
-            let moved = peer.moved.max(peer.offered.unwrap_or(peer.moved));
-            now.since(moved) <= absence_max
-        };
+    /// Up to here the log is held by all other members, but for those that need a snapshot anyway.
+    pub(crate) fn held_by_others(&self, node: &RawNode<Store>) -> LogIndex {
         // Who lacks the begin of the log already must begin anew, wherever that is, unless it has been told
         // where. Of one that has not answered this leader, nobody knows.
         let start = node.store().start().0;
@@ -388,7 +356,7 @@ impl Members {
         };
         let waited_for = self
             .others()
-            .filter(|peer| peer.memory.may_return() && is_present(peer) && !lacks_begin(peer));
+            .filter(|peer| peer.memory.may_return() && !lacks_begin(peer));
         LogIndex(waited_for.map(holds).min().unwrap_or(u64::MAX))
     }
 

@@ -204,7 +204,6 @@ impl Engine {
         let is_new = std::mem::replace(&mut peer.memory.life, life) != life;
         if is_new {
             peer.memory.doubted = lost_votes.then_some(round);
-            peer.begin_again();
         }
         // Entries are for one that has a log, and that may take them.
         let waits = peer.memory.doubted.is_some() || peer.says.must_begin;

@@ -13,7 +13,7 @@ use corelog_base::{GroupId, Monotonic};
 use raft::INVALID_ID;
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{Forgot, Limits, Out};
+use crate::api::{Forgot, Out};
 use crate::engine::Engine;
 use crate::members::Peer;
 
@@ -156,7 +156,7 @@ impl Engine {
     }
 
     /// It is time to look around.
-    pub(crate) fn beat(&mut self, now: Monotonic, limits: &Limits, out: &mut Vec<Out>) {
+    pub(crate) fn beat(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         if !self.leads() {
             return self.rouse(now, out);
         }
@@ -165,7 +165,7 @@ impl Engine {
         }
         self.members.round += 1;
         self.members.look(&self.node, now);
-        self.members.held = self.held_by_all(now, limits);
+        self.members.held = self.held_by_all();
         self.node.ping();
         self.rest.until(now + BEAT);
     }

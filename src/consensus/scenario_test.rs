@@ -16,7 +16,6 @@ use crate::simulated_node_test::{GROUP, Node, member, place_of};
 use crate::{Forgot, In, Limits, Out, PeerMessage, Wish};
 
 const TICK: Duration = Duration::from_millis(50);
-const ABSENCE_MAX: Duration = Duration::from_secs(10);
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 struct World {
@@ -169,14 +168,9 @@ impl World {
     }
 
     fn start(&mut self, at: usize) {
-        let limits = Limits {
-            absence_max: ABSENCE_MAX,
-            absence_max_if_short: ABSENCE_MAX / 2,
-            ..Limits::default()
-        };
         let founders: Vec<Member> = (1..=self.founders).map(member).collect();
         let out = self.nodes[at].start(&founders, &mut Random::new(at as u64));
-        self.nodes[at].consensus.set_limits(limits);
+        self.nodes[at].consensus.set_limits(Limits::default());
         self.take(at, out);
     }
 
@@ -242,8 +236,6 @@ impl World {
             "wipe" => self.nodes[at].disk = Default::default(),
             // The log of this member begins at its last entry.
             "shorten" => self.shorten(at),
-            // The disk of this member has little room.
-            "short" => self.nodes[at].consensus.set_short(true),
             "forgets" => {
                 self.nodes[at].disk.lose(number(2));
                 self.nodes[at].disk.forgot = Forgot::Records;
@@ -351,7 +343,7 @@ impl World {
 
     fn standings(&mut self, at: usize) {
         let consensus = &self.nodes[at].consensus;
-        let begins = consensus.compactable(GROUP, self.now);
+        let begins = consensus.compactable(GROUP);
         let all = consensus.standings(GROUP, self.now, LAG_MAX);
         for standing in all {
             let state = match standing.behind_since {

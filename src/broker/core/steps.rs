@@ -259,14 +259,13 @@ fn metadata_committed<R: Runtime>(shard: &mut Shard<R>, entries: &[Entry], fx: &
     shorten_metadata(shard, fx);
 }
 
-/// The metadata's log starts with its latest snapshot, once no member needs what lies before.
+/// The metadata's log starts with its latest snapshot, once it has waited for members that need what lies before.
 fn shorten_metadata<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     let group = GroupId::METADATA;
     let Some(controller) = &mut shard.controller else {
         return;
     };
-    let upto = shard.consensus.compactable(group, shard.site.rt.now());
-    if let Some(start) = controller.take_start(upto) {
+    if let Some(start) = controller.take_start(&shard.consensus, shard.site.rt.now()) {
         shard.site.log.set_start(group, start);
         fx.inputs.push(In::Compact { group, start });
     }

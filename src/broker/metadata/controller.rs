@@ -11,7 +11,7 @@ use std::time::Duration;
 use corelog_base::{CoreId, Entry, EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId};
 use corelog_base::{LogStart, Offset, Term};
 use corelog_cluster::{Image, Record, Silence, plan_steps};
-use corelog_consensus::{In, Role};
+use corelog_consensus::{Consensus, In, Role};
 
 use super::Replay;
 use super::news::{Fresh, Published};
@@ -21,11 +21,14 @@ use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, Quorum};
 use crate::effects::Effects;
 use crate::message::{Reply, ReplyTo};
+use crate::replica::{Patience, Starts};
 
 /// A move that takes longer doesn't keep others waiting.
 const MOVES_WITHIN: Duration = Duration::from_secs(600);
 /// After this many entries the image is written as one record, and what is before it is dropped.
 const ENTRIES_MAX: u64 = 20_000;
+/// So long the entries before a snapshot stay for a member that is away.
+const START_WAIT_MAX: Duration = Duration::from_secs(900);
 
 pub(crate) struct Controller {
     node: NodeId,
@@ -49,6 +52,7 @@ pub(crate) struct Controller {
     is_damaged: bool,
     /// The log starts there once no member needs what lies before.
     start_due: Option<LogStart>,
+    start_waits: Patience,
     /// Proposed changes: (the offset that must commit, who asked, the answer).
     proposed: VecDeque<(Offset, ReplyTo, AdminReply)>,
     version: u64,
@@ -102,6 +106,7 @@ impl Controller {
             snapshot_proposed: false,
             is_damaged: false,
             start_due: None,
+            start_waits: Patience::default(),
             proposed: VecDeque::new(),
             version: 0,
             applying: BTreeMap::new(),
@@ -341,9 +346,15 @@ impl Controller {
         published
     }
 
-    /// Where the log may start anew: at the latest snapshot, if no member needs what lies before `upto`.
-    pub(crate) fn take_start(&mut self, upto: LogIndex) -> Option<LogStart> {
-        self.start_due.take_if(|start| start.index <= upto)
+    /// Where the log may start anew: at the latest snapshot, unless it waits for a member.
+    pub(crate) fn take_start(&mut self, consensus: &Consensus, now: Monotonic) -> Option<LogStart> {
+        let index = self.start_due?.index;
+        let starts = Starts {
+            wished: index.min(consensus.removable(GroupId::METADATA)),
+            held: consensus.compactable(GroupId::METADATA),
+        };
+        let allowed = self.start_waits.allow(starts, now, START_WAIT_MAX);
+        self.start_due.take_if(|_| allowed == index)
     }
 
     /// Answers once every core of this node has applied the metadata up to `index`, or after `until` if

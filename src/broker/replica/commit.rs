@@ -19,6 +19,8 @@ use crate::{Error, Result};
 /// So long a committed batch waits for a member that does not answer. Meanwhile it takes a place between two cores
 /// that others may need.
 pub(super) const SPREADING_MAX: Duration = Duration::from_secs(1);
+/// So long the files below a committed log start stay for other replicas. One that keeps up needs milliseconds.
+const START_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Replica {
     pub(crate) fn committed(&mut self, entries: &[Entry], is_durable: bool, cx: &mut Cx<'_>) {
@@ -209,13 +211,17 @@ fn start_moved(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
     }
 }
 
-/// Lets the log go below the log start, but for what other members still need: that goes later.
+/// Lets the log go below the log start, or has upkeep do it in a moment.
 pub(super) fn shorten_log(replica: &mut Replica, cx: &mut Cx<'_>) {
     let group = replica.assigned.group;
     let from = replica.partition.log_start();
     let start_at = |upto| cx.outside.start_at(group, from, upto);
-    let wished = start_at(LogIndex(u64::MAX));
-    if let (Some(start), Some(wished)) = (start_at(cx.start_upto(group)), wished) {
+    let Some(wished) = start_at(LogIndex(u64::MAX)) else {
+        return;
+    };
+    let starts = cx.starts(group, wished.index);
+    let waits = &mut replica.upkeep.start_waits;
+    if let Some(start) = start_at(waits.allow(starts, cx.outside.now(), START_WAIT_MAX)) {
         replica.upkeep.start_held = start.index < wished.index;
         cx.outside.set_start(group, start);
         cx.fx.inputs.push(In::Compact { group, start });

@@ -8,7 +8,7 @@ use corelog_consensus::{Consensus, In};
 use corelog_coordinator::Marker;
 use corelog_log::{Ages, Error as LogError, Read};
 
-use super::Appender;
+use super::{Appender, Starts};
 use crate::api::{Counters, Isolation, Produced};
 use crate::effects::Effects;
 use crate::visits::ItemId;
@@ -29,6 +29,7 @@ pub(crate) trait Outside {
     fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart>;
     fn compacted_upto(&self, group: GroupId) -> Offset;
     fn settled_upto(&self, group: GroupId) -> Offset;
+    fn is_short(&self) -> bool;
 }
 
 /// Batches from the one that holds `from`, up to `upto` (exclusive).
@@ -79,9 +80,12 @@ impl Cx<'_> {
         self.news.push(news);
     }
 
-    /// The log may start there at most: consensus and members of the group need what follows.
-    pub(crate) fn start_upto(&self, group: GroupId) -> LogIndex {
-        self.consensus.compactable(group, self.outside.now())
+    /// `wished` as far as consensus can do without what lies before it, and what other replicas need.
+    pub(crate) fn starts(&self, group: GroupId, wished: LogIndex) -> Starts {
+        Starts {
+            wished: wished.min(self.consensus.removable(group)),
+            held: self.consensus.compactable(group),
+        }
     }
 
     pub(crate) fn appended(&mut self, appender: Appender, outcome: Result<Produced>) {

@@ -13,7 +13,9 @@
 //! The leader puts both bounds into the log. Retention is a new log start, which all replicas obey. Each replica
 //! compacts its own segments, so a follower needs a permit too, and stays below its leader's bound.
 
-use corelog_base::{Offset, TimestampMs};
+use std::time::Duration;
+
+use corelog_base::{LogStart, Offset, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::In;
 use corelog_log::Ages;
@@ -104,8 +106,7 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
     // The log may be another one by now.
     let upto = agree_on_bound(replica, noted.min(replica.partition.last_stable()), cx);
     let start = cx.outside.compact(group, permit.time, upto);
-    // What other members may still ask for stays as it is.
-    let start = start.filter(|start| start.index <= cx.start_upto(group));
+    let start = start.filter(|start| may_start_at(replica, start, cx));
     let Some(start) = start else {
         replica.upkeep.compaction_asked = cx.outside.now();
         return;
@@ -113,6 +114,20 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
     // Asked again as soon as that is flushed.
     cx.outside.set_start(group, start);
     cx.fx.inputs.push(In::Compact { group, start });
+}
+
+/// Compacted entries can't be sent to a replica that catches up: it needs all segments instead. So compaction waits for
+/// other replicas as long as it waits for consumers, which is `delete.retention.ms`, unless room is short.
+fn may_start_at(replica: &mut Replica, start: &LogStart, cx: &Cx<'_>) -> bool {
+    let wait_max = match cx.outside.is_short() {
+        true => Duration::ZERO,
+        false => replica.assigned.settings.compaction.delete_retention,
+    };
+    let starts = cx.starts(replica.assigned.group, start.index);
+    let waits = &mut replica.upkeep.compaction_waits;
+    let allowed = waits.allow(starts, cx.outside.now(), wait_max);
+    // The wait may have been for an earlier segment. A pass takes all of them.
+    starts.wished == start.index && (allowed == start.index || allowed > starts.held)
 }
 
 /// How far this replica compacts, if its own permit reaches up to `permitted`. A leader tells the others.

@@ -12,6 +12,7 @@ mod deletion;
 mod lead;
 mod offsets;
 mod pass;
+mod patience;
 mod read;
 // The replica itself: the others are what it does.
 #[allow(clippy::module_inception)]
@@ -34,6 +35,7 @@ pub(crate) use deletion::{Deletion, Permit};
 pub(crate) use lead::rest;
 pub(crate) use offsets::judge_offsets;
 pub(crate) use pass::{begin_pass, end_pass, is_quiet};
+pub(crate) use patience::{Patience, Starts};
 pub(crate) use read::{Named, ReadAside, Reader, Share};
 pub(crate) use replica::{Assignment, Replica, followed, overhear};
 pub(crate) use restore::{Kept, Restored, bound_producers, lead_read_only, lose_end};

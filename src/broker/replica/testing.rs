@@ -86,6 +86,10 @@ impl Outside for Core {
         self.compacted.get().unwrap_or(Offset(0))
     }
 
+    fn is_short(&self) -> bool {
+        false
+    }
+
     fn settled_upto(&self, _group: GroupId) -> Offset {
         Offset(0)
     }

@@ -12,6 +12,7 @@ use super::append::{Append, Appender};
 use super::commit::shorten_log;
 use super::cx::Cx;
 use super::deletion::{self, Deletion};
+use super::patience::Patience;
 use super::replica::Replica;
 use super::written::{Look, Written};
 use crate::Error;
@@ -36,6 +37,9 @@ pub(crate) struct Upkeep {
     pub(super) written: Written,
     /// The log may hold more than it has to, because another member needed it.
     pub(super) start_held: bool,
+    /// Of a committed log start, and of compaction.
+    pub(super) start_waits: Patience,
+    pub(super) compaction_waits: Patience,
     /// All copies have lost the end of the log, and the log doesn't say so yet.
     pub(super) end_lost: bool,
 }

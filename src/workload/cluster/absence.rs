@@ -1,6 +1,6 @@
-//! A node that is away for longer than the others keep their logs for it.
+//! A node that is away while the others trim and compact their logs.
 //!
-//! Property: it becomes whole again and leads. It gives all that was not trimmed, and knows a repeated batch of which
+//! Property: the others free their room at once. The node becomes whole again and leads. It gives all that was not trimmed, and knows a repeated batch of which
 //! it never had the records.
 
 use std::time::Duration;
@@ -10,7 +10,6 @@ use corelog_broker::{
     Acks, AdminReply, AdminRequest, PartitionKey, ProducePart, ProduceRequest, TrimPart, Verified,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, Reassignment};
-use corelog_consensus::Limits;
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
@@ -48,10 +47,12 @@ pub fn absence(seed: u64) -> Duration {
 
 impl Cluster {
     async fn absence(mut self) -> Duration {
+        let is_short = self.random.chance(500);
         for node in &self.nodes {
-            // With much room the others would wait for a week, which takes too long to simulate.
+            // With much room, only compaction waits.
+            let foreign_bytes = if is_short { FOREIGN_BYTES } else { 0 };
             node.host
-                .disk(|disk| disk.faults.foreign_bytes = FOREIGN_BYTES);
+                .disk(|disk| disk.faults.foreign_bytes = foreign_bytes);
             node.start(1 + self.random.below(2) as u16, &self.rt);
         }
         let keys = self.found().await;
@@ -71,10 +72,7 @@ impl Cluster {
         busy.write(2).await;
         self.rt.sleep(UPKEEP).await;
         let passed = have_passed(&shop, had);
-        assert!(!passed.contains(&true), "logs don't wait: {passed:?}");
-        self.rt.sleep(Limits::default().absence_max_if_short).await;
-        let passed = have_passed(&shop, had);
-        assert!(!passed.contains(&false), "logs wait for ever: {passed:?}");
+        assert!(!passed.contains(&false), "logs wait: {passed:?}");
 
         let since = self.rt.now();
         away.start(1 + self.random.below(3) as u16, &self.rt);

@@ -29,6 +29,6 @@ pub use hang::hang;
 pub use life::{Changed, Report, Setting, run};
 pub use nemesis::Harm;
 pub use pause::{Loss, pause};
-pub use permits::{Cleanup, Delusion, permits};
+pub use permits::{Cleanup, Delusion, WaitEnds, compaction_without_a_replica, permits};
 pub use repair::{Repair, Repaired, repair};
 pub use steady::Felt;

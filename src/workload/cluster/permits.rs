@@ -12,7 +12,7 @@ use corelog_broker::{
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, TopicSpec};
 use corelog_record::{BatchHeader, ProducerState};
-use corelog_rt::Runtime;
+use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
 use corelog_sim::history::Value;
 
@@ -47,26 +47,23 @@ pub enum Cleanup {
     Compaction,
 }
 
+/// What ends the wait of compaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitEnds {
+    ByTime,
+    ByRoom,
+}
+
 /// # Panics
 /// If the property does not hold.
 pub fn permits(seed: u64, delusion: Delusion) {
-    let sim = Sim::new(seed, corelog_sim::Options::default());
-    let nodes = if delusion == Delusion::Clock { 3 } else { 5 };
-    let (cluster, driver) = Cluster::new(&sim, &Setting::of(nodes));
-    let directory = cluster.directory.clone();
-    sim.block_on(&driver, async move {
-        for node in &cluster.nodes {
-            node.start(2, &cluster.rt);
+    match delusion {
+        Delusion::CutOff(cleanup) => run(seed, 5, async move |all| cut_off(all, cleanup).await),
+        Delusion::EarlyStart(cleanup) => {
+            run(seed, 5, async move |all| early_start(all, cleanup).await)
         }
-        cluster.all_ready().await;
-        match delusion {
-            Delusion::CutOff(cleanup) => cut_off(&cluster, cleanup).await,
-            Delusion::EarlyStart(cleanup) => early_start(&cluster, cleanup).await,
-            Delusion::Clock => wrong_clock(&cluster).await,
-        }
-    });
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
-    sim.shut_down();
+        Delusion::Clock => run(seed, 3, wrong_clock),
+    }
 }
 
 async fn cut_off(cluster: &Cluster, cleanup: Cleanup) {
@@ -114,6 +111,55 @@ async fn early_start(cluster: &Cluster, cleanup: Cleanup) {
     }
     let compacted = 0;
     assert_eq!(topic.deleted().await, Deleted { start, compacted });
+}
+
+/// Compaction waits for a replica that is away until `delete.retention.ms` is over, or room is short. The replica is
+/// rebuilt afterwards.
+///
+/// # Panics
+/// If that does not hold.
+pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
+    run(seed, 3, async move |cluster| {
+        let topic = Topic::limited(cluster, Cleanup::Compaction).await;
+        let (leader, away) = (&cluster.nodes[0], &cluster.nodes[2]);
+        topic.alter(leader, ("delete.retention.ms", "60000")).await;
+        assert!(away.stop(&cluster.rt).await);
+        let before: Vec<u64> = cluster.nodes[..2].iter().map(compacted).collect();
+        let have_compacted = || [0, 1].map(|at| compacted(&cluster.nodes[at]) > before[at]);
+        topic.write(5).await;
+        cluster.rt.sleep(UPKEEP).await;
+        assert_eq!(have_compacted(), [false; 2]);
+        match end {
+            WaitEnds::ByTime => cluster.rt.sleep(Duration::from_secs(100)).await,
+            WaitEnds::ByRoom => {
+                for node in &cluster.nodes {
+                    node.host.disk(|disk| disk.faults.foreign_bytes = 1 << 44);
+                }
+                topic.write(1).await;
+                cluster.rt.sleep(UPKEEP).await;
+            }
+        }
+        assert_eq!(have_compacted(), [true; 2]);
+        away.start(2, &cluster.rt);
+        cluster.all_ready().await;
+        let repaired = leader.hears_that_all_is_well(&cluster.rt);
+        assert_eq!(timeout(&cluster.rt, HEALED_WITHIN, repaired).await, Ok(()));
+    });
+}
+
+fn run(seed: u64, nodes: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) {
+    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let (cluster, driver) = Cluster::new(&sim, &Setting::of(nodes));
+    let directory = cluster.directory.clone();
+    sim.block_on(&driver, async move {
+        for node in &cluster.nodes {
+            node.start(2, &cluster.rt);
+        }
+        cluster.all_ready().await;
+        scenario(&cluster).await;
+    });
+    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
+    sim.shut_down();
 }
 
 async fn wrong_clock(cluster: &Cluster) {
