@@ -26,8 +26,8 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), String> {
     Err(format!(
         "{} holds Apache Kafka's own data ({found}), which corelog neither reads nor changes. Start with \
          a new folder (--data DIR), and copy the topics from the running Kafka: all of them with \
-         MirrorMaker 2, or one with 'corelog consume TOPIC -b KAFKA -e | corelog produce TOPIC'. \
-         docs/from-kafka.md has the steps",
+         MirrorMaker 2, or one with 'corelog consume TOPIC -b KAFKA -e --read-committed --format json | \
+         corelog produce TOPIC -f json'. docs/from-kafka.md has the steps",
         dir.display()
     ))
 }
