@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigResource, Keeper, NewPartitions, Node, NodeState,
-    Reassignment, Survivor, TopicSpec,
+    Admission, ClusterId, ConfigChange, ConfigResource, FileReport, Keeper, NewPartitions, Node,
+    NodeState, Reassignment, Survivor, TopicSpec,
 };
 
 use crate::Result;
@@ -34,6 +34,8 @@ pub enum AdminRequest {
         cluster: ClusterId,
         node: Node,
     },
+    /// This node has registered, and its file says this.
+    ReportFile(FileReport),
     /// A block of producer ids that nobody else has.
     ReserveProducerIds,
     /// Replicas go to other nodes, or back to where they are.
@@ -86,6 +88,7 @@ impl AdminRequest {
             | Self::Moved { .. }
             | Self::Admit(_) => 3,
             Self::Survive(_) | Self::Finalize { .. } => 4,
+            Self::ReportFile(_) => 5,
         }
     }
 }

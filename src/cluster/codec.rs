@@ -12,7 +12,7 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The (kind, version) pair selects a type of `v1`, `v2` or `v3`, which are frozen. A snapshot is written in
+//! The (kind, version) pair selects a type of `v1` to `v4`, which are frozen. A snapshot is written in
 //! the version that belongs to the cluster's level, so that every node can read it; each other kind in its
 //! newest version. Integrity is the log's matter: every entry has a CRC.
 
@@ -24,7 +24,8 @@ use corelog_base::{NodeId, TopicId};
 
 use crate::plan::LEVEL_FEATURE;
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL, LEVEL_OF_MOVES, Node, Record, Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, LEVEL, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node, Record,
+    Snapshot, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,
@@ -32,6 +33,7 @@ use crate::v1::{
 };
 use crate::v2::{GroupConfiguredV1, NodeV2, SnapshotV2, VotersV1};
 use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
+use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4};
 use crate::{ClusterId, Error, Kind};
 
 const FORMAT: u16 = 1;
@@ -54,6 +56,8 @@ mod kind {
     pub(super) const NODE_REMOVED: u16 = 14;
     pub(super) const MOVING: u16 = 15;
     pub(super) const MOVED: u16 = 16;
+    pub(super) const NODE_FILE: u16 = 17;
+    pub(super) const CLUSTER_SETTINGS: u16 = 18;
 }
 
 /// The data of one entry.
@@ -135,6 +139,8 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
                 (kind::CONFIGS_CHANGED, 1, bytes!(&changed))
             }
         },
+        Record::NodeFile(file) => (kind::NODE_FILE, 1, bytes!(&NodeFileV1::from(file))),
+        Record::ClusterSettings(all) => (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(all))),
         Record::ProducerIds { next } => {
             let next = ProducerIdsV1 { next: *next };
             (kind::PRODUCER_IDS, 1, bytes!(&next))
@@ -151,10 +157,10 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
 }
 
 fn archive_snapshot(image: &Snapshot) -> (u16, u16, AlignedVec) {
-    let level = image.features.get(LEVEL_FEATURE);
-    match level.is_some_and(|level| *level >= LEVEL_OF_MOVES) {
-        true => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
-        false => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(image))),
+    match image.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
+        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 4, bytes!(&SnapshotV4::from(image))),
+        LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
+        _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(image))),
     }
 }
 
@@ -247,6 +253,8 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::GROUP_CONFIGURED, 1) => {
             Record::ConfigsChanged(value!(GroupConfiguredV1).into_changed())
         }
+        (kind::NODE_FILE, 1) => Record::NodeFile(value!(NodeFileV1).into()),
+        (kind::CLUSTER_SETTINGS, 1) => Record::ClusterSettings(value!(SettingsV1).into_configs()),
         (kind::PRODUCER_IDS, 1) => Record::ProducerIds {
             next: value!(ProducerIdsV1).next,
         },
@@ -258,6 +266,7 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::SNAPSHOT, 1) => Record::Snapshot(Box::new(Snapshot::from(value!(SnapshotV1)))),
         (kind::SNAPSHOT, 2) => snapshot(Snapshot::try_from(value!(SnapshotV2))?)?,
         (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
+        (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
         _ => {
             return Err(malformed(format!(
                 "a newer version of corelog wrote a record that this one does not know (kind {kind}, \

@@ -7,7 +7,7 @@ use super::*;
 use crate::ClusterId;
 use crate::record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, ListenerAddress, MoveReason, Moving, Node,
-    NodeState, Partition, Snapshot, TopicCreated,
+    NodeFile, NodeState, Partition, Snapshot, TopicCreated,
 };
 
 #[global_allocator]
@@ -93,6 +93,8 @@ fn samples() -> Vec<Record> {
         brokers: [("c".into(), "3".into())].into(),
         broker: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         groups: [("billing".into(), [("e".into(), "5".into())].into())].into(),
+        files: Vec::new(),
+        cluster_settings: None,
         features: [("metadata".into(), 1)].into(),
         next_group: GroupId(200),
         next_replica: 8,
@@ -102,6 +104,7 @@ fn samples() -> Vec<Record> {
         next_producer: 1000,
     };
     let mut all = samples_of_level_3(&topic, snapshot.clone());
+    all.extend(samples_of_level_5(snapshot.clone()));
     all.extend([
         Record::Cluster(ClusterId([3; 16])),
         Record::Node(node),
@@ -125,6 +128,24 @@ fn samples() -> Vec<Record> {
         Record::Snapshot(Box::new(snapshot)),
     ]);
     all
+}
+
+/// What the cluster's settings added.
+fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
+    let file = NodeFile {
+        node: NodeId(1),
+        incarnation: 77,
+        values: [("f".into(), "6".into())].into(),
+        proposes: ["f".into()].into(),
+    };
+    let settings = snapshot.brokers.clone();
+    snapshot.features = [(LEVEL_FEATURE.into(), 5)].into();
+    (snapshot.files, snapshot.cluster_settings) = (vec![file.clone()], Some(settings.clone()));
+    vec![
+        Record::NodeFile(file),
+        Record::ClusterSettings(settings),
+        Record::Snapshot(Box::new(snapshot)),
+    ]
 }
 
 /// What changing members added.

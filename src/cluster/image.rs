@@ -2,6 +2,7 @@
 
 mod alone;
 mod configs;
+mod files;
 mod members;
 mod snapshot;
 
@@ -15,7 +16,7 @@ use crate::config::{Layers, Local};
 use crate::names::collision_key;
 use crate::place::{Load, Placing};
 use crate::plan::LEVEL_FEATURE;
-use crate::record::{Admitted, Moving, Node, Partition, Record, TopicCreated};
+use crate::record::{Admitted, Moving, Node, NodeFile, Partition, Record, TopicCreated};
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
 
 pub(crate) type Configs = BTreeMap<String, String>;
@@ -114,6 +115,8 @@ pub struct Image {
     broker: BTreeMap<NodeId, Configs>,
     /// Of groups of consumers, by their ids.
     groups: BTreeMap<String, Configs>,
+    files: BTreeMap<NodeId, NodeFile>,
+    cluster_settings: Option<Configs>,
     settings: BrokerSettings,
     features: BTreeMap<String, u16>,
     next_group: GroupId,
@@ -150,6 +153,8 @@ impl Image {
             brokers: Configs::new(),
             broker: BTreeMap::new(),
             groups: BTreeMap::new(),
+            files: BTreeMap::new(),
+            cluster_settings: None,
             settings: BrokerSettings::resolve(&Layers::default()),
             features: BTreeMap::new(),
             // 0 is the metadata's own group, and no replica's id.
@@ -332,6 +337,7 @@ impl Image {
             broker: self.broker.get(&self.local.node()),
             brokers: Some(&self.brokers),
             local: Some(&self.local),
+            cluster: self.cluster_settings.as_ref(),
             members_most: self.members_most,
         }
     }
@@ -379,6 +385,8 @@ impl Image {
                 replicas,
             } => self.end_move(*topic, *partition, replicas),
             Record::ConfigsChanged(changed) => self.configure(changed),
+            Record::NodeFile(file) => self.note_file(file),
+            Record::ClusterSettings(values) => self.record_settings(values),
             Record::ProducerIds { next } => {
                 assert!(
                     *next >= self.next_producer,

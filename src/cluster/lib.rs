@@ -27,6 +27,7 @@ mod throttle;
 mod v1;
 mod v2;
 mod v3;
+mod v4;
 
 pub use codec::{decode, encode};
 pub use config::{
@@ -40,16 +41,16 @@ pub use image::{Change, Image, Topic};
 pub use names::{check_topic_name, is_internal};
 pub use place::core_of;
 pub use plan::{
-    Admission, ConfigChange, ConfigOperation, ConfigResource, Keeper, LEVEL_FEATURE, NewPartitions,
-    PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment, Silence,
-    Survivor, TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
-    plan_copies, plan_create_topic, plan_delete_topic, plan_finalize, plan_level, plan_moved,
-    plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
+    Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, LEVEL_FEATURE,
+    NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment,
+    Silence, Survivor, TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
+    plan_copies, plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level,
+    plan_moved, plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
     plan_survive, repeated,
 };
 pub use record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_OF_SAFETY_RULES, LEVELS,
-    ListenerAddress, MoveReason, Moving, Node, NodeState, Partition, Record, Snapshot,
+    ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState, Partition, Record, Snapshot,
     TopicCreated,
 };
 pub use settings::{

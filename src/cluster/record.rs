@@ -1,6 +1,6 @@
 //! What the log of the metadata group consists of.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -45,6 +45,10 @@ pub enum Record {
         replicas: Vec<Member>,
     },
     ConfigsChanged(ConfigsChanged),
+    /// A node's file says something else than was known.
+    NodeFile(NodeFile),
+    /// All values that take the place of the nodes' files, by the names of broker configurations.
+    ClusterSettings(BTreeMap<String, String>),
     /// Every producer id below has been given out.
     ProducerIds {
         next: i64,
@@ -283,6 +287,18 @@ pub struct ConfigsChanged {
     pub changes: BTreeMap<String, Option<String>>,
 }
 
+/// What the configuration file of a node says about the settings that belong to the cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeFile {
+    pub node: NodeId,
+    /// Of the data directory with which the node has reported it.
+    pub incarnation: u64,
+    /// By the names of broker configurations.
+    pub values: BTreeMap<String, String>,
+    /// The settings that were edited in this file, and for which another file names another value.
+    pub proposes: BTreeSet<String>,
+}
+
 /// The image as one record, so that the log before it can go.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Snapshot {
@@ -298,6 +314,9 @@ pub struct Snapshot {
     pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// By the ids of groups.
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
+    pub files: Vec<NodeFile>,
+    /// None until all members have reported their files.
+    pub cluster_settings: Option<BTreeMap<String, String>>,
     pub features: BTreeMap<String, u16>,
     pub next_group: GroupId,
     pub next_replica: u64,

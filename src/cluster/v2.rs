@@ -245,6 +245,8 @@ impl TryFrom<SnapshotV2> for Snapshot {
             brokers: configs_in(image.brokers),
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: image.groups.into_iter().map(group).collect(),
+            files: Vec::new(),
+            cluster_settings: None,
             features: features.collect(),
             next_group: GroupId(image.next_group),
             next_replica: image.next_replica,

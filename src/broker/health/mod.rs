@@ -2,6 +2,7 @@
 
 mod disk;
 mod replicas;
+mod settings;
 mod sources;
 
 pub(crate) use sources::{report, summaries};

@@ -10,6 +10,7 @@ pub(crate) fn report<R: Runtime>(shard: &Shard<R>) -> Vec<Reported> {
     let mut found = shard.findings.clone();
     super::disk::find(shard, &mut found);
     super::replicas::find(shard, &mut found);
+    super::settings::find(shard, &mut found);
     found.report(shard.site.node, &shard.image)
 }
 

@@ -4,8 +4,8 @@ use corelog_base::{Member, PartitionIndex, TopicId};
 use corelog_cluster::{
     Admission, Error as PlanError, Image, Kind, Record, Silence, TopicSpec, plan_add_partitions,
     plan_admit, plan_bootstrap, plan_configs, plan_copies, plan_create_topic, plan_delete_topic,
-    plan_finalize, plan_level, plan_moved, plan_node_state, plan_producer_ids, plan_reassign,
-    plan_register_node, plan_survive,
+    plan_file, plan_finalize, plan_level, plan_moved, plan_node_state, plan_producer_ids,
+    plan_reassign, plan_register_node, plan_survive,
 };
 
 use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
@@ -78,6 +78,7 @@ impl<'a> Planner<'a> {
                 let done = done.and_then(|()| planner.take(|i| Ok(plan_level(i))));
                 planner.finish(AdminReply::Done(vec![done]))
             }
+            AdminRequest::ReportFile(report) => planner.each(&[report], |i, r| Ok(plan_file(i, r))),
             AdminRequest::ReserveProducerIds => {
                 let (block, records) = plan_producer_ids(&planner.image);
                 planner.add(records);

@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says |
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
@@ -17,6 +17,7 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
+use super::file::FileReportV1;
 use super::findings::SummaryV1;
 use super::v1::{AnswerV1, CopiesV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
@@ -44,6 +45,7 @@ const QUESTION_3: u8 = 8;
 const ANSWER_3: u8 = 9;
 const ASK_FINDINGS: u8 = 10;
 const FINDINGS: u8 = 11;
+const FILE_REPORT: u8 = 20;
 
 /// One message between two brokers.
 #[derive(Debug)]
@@ -144,7 +146,9 @@ impl Frame {
                 question,
             } => {
                 sender = u64::from(core.0);
-                if let Some(question) = QuestionV3::of(question) {
+                if let Some(report) = FileReportV1::of(question) {
+                    (FILE_REPORT, *slot, vec![archive(&report)])
+                } else if let Some(question) = QuestionV3::of(question) {
                     (QUESTION_3, *slot, vec![archive(&question)])
                 } else if let Some(question) = QuestionV2::of(question) {
                     (QUESTION_2, *slot, vec![archive(&question)])
@@ -221,6 +225,11 @@ impl Frame {
                 core,
                 slot,
                 question: read::<QuestionV3>(&bytes)?.into(),
+            }),
+            FILE_REPORT => Ok(Frame::Question {
+                core,
+                slot,
+                question: read::<FileReportV1>(&bytes)?.into(),
             }),
             ANSWER_3 => Ok(Frame::Answer {
                 slot,

@@ -5,7 +5,7 @@ use corelog_base::{
     TimestampMs, TopicId,
 };
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, Keeper, Kind,
+    Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, Kind,
     NewPartitions, Node, NodeState, Reassignment, Survivor, TopicSpec,
 };
 
@@ -150,6 +150,11 @@ fn changes_of_members() -> Vec<AdminRequest> {
             topic: TopicId([7; 16]),
             partition: PartitionIndex(3),
             replica: MEMBER,
+        }),
+        AdminRequest::ReportFile(FileReport {
+            node: NodeId(2),
+            incarnation: 77,
+            values: [("log.retention.ms".into(), "-1".into())].into(),
         }),
         AdminRequest::Finalize {
             level: 4,

@@ -5,6 +5,7 @@
 //! may be lost at any time: Raft repeats its messages, a request ends with its deadline or with the
 //! connection, and leaderships are told anew once a node is reachable again.
 
+mod file;
 mod findings;
 mod frame;
 mod history;

@@ -1,11 +1,12 @@
 //! The layers through which a configuration is found.
 
 use super::describe::ConfigSource;
-use super::{Access, Definition, Local, broker_definition};
+use super::{Access, Definition, Local, broker_definition, is_shared};
 use crate::image::Configs;
 
 /// What lies below a topic's own configurations, for this node: the broker's dynamic ones, those
-/// of all brokers, the configuration file, and the defaults.
+/// of all brokers, the configuration file, and the defaults. For a setting that belongs to the cluster, the cluster's
+/// record takes the place of the file, and a value for one of several brokers doesn't count.
 ///
 /// A value that is refused now, and that an earlier version took, counts as it did then. One that never
 /// was legal is passed over.
@@ -14,6 +15,8 @@ pub(crate) struct Layers<'a> {
     pub(crate) broker: Option<&'a Configs>,
     pub(crate) brokers: Option<&'a Configs>,
     pub(crate) local: Option<&'a Local>,
+    /// None until the cluster has recorded its settings.
+    pub(crate) cluster: Option<&'a Configs>,
     /// The most members that the cluster ever had: some defaults follow it.
     pub(crate) members_most: u32,
 }
@@ -28,19 +31,21 @@ impl<'a> Layers<'a> {
         definition: &'static Definition,
     ) -> impl Iterator<Item = (ConfigSource, String)> + use<'a> {
         let of = |configs: Option<&'a Configs>| configs.and_then(|c| c.get(definition.name));
+        let cluster = self.cluster.filter(|_| is_shared(definition.name));
+        let broker = self
+            .broker
+            .filter(|_| cluster.is_none() || self.members_most <= 1);
+        let file = match cluster {
+            Some(_) => of(cluster).map(String::as_str),
+            None => self.local.and_then(|local| local.get(definition.name)),
+        };
         let layers = [
-            (
-                ConfigSource::DynamicBroker,
-                of(self.broker).map(String::as_str),
-            ),
+            (ConfigSource::DynamicBroker, of(broker).map(String::as_str)),
             (
                 ConfigSource::DynamicDefaultBroker,
                 of(self.brokers).map(String::as_str),
             ),
-            (
-                ConfigSource::StaticBroker,
-                self.local.and_then(|local| local.get(definition.name)),
-            ),
+            (ConfigSource::StaticBroker, file),
             (ConfigSource::Default, self.default(definition)),
         ];
         layers.into_iter().filter_map(|(source, value)| {
@@ -132,7 +137,7 @@ pub(crate) struct Found {
 }
 
 /// Hours or minutes in milliseconds; -1 stays "no bound".
-fn scale(value: &str, factor: i64) -> String {
+pub(super) fn scale(value: &str, factor: i64) -> String {
     match value.parse::<i64>() {
         Ok(number) if factor != 1 && number >= 0 => number.saturating_mul(factor).to_string(),
         _ => value.to_string(),

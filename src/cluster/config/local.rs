@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
 
-use super::{Access, Layers, broker_definition, broker_definitions, nearest};
+use super::{Access, Layers, broker_definition, broker_definitions, is_shared, nearest};
 use crate::{Error, Kind};
 
 /// The static layer: this node, and values by the names of Kafka's broker configurations. It is
-/// no part of the cluster's metadata.
+/// no part of the cluster's metadata, which records the values that belong to the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Local {
     node: NodeId,
@@ -35,6 +35,13 @@ impl Local {
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.configs.get(name).map(String::as_str)
+    }
+
+    /// Its values of the settings that belong to the cluster.
+    pub fn shared(&self) -> BTreeMap<String, String> {
+        let shared = self.configs.iter().filter(|(name, _)| is_shared(name));
+        let owned = shared.map(|(name, value)| ((*name).to_owned(), value.clone()));
+        owned.collect()
     }
 
     /// What a configuration file sets.

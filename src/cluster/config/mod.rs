@@ -7,6 +7,7 @@ mod group;
 mod layers;
 mod local;
 mod pairs;
+mod shared;
 mod topic;
 mod types;
 
@@ -18,6 +19,7 @@ pub(crate) use group::{find_group_definition, group_definition};
 pub(crate) use layers::Layers;
 pub use local::Local;
 pub(crate) use pairs::Contradiction;
+pub(crate) use shared::{SHARED, Shared, is_shared};
 pub use topic::topic_definitions;
 pub(crate) use topic::{BALANCE, find_topic_definition, topic_definition};
 pub use types::{Access, Check, ConfigType, Definition, nearest};

@@ -4,6 +4,7 @@ use corelog_base::{GroupId, Member};
 
 use super::Image;
 use crate::ClusterId;
+use crate::config::is_shared;
 use crate::plan::LEVEL_FEATURE;
 use crate::record::{LEVEL, NodeState, Record};
 
@@ -30,6 +31,13 @@ impl Image {
             .iter_mut()
             .for_each(|node| node.state = NodeState::Active);
         all.broker.retain(|node, _| *node == me.node);
+        all.files.retain(|file| file.node == me.node);
+        if all.cluster_settings.is_some() && !self.is_single() {
+            // These values have not counted, and would for a single node.
+            for configs in all.broker.values_mut() {
+                configs.retain(|name, _| !is_shared(name));
+            }
+        }
         all.admitted.clear();
         (all.voters, all.learners) = (vec![me], Vec::new());
         // New topics get as many copies as there are nodes.

@@ -49,7 +49,7 @@ impl Image {
     }
 
     /// After a change of the layers below the topics' own.
-    fn resolve_all(&mut self) {
+    pub(super) fn resolve_all(&mut self) {
         self.settings = BrokerSettings::resolve(&self.layers());
         let mut topics = std::mem::take(&mut self.topics);
         for topic in topics.values_mut() {

@@ -34,6 +34,7 @@ impl Image {
         self.nodes.remove(&node);
         self.admitted.remove(&node);
         self.broker.remove(&node);
+        self.files.remove(&node);
         self.load.forget(node);
         Change::Nothing
     }

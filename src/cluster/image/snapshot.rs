@@ -30,6 +30,8 @@ impl Image {
             brokers: self.brokers.clone(),
             broker: self.broker.clone(),
             groups: self.groups.clone(),
+            files: self.files.values().cloned().collect(),
+            cluster_settings: self.cluster_settings.clone(),
             features: self.features.clone(),
             next_group: self.next_group,
             next_replica: self.next_replica,
@@ -59,6 +61,11 @@ impl Image {
         image.brokers = snapshot.brokers.clone();
         image.broker = snapshot.broker.clone();
         image.groups.clone_from(&snapshot.groups);
+        let files = snapshot.files.iter();
+        image.files = files.map(|file| (file.node, file.clone())).collect();
+        image
+            .cluster_settings
+            .clone_from(&snapshot.cluster_settings);
         image.settings = BrokerSettings::resolve(&image.layers());
         image.features = snapshot.features.clone();
         for topic in &snapshot.topics {

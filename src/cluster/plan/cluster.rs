@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use corelog_base::{Member, succeeds};
 
+use super::files::plan_growth;
 use super::steps::Silence;
 use crate::record::{LEVEL, LEVEL_OF_MOVES, LEVELS, Node, Record};
 use crate::{ClusterId, Error, Image, Kind};
@@ -177,7 +178,9 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
             node.id
         ));
     }
-    Ok(vec![Record::Node(node)])
+    let mut records = plan_growth(image, node.id);
+    records.push(Record::Node(node));
+    Ok(records)
 }
 
 /// A block of producer ids that nobody else has, and the record that makes it so.

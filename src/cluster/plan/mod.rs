@@ -6,6 +6,7 @@
 mod admit;
 mod cluster;
 mod configs;
+mod files;
 mod hosts;
 mod keepers;
 mod leads;
@@ -21,6 +22,7 @@ pub use cluster::{
     plan_producer_ids, plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
+pub use files::{FileReport, plan_file};
 pub use keepers::plan_node_state;
 pub use moves::{Reassignment, plan_copies, plan_moved, plan_reassign};
 pub use partitions::{NewPartitions, plan_add_partitions};

@@ -255,6 +255,7 @@ impl From<&AdminRequest> for QuestionV1 {
             | AdminRequest::Moved { .. }
             | AdminRequest::Admit(_)
             | AdminRequest::Survive(_)
+            | AdminRequest::ReportFile(_)
             | AdminRequest::Finalize { .. } => unreachable!("later versions have these questions"),
         }
     }

@@ -1,0 +1,198 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::*;
+use crate::testing::{apply, cluster, id, node, set};
+use crate::{Admitted, ConfigResource, Durability, Local, Node, plan_configs, plan_register_node};
+
+const MS: &str = "log.retention.ms";
+const HOURS: &str = "log.retention.hours";
+const WEEK: Option<u64> = Some(7 * 86_400_000);
+
+type File<'a> = &'a [(&'a str, &'a str)];
+
+fn local(node: i32, file: File<'_>) -> Local {
+    let mut local = Local::new(NodeId(node));
+    for (name, value) in file {
+        local.set(name, value).unwrap();
+    }
+    local
+}
+
+/// The node starts with this file.
+fn start(image: &mut Image, node: i32, file: File<'_>) {
+    let report = FileReport {
+        node: NodeId(node),
+        incarnation: image.node(NodeId(node)).unwrap().incarnation,
+        values: local(node, file).shared(),
+    };
+    let records = plan_file(image, &report);
+    let _ = apply(image, &records);
+    assert_eq!(plan_file(image, &report), [], "a report may be repeated");
+}
+
+fn formed(files: &[File<'_>]) -> Image {
+    let mut image = cluster(i32::try_from(files.len()).unwrap());
+    for (node, file) in (0..).zip(files) {
+        assert_eq!(image.cluster_settings(), None);
+        start(&mut image, node, file);
+    }
+    image
+}
+
+fn join(image: &mut Image, id: i32, file: File<'_>) {
+    let admitted = Admitted {
+        node: NodeId(id),
+        name: format!("b{id}:9292"),
+        incarnation: 0,
+    };
+    let learners = vec![crate::testing::voter(id)];
+    let _ = apply(
+        image,
+        &[Record::Admitted(admitted), Record::Learners(learners)],
+    );
+    let records = plan_register_node(image, &node(id)).unwrap();
+    let _ = apply(image, &records);
+    start(image, id, file);
+}
+
+/// The image on a node with this file.
+fn seen_by(image: &Image, node: i32, file: File<'_>) -> Image {
+    let mut seen = Image::new(Arc::new(local(node, file)));
+    let bytes = crate::encode(&[image.snapshot()]);
+    let _ = apply(&mut seen, &crate::decode(&bytes).unwrap());
+    seen
+}
+
+/// In ms. It is the same whatever a node's own file says.
+fn retention(image: &Image) -> Option<u64> {
+    let age = image.settings(id(1)).retention_age;
+    let elsewhere = seen_by(image, 0, &[(MS, "5")]).settings(id(1));
+    assert_eq!(elsewhere.retention_age, age);
+    age.as_ref()
+        .map(Duration::as_millis)
+        .map(|ms| u64::try_from(ms).unwrap())
+}
+
+fn set_for_broker(image: &mut Image, node: i32, value: &str) {
+    let broker = ConfigResource::Broker(NodeId(node));
+    let records = plan_configs(image, &broker, &[set(MS, value)], false).unwrap();
+    let _ = apply(image, &records);
+}
+
+#[test]
+fn where_the_first_files_differ_the_value_that_keeps_more_is_recorded() {
+    assert_eq!(
+        retention(&formed(&[&[(MS, "9")], &[(HOURS, "-1")], &[]])),
+        None
+    );
+    assert_eq!(retention(&formed(&[&[(MS, "9")], &[]])), WEEK);
+    assert_eq!(
+        retention(&formed(&[&[(MS, "9")], &[(HOURS, "1")]])),
+        Some(3_600_000)
+    );
+    let image = formed(&[
+        &[
+            ("corelog.durability", "memory"),
+            ("log.cleanup.policy", "compact"),
+        ],
+        &[
+            ("corelog.durability", "written"),
+            ("min.insync.replicas", "2"),
+        ],
+    ]);
+    let settings = image.settings(id(1));
+    assert_eq!(
+        (settings.durability, settings.min_insync_replicas),
+        (Durability::Written, 2)
+    );
+    assert!(!settings.cleanup.compact && !settings.cleanup.delete);
+}
+
+#[test]
+fn a_node_that_joins_or_is_replaced_or_removed_changes_nothing() {
+    let mut image = formed(&[&[(MS, "-1")]]);
+    join(&mut image, 1, &[]);
+    join(&mut image, 2, &[(MS, "9")]);
+    assert_eq!(retention(&image), None);
+    assert_eq!(seen_by(&image, 0, &[(MS, "-1")]).overruled(), [""; 0]);
+    let warnings = seen_by(&image, 1, &[]).overruled();
+    assert!(
+        warnings[0].contains("log.retention.ms=604800000"),
+        "{warnings:?}"
+    );
+    let replaced = Node {
+        incarnation: 77,
+        ..node(0)
+    };
+    let _ = image.apply(&Record::Node(replaced));
+    start(&mut image, 0, &[(MS, "9")]);
+    let _ = image.apply(&Record::NodeRemoved(NodeId(0)));
+    start(&mut image, 2, &[(MS, "9")]);
+    assert_eq!(retention(&image), None);
+    // Nor does it when the overruled value is taken out of its file.
+    start(&mut image, 2, &[]);
+    assert_eq!(retention(&image), None);
+}
+
+#[test]
+fn an_edit_holds_once_no_file_names_another_value() {
+    let old: File<'_> = &[(HOURS, "1")];
+    let mut image = formed(&[old, old, old]);
+    assert!(!seen_by(&image, 0, &[(MS, "60000")]).knows_own_file());
+    start(&mut image, 0, &[(MS, "60000")]);
+    assert!(seen_by(&image, 0, &[(MS, "60000")]).knows_own_file());
+    start(&mut image, 1, &[("log.retention.minutes", "1")]);
+    assert_eq!(retention(&image), Some(3_600_000));
+    start(&mut image, 2, &[]);
+    assert_eq!(retention(&image), Some(60_000));
+    // A removed key asks for the default.
+    start(&mut image, 0, &[]);
+    assert_eq!(retention(&image), Some(60_000));
+    start(&mut image, 1, &[]);
+    assert_eq!(retention(&image), WEEK);
+}
+
+#[test]
+fn an_edit_that_a_removed_node_stood_against_holds_at_the_next_start() {
+    let old: File<'_> = &[(MS, "-1")];
+    let mut image = formed(&[old, old]);
+    start(&mut image, 0, &[(MS, "9")]);
+    let _ = image.apply(&Record::NodeRemoved(NodeId(1)));
+    assert_eq!(retention(&image), None);
+    start(&mut image, 0, &[(MS, "9")]);
+    assert_eq!(retention(&image), Some(9));
+}
+
+#[test]
+fn a_single_node_obeys_its_edits_and_its_own_values_also_after_it_has_grown() {
+    let mut image = formed(&[&[(MS, "9")]]);
+    start(&mut image, 0, &[]);
+    assert_eq!(retention(&image), WEEK);
+    set_for_broker(&mut image, 0, "-1");
+    assert_eq!(retention(&image), None);
+    join(&mut image, 1, &[]);
+    assert_eq!(seen_by(&image, 1, &[]).settings(id(1)).retention_age, None);
+    set_for_broker(&mut image, 0, "9");
+    assert_eq!(retention(&image), None);
+    assert!(image.overruled()[0].contains("for this broker alone"));
+}
+
+#[test]
+fn an_upgrade_keeps_what_a_value_for_one_broker_has_kept() {
+    let mut image = cluster(2);
+    set_for_broker(&mut image, 1, "-1");
+    start(&mut image, 0, &[]);
+    start(&mut image, 1, &[]);
+    assert_eq!(retention(&image), None);
+}
+
+#[test]
+fn nothing_is_recorded_while_there_is_a_way_back() {
+    let mut image = cluster(1);
+    let (name, level) = (crate::LEVEL_FEATURE.into(), LEVEL_OF_SAFETY_RULES - 1);
+    let _ = image.apply(&Record::Feature { name, level });
+    start(&mut image, 0, &[(MS, "9")]);
+    assert_eq!((image.cluster_settings(), image.files().count()), (None, 0));
+    assert!(image.knows_own_file());
+}
