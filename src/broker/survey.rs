@@ -6,15 +6,13 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{GroupId, Monotonic, NodeId, PartitionIndex, TimestampMs};
-use corelog_cluster::{Image, Node, Partition, Topic};
+use corelog_cluster::{Image, Node, Partition, Topic, is_internal};
 
 use crate::api::Leadership;
+use crate::findings::METADATA_NAME;
 
 /// So many partitions are named in a report. The rest is counted.
 const NAMED_MAX: usize = 1_000;
-
-/// As Apache Kafka calls the log of its metadata.
-const METADATA_NAME: &str = "__cluster_metadata";
 
 /// A copy of a partition that lacks committed records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -196,7 +194,10 @@ impl Survey {
     ) -> ClusterHealth {
         let mut health = ClusterHealth::default();
         let (mut leads, mut holds) = (BTreeMap::new(), BTreeMap::new());
-        for topic in image.topics() {
+        let mut topics: Vec<&Topic> = image.topics().collect();
+        // Users look for their own topics, and only the first partitions are named.
+        topics.sort_by_key(|topic| (is_internal(&topic.name), &topic.name));
+        for topic in topics {
             for partition in topic.partitions() {
                 health.partitions += 1;
                 let copies: Vec<NodeId> = partition.replicas.iter().map(|r| r.node).collect();
@@ -229,16 +230,13 @@ impl Survey {
         behind.retain(|behind| copies.contains(&behind.node));
         if !behind.is_empty() {
             health.under_replicated += 1;
-            health.lacking.insert(
-                0,
-                Lacking {
-                    topic: METADATA_NAME.to_owned(),
-                    partition: PartitionIndex(0),
-                    leader: leadership(GroupId::METADATA).leader,
-                    copies: u32::try_from(copies.len()).unwrap_or(u32::MAX),
-                    behind,
-                },
-            );
+            health.lacking.push(Lacking {
+                topic: METADATA_NAME.to_owned(),
+                partition: PartitionIndex(0),
+                leader: leadership(GroupId::METADATA).leader,
+                copies: u32::try_from(copies.len()).unwrap_or(u32::MAX),
+                behind,
+            });
         }
         let nodes = image.nodes().map(|node| {
             let known = self.nodes.get(&node.id);

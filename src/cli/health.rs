@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use corelog_base::TimestampMs;
+use corelog_base::{NodeId, TimestampMs};
 use corelog_client::{Client, ClusterHealth, LackingPartition, Options};
 use serde_json::{Value, json};
 
@@ -19,6 +19,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// So many partitions are named for one reason; the others are counted.
 const NAMED_MAX: usize = 3;
+/// The kind of the problem that keeps all replicas of a node out of sync.
+const DISK_FULL: &str = "disk_full";
 
 /// Say whether every partition has its leader and replicas, and no node has a problem: exit code 0 if so, 1 if not, 3 if
 /// no broker was reached. Warnings don't change the exit code.
@@ -186,7 +188,7 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
         for copy in &partition.behind {
             let is_lost =
                 |node: &corelog_client::NodeHealth| node.node == copy.node && !node.is_reachable;
-            if !health.nodes.iter().any(is_lost) {
+            if !health.nodes.iter().any(is_lost) && !is_explained(health, partition, copy.node) {
                 let kind = (copy.node.0, copy.has_forgotten);
                 behind
                     .entry(kind)
@@ -200,7 +202,7 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
         let first = partitions.iter().filter_map(|(_, since)| *since).min();
         let since = since(first, now);
         reasons.push(match has_forgotten {
-            true => format!("node {node} has lost acknowledged records of {names}{since}"),
+            true => format!("node {node} has lost its state of {names}{since}"),
             false => format!("node {node} is behind in {names}{since}"),
         });
     }
@@ -229,6 +231,14 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
         reasons.push(format!("partitions that lack a copy, in all: {count}"));
     }
     reasons
+}
+
+/// Whether a problem says already why a node's replica of this partition is out of sync.
+fn is_explained(health: &ClusterHealth, lacking: &LackingPartition, node: NodeId) -> bool {
+    let is_it =
+        |(topic, index): &(String, i32)| (topic, *index) == (&lacking.topic, lacking.partition);
+    let mut problems = health.problems.iter().filter(|p| p.node == Some(node));
+    problems.any(|problem| problem.kind == DISK_FULL || problem.partitions.iter().any(is_it))
 }
 
 /// The first partitions by name, and how many more there are; `count` is of all, if that is known.
@@ -262,8 +272,7 @@ fn since(since: Option<TimestampMs>, now: Option<TimestampMs>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use corelog_base::NodeId;
-    use corelog_client::{LackingCopy, NodeHealth};
+    use corelog_client::{Finding, LackingCopy, NodeHealth};
 
     fn node(id: i32, is_reachable: bool) -> NodeHealth {
         NodeHealth {
@@ -318,13 +327,44 @@ mod tests {
             [
                 "node 2 cannot be reached since 3 min; 2 copies are there",
                 "node 3 is behind in t-2, t-3, t-4 and 1 more since 3 min",
-                "node 3 has lost acknowledged records of t-1 since 3 min",
+                "node 3 has lost its state of t-1 since 3 min",
                 "nobody leads t-1",
                 "until more copies are made, fewer acknowledge records than the topic asks for: t-6",
             ]
         );
         assert!(!health.is_healthy());
         assert_eq!(document(&health, &told)["leaderless"], 1);
+    }
+
+    #[test]
+    fn a_replica_with_a_problem_is_not_called_behind_as_well() {
+        let problem = |kind: &str, node, partitions: &[i32]| Finding {
+            kind: kind.into(),
+            node: Some(NodeId(node)),
+            partitions: partitions
+                .iter()
+                .map(|index| ("t".into(), *index))
+                .collect(),
+            partition_count: u32::try_from(partitions.len()).unwrap(),
+            message: kind.into(),
+            command: None,
+        };
+        let health = ClusterHealth {
+            nodes: vec![node(1, true), node(2, true), node(3, true)],
+            under_replicated: 2,
+            lacking: vec![
+                lacking(0, Some(1), &[(2, false), (3, true)]),
+                lacking(1, Some(1), &[(2, false), (3, false)]),
+            ],
+            problems: vec![problem(DISK_FULL, 2, &[]), problem("corrupt", 3, &[0])],
+            ..ClusterHealth::default()
+        };
+        let told = [
+            "node 2: disk_full",
+            "node 3, t-0: corrupt",
+            "node 3 is behind in t-1",
+        ];
+        assert_eq!(reasons(&health, None), told);
     }
 
     /// A broker names a thousand partitions at most.

@@ -3,7 +3,7 @@
 use corelog_base::NodeId;
 use corelog_wire::kafka::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumPartition,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic, ErrorCode,
 };
 
 use crate::backoff::Backoff;
@@ -12,6 +12,8 @@ use crate::{Broker, Client, ClusterHealth, Error, Kind, Reply, TopicFilter};
 
 /// Kafka's name of the metadata's log.
 const METADATA: &str = "__cluster_metadata";
+/// The kind of a problem in the cluster's health.
+const QUORUM_LOST: &str = "controller_quorum_lost";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterInfo {
@@ -74,6 +76,19 @@ impl Client {
                 Err(error) => self.recover(&mut backoff, error).await?,
                 voters => return voters,
             }
+        }
+    }
+
+    /// Says that the controller quorum is lost and what to do, if that is why no broker is the controller.
+    pub(crate) async fn explained(&self, error: Error) -> Error {
+        if error.code() != Some(ErrorCode::NOT_CONTROLLER) {
+            return error;
+        }
+        let health = self.cluster_once(true).await.ok().and_then(|told| told.1);
+        let mut problems = health.into_iter().flat_map(|health| health.problems);
+        match problems.find(|problem| problem.kind == QUORUM_LOST) {
+            Some(lost) => Error::broker(ErrorCode::NOT_CONTROLLER, None, &lost.message),
+            None => error,
         }
     }
 

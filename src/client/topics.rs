@@ -170,7 +170,9 @@ impl Client {
 
     /// Waits before the next try, and looks where the controller is.
     pub(crate) async fn recover(&self, backoff: &mut Backoff, error: Error) -> Result<(), Error> {
-        backoff.again(error).await?;
+        if let Err(error) = backoff.again(error).await {
+            return Err(self.explained(error).await);
+        }
         // If this fails, so does the next try, which then says why.
         let _ = self.refresh_once(TopicFilter::None).await;
         Ok(())

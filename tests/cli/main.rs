@@ -5,6 +5,7 @@ mod copy;
 mod failover;
 mod founding;
 mod groups;
+mod health;
 mod joining;
 mod kafka_cluster;
 mod lost;

@@ -1,0 +1,90 @@
+//! `cluster health` gives each state its own reason, whichever node is asked.
+
+use super::founding::{Node, cluster, nodes};
+use super::*;
+
+/// Asks one node until it names a finding of this kind. Gives the exit code, the finding, and all that was said.
+#[track_caller]
+fn until_found(node: &str, list: &str, kind: &str) -> (i32, Value, Value) {
+    let until = Instant::now() + Duration::from_secs(60);
+    loop {
+        let (code, out, error) = run(node, &["cluster", "health", "--format", "json"], "");
+        let said: Value = serde_json::from_str(&out).unwrap_or_default();
+        let mut all = said[list].as_array().into_iter().flatten();
+        if let Some(found) = all.find(|found| found["kind"] == kind) {
+            return (code, found.clone(), said);
+        }
+        assert!(Instant::now() < until, "no {kind}: {out}{error}");
+    }
+}
+
+#[test]
+fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
+    let (mut nodes, _, brokers) = cluster(3);
+    let create = ["topic", "create", "pairs", "-p", "5", "-r", "2"];
+    assert_eq!(run(&brokers, &create, "").0, 0);
+    super::failover::until_healthy(&brokers);
+    let (_, found, said) = until_found(&brokers, "warnings", "two_replicas");
+    assert_eq!(found["partition_count"], 5);
+    assert_eq!(found["command"], "corelog topic alter pairs --replicas 3");
+    assert_eq!(said["warnings"].as_array().unwrap().len(), 1, "{said}");
+    nodes[1].kill();
+    nodes[2].kill();
+    let left = nodes[0].kafka();
+    let (code, found, _) = until_found(&left, "problems", "controller_quorum_lost");
+    let message = found["message"].as_str().unwrap();
+    assert!(code == 1 && message.contains("corelog log recover"));
+    let options = corelog_client::Options {
+        request_timeout: Duration::from_secs(2),
+        retry_for: Duration::ZERO,
+        ..Default::default()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let refused = runtime.unwrap().block_on(async {
+        let client = corelog_client::Client::connect(&[left], options).await;
+        let client = client.unwrap();
+        let until = Instant::now() + Duration::from_secs(60);
+        // It takes a moment until this node knows that it is no controller.
+        loop {
+            let error = client.create_partitions("pairs", 6).await.unwrap_err();
+            if error.to_string().contains(message) || Instant::now() > until {
+                return error.to_string();
+            }
+        }
+    });
+    assert!(refused.contains(message), "{refused}");
+}
+
+#[test]
+fn nodes_that_advertise_one_address_are_a_problem() {
+    let (mut nodes, join) = nodes(3);
+    let first = nodes[0].kafka();
+    for node in &mut nodes {
+        let name = node.name();
+        let peers = ["--join", &join, "--listen-peers", &name];
+        node.start(&[&peers[..], &["--advertise-kafka", &first]].concat());
+    }
+    nodes.iter().for_each(Node::is_ready);
+    let (code, found, _) = until_found(&first, "problems", "shared_address");
+    assert_eq!(code, 1);
+    assert!(found["message"].as_str().unwrap().contains(&first));
+}
+
+#[test]
+fn every_node_names_the_full_disk_of_one() {
+    let (mut nodes, join, brokers) = cluster(3);
+    assert_eq!(run(&brokers, &["produce", "orders"], "a\n").0, 0);
+    let (id, name) = (nodes[2].identity().1, nodes[2].name());
+    nodes[2].stop();
+    let peers = ["--join", &join, "--listen-peers", &name];
+    let reserve = ["--set", "log.disk_reserve_bytes=1000000000000000"];
+    nodes[2].start(&[&peers[..], &reserve].concat());
+    for node in &nodes[..2] {
+        let (code, found, said) = until_found(&node.kafka(), "problems", "disk_full");
+        assert_eq!((code, &found["node"]), (1, &id.into()));
+        let behind = format!("node {id} is behind");
+        assert!(!said["reasons"].to_string().contains(&behind), "{said}");
+    }
+}
