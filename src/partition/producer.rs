@@ -202,9 +202,12 @@ impl Producer {
     }
 
     fn judge_transaction(&self, batch: &Sequenced, verified: Verified) -> Verdict {
-        let open = self.transaction.is_some() && self.epoch == batch.epoch;
+        let open = self.transaction.is_some();
         match batch.transactional {
             false if open => Verdict::OutsideTransaction,
+            // The open one has lost its marker. If this batch joined it, the next commit would show records that may
+            // be aborted. The refused producer aborts, and that marker ends the older transaction too.
+            true if open && self.epoch != batch.epoch => Verdict::Unverified,
             true if !open && !verified.may_open(self.ended) => Verdict::Unverified,
             _ => Verdict::Append,
         }

@@ -166,6 +166,21 @@ fn a_producer_with_an_open_transaction_writes_nothing_beside_it() {
 }
 
 #[test]
+fn a_newer_epoch_never_joins_a_transaction_that_has_lost_its_marker() {
+    let mut partition = leader();
+    write(&mut partition, data(7, 0, 0, true), BY_EPOCH);
+    for origin in [BY_EPOCH, FIRST] {
+        let next = partition.admit(&data(7, 1, 0, true), origin);
+        assert_eq!(next, Err(Refusal::Unverified));
+    }
+    let beside = partition.admit(&data(7, 1, 0, false), OPEN);
+    assert_eq!(beside, Err(Refusal::OutsideTransaction));
+    finish(&mut partition, 7, 2, false, MarkerEpoch::Above);
+    assert_eq!(partition.aborted(Offset(0), Offset(2)).len(), 1);
+    write(&mut partition, data(7, 2, 0, true), BY_EPOCH);
+}
+
+#[test]
 fn markers_have_epochs() {
     let mut partition = leader();
     write(&mut partition, data(7, 3, 0, true), FIRST);

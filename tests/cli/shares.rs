@@ -9,13 +9,13 @@ use corelog_wire::kafka::{
 };
 
 use super::failover::until_healthy;
-use super::founding::{Node, nodes};
+use super::founding::{Node, cluster, nodes};
 use super::*;
 
 const PARTITIONS: i32 = 8;
 
 /// Lets the group begin with the oldest records.
-async fn begin_early(client: &Client, node: NodeId) {
+async fn begin_early(client: &Client, node: NodeId, group: &str) {
     let config = IncrementalAlterableConfig {
         name: "share.auto.offset.reset",
         value: Some("earliest"),
@@ -23,14 +23,14 @@ async fn begin_early(client: &Client, node: NodeId) {
     };
     let resource = IncrementalAlterConfigsResource {
         resource_type: 32,
-        resource_name: "g",
+        resource_name: group,
         configs: vec![config].into(),
     };
     let request = IncrementalAlterConfigsRequest {
         resources: vec![resource].into(),
         ..Default::default()
     };
-    let reply = client.call_node(node, 1..=1, &request, Duration::from_secs(5));
+    let reply = client.call_node(node, 1..=1, &request, Duration::from_secs(60));
     let reply = reply.await.unwrap();
     let response: IncrementalAlterConfigsResponse<'_> = reply.read().unwrap();
     assert_eq!(
@@ -44,7 +44,7 @@ async fn fetch(
     client: &Client,
     leader: NodeId,
     (topic_id, partition_index): (TopicId, i32),
-    (member, epoch): (&str, i32),
+    (group, member, epoch): (&str, &str, i32),
     wait: Duration,
 ) -> (Vec<(i64, i64)>, ErrorCode) {
     let accepted = AcknowledgementBatch {
@@ -60,7 +60,7 @@ async fn fetch(
         partitions: vec![partition].into(),
     };
     let request = ShareFetchRequest {
-        group_id: Some("g"),
+        group_id: Some(group),
         member_id: Some(member),
         share_session_epoch: epoch,
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap(),
@@ -114,16 +114,58 @@ fn records_of_every_partition_are_shared_once() {
             let leader = topic.partitions[&PartitionIndex(index)].leader.unwrap();
             let place = (topic.id, index);
             if index == 0 {
-                begin_early(&client, leader).await;
+                begin_early(&client, leader, "g").await;
             }
             let (soon, now) = (Duration::from_secs(20), Duration::ZERO);
-            let (given, _) = fetch(&client, leader, place, ("m", 0), soon).await;
+            let (given, _) = fetch(&client, leader, place, ("g", "m", 0), soon).await;
             assert_eq!(given, [(0, 0)], "partition {index}");
-            let (given, accepted) = fetch(&client, leader, place, ("m", 1), now).await;
+            let (given, accepted) = fetch(&client, leader, place, ("g", "m", 1), now).await;
             assert_eq!((given, accepted), (Vec::new(), ErrorCode::NONE));
-            let (given, _) = fetch(&client, leader, place, ("n", 0), now).await;
+            let (given, _) = fetch(&client, leader, place, ("g", "n", 0), now).await;
             assert_eq!(given, [], "partition {index}");
         }
     });
     nodes.iter_mut().for_each(Node::stop);
+}
+
+/// The leader stands still while the setting is made, and finds the fetch and the setting waiting when it goes on.
+#[test]
+fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
+    let (nodes, _, brokers) = cluster(3);
+    let create = ["topic", "create", "orders", "-p", "3", "-r", "1"];
+    assert_eq!(run(&brokers, &create, "").0, 0);
+    for partition in ["0", "1", "2"] {
+        let to = ["produce", "orders", "-p", partition];
+        assert_eq!(run(&brokers, &to, "a\n").0, 0);
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    runtime.unwrap().block_on(async {
+        let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
+        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let metadata = client.metadata(TopicFilter::Named(&["orders"]));
+        let topic = &metadata.await.unwrap().topics["orders"];
+        for round in 0..9 {
+            let (group, index) = (format!("g{round}"), round % 3);
+            let leader = topic.partitions[&PartitionIndex(index)].replicas[0];
+            let id = |node: &Node| NodeId(i32::try_from(node.identity().1).unwrap());
+            let late = nodes.iter().find(|node| id(node) == leader).unwrap();
+            let other = nodes.iter().map(id).find(|id| *id != leader).unwrap();
+            // The first round of each node makes its connection.
+            let is_late = round >= 3;
+            if is_late {
+                late.signal("-STOP");
+            }
+            begin_early(&client, other, &group).await;
+            let soon = Duration::from_secs(30);
+            let fetched = fetch(&client, leader, (topic.id, index), (&group, "m", 0), soon);
+            let goes_on = async {
+                tokio::task::yield_now().await;
+                late.signal("-CONT");
+            };
+            let ((given, _), ()) = tokio::join!(fetched, goes_on);
+            assert_eq!(given, [(0, 0)], "round {round}");
+        }
+    });
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_base::GroupId;
 use corelog_coordinator::Event;
 use corelog_coordinator::transactions::Marked;
 use corelog_rt::Runtime;
 
 use super::{Core, controller, scatter};
 use crate::Error;
-use crate::api::MarkerPart;
+use crate::api::{MarkerPart, PartitionKey};
 use crate::coordinators::{label, marker_parts};
 use crate::effects::Effects;
 use crate::job::MarkJob;
@@ -19,68 +20,88 @@ use crate::shard::Shard;
 /// Before markers are written again; twice as long each time.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Between two looks whether all partitions are known.
+/// Between two tries to catch up with the metadata.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Until all partitions have it, or another instance of the coordinator sees to it.
 pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
-    let mut wait = RETRY_MIN;
-    let mut told = false;
-    let Some(mut parts) = known_parts(here, &job).await else {
-        return;
+    let is_current = || {
+        here.shard.with(|shard| {
+            let hosted = shard.coordinators.current(job.group, job.instance);
+            hosted.is_some()
+        })
     };
-    while !parts.is_empty() {
-        // Asked before each try: in the older protocol, where epochs stay, a marker that comes after
-        // the next instance's would end the producer's next transaction.
-        let current = |shard: &mut Shard<R>| {
-            shard
-                .coordinators
-                .current(job.group, job.instance)
-                .is_some()
-        };
-        if !here.shard.with(current) || here.stopping() {
-            return;
-        }
-        let outcomes = scatter::write_markers(here, parts.clone()).await;
-        let id = &job.mark.id;
-        let Some(left) = unmarked(here, id, parts, outcomes) else {
-            tracing::warn!(id, "another coordinator ends this transaction");
-            return;
-        };
-        if let Some((part, why)) = left.first()
-            && wait == RETRY_MAX
-            && !std::mem::replace(&mut told, true)
-        {
-            let partition = here.shard.with(|shard| label(&shard.image, part.key));
-            tracing::warn!(id, partition, "the end of a transaction waits: {why}");
-        }
-        // One that was deleted meanwhile needs no marker, because its records went with it.
-        let is_there = |part: &MarkerPart| here.shard.with(|s| s.group_of(part.key).is_ok());
-        parts = left.into_iter().map(|(part, _)| part).collect();
-        parts.retain(is_there);
-        if !parts.is_empty() {
-            here.rt.sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
-        }
+    if !mark_all(here, &job, is_current).await {
+        return;
     }
     while !here.run(|shard, fx| marked(shard, &job, fx)) && !here.stopping() {
         here.rt.sleep(RETRY_MAX).await;
     }
 }
 
-/// The partitions of a transaction, without those that were deleted. A node that has just started, or
-/// that follows the metadata, may not have heard of a partition yet. If that counted as deleted, the
-/// transaction would stay open there. So this waits until the node surely has heard of all. None if it
-/// stops before.
+/// True once each partition of the transaction has its marker, or is surely deleted.
+///
+/// A transaction knows its topics by name, and this node may not have heard that a name belongs to a new topic. Then the
+/// marker goes to the old topic, whose leader refuses it, or takes it because it is late too. So names are looked up
+/// anew for each try, and once more after this node has caught up with the metadata.
+async fn mark_all<R: Runtime>(
+    here: &Rc<Core<R>>,
+    job: &MarkJob,
+    is_current: impl Fn() -> bool,
+) -> bool {
+    let id = &job.mark.id;
+    let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
+    let (mut wait, mut told) = (RETRY_MIN, false);
+    // Asked before each try: in the older protocol, where epochs stay, a marker that comes after
+    // the next instance's would end the producer's next transaction.
+    while is_current() && !here.stopping() {
+        let mut parts = here.shard.with(|shard| marker_parts(&shard.image, job));
+        parts.retain(|part| !done.contains(&part.key));
+        if parts.is_empty() {
+            match known_parts(here, job).await {
+                Some(all) if all.iter().all(|part| done.contains(&part.key)) => return true,
+                _ => continue,
+            }
+        }
+        let outcomes = scatter::write_markers(here, parts.clone()).await;
+        done.extend(parts.iter().map(|part| part.key));
+        let Some(left) = unmarked(here, id, parts, outcomes) else {
+            tracing::warn!(id, "another coordinator ends this transaction");
+            return false;
+        };
+        for (part, _) in &left {
+            done.remove(&part.key);
+        }
+        if let Some((part, why)) = left.first() {
+            if wait == RETRY_MAX && !std::mem::replace(&mut told, true) {
+                let partition = here.shard.with(|shard| label(&shard.image, part.key));
+                tracing::warn!(id, partition, "the end of a transaction waits: {why}");
+            }
+            here.rt.sleep(wait).await;
+            wait = (wait * 2).min(RETRY_MAX);
+        }
+    }
+    false
+}
+
+/// The partitions of a transaction once this node has caught up with the metadata. None if it stops before.
+///
+/// Only the controller can say that a partition is deleted. But while each name leads to a partition, transactions
+/// don't wait for a controller that can't be reached.
 pub(super) async fn known_parts<R: Runtime>(
     here: &Rc<Core<R>>,
     job: &MarkJob,
 ) -> Option<Vec<MarkerPart>> {
     let all: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
     let known = || here.shard.with(|shard| marker_parts(&shard.image, job));
+    let has_controller = || {
+        let leader = here.shard.with(|s| s.leadership(GroupId::METADATA).leader);
+        leader.is_some_and(|node| here.survey.with(|s| s.lost_since(node).is_none()))
+    };
     while !here.stopping() {
         if here.shard.with(|shard| shard.boot.is_complete())
-            && (known().len() == all || controller::knows_all_topics(here).await)
+            && (known().len() == all && !has_controller()
+                || controller::knows_all_topics(here).await)
         {
             return Some(known());
         }
@@ -101,7 +122,7 @@ fn unmarked<R: Runtime>(
     for (part, outcome) in parts.into_iter().zip(outcomes) {
         match outcome {
             Ok(()) => {}
-            // The producer has been given a newer epoch there, which ended this transaction.
+            // A partition takes a newer epoch of a producer only after its open transaction has ended.
             Err(Error::ProducerFenced) => {
                 let partition = here.shard.with(|shard| label(&shard.image, part.key));
                 tracing::warn!(
@@ -144,3 +165,7 @@ fn marked<R: Runtime>(shard: &mut Shard<R>, job: &MarkJob, fx: &mut Effects) -> 
     shard.with_coordinator(job.group, fx, |hosted, cx| hosted.step(event, cx));
     true
 }
+
+#[cfg(test)]
+#[path = "markers_test.rs"]
+mod tests;

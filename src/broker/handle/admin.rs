@@ -25,6 +25,13 @@ impl<R: Runtime> Broker<R> {
         controller::quorum(&self.0).await
     }
 
+    /// Waits a few seconds at most until this node has all metadata that was committed when it was called. Callers do
+    /// that before they conclude for good that something is absent, or store a default. False if no controller says how
+    /// far that is.
+    pub async fn catch_up_metadata(&self) -> bool {
+        controller::knows_all_topics(&self.0).await
+    }
+
     /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core
     /// reserves, so most calls wait for nothing; an id is given once, ever.
     pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {

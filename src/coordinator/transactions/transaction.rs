@@ -267,6 +267,9 @@ impl Transaction {
         self.check(end.producer)?;
         match self.phase {
             Phase::Ongoing => {
+                // The epoch stays, however the partitions have joined. By the newer protocol's rule, they would refuse
+                // a marker of this epoch.
+                self.protocol = Protocol::Classic;
                 self.phase = Phase::Prepared {
                     committed: end.committed,
                 };

@@ -35,6 +35,18 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
     assert_eq!(other, Err(Error::InvalidTransactionState));
 }
 
+/// Produce 12 with EndTxn 4.
+#[test]
+fn the_request_that_ends_a_transaction_says_how_its_markers_are_judged() {
+    let mut bench = Bench::new();
+    let first = bench.init("a", None).unwrap();
+    bench.add("a", first, Protocol::Epochs).unwrap();
+    bench.send(end("a", first, Protocol::Classic, false, None));
+    let marks = bench.deliver();
+    let mark = (marks[0].producer, marks[0].protocol);
+    assert_eq!(mark, (first, Protocol::Classic));
+}
+
 #[test]
 fn each_transaction_of_kip_890_has_its_epoch() {
     let mut bench = Bench::new();

@@ -32,6 +32,9 @@ struct Wanted {
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
+    // An offset counts only for the topic that has its name now, and a consumer that is told of none resets its
+    // position. Groups go on without a controller, though: then this node's image is all that can be known.
+    call.context.broker.catch_up_metadata().await;
     if call.version < 8 {
         let wanted = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();

@@ -283,6 +283,11 @@ async fn look<R: Runtime>(
             Answer::Next(Some(offset)) => offset,
             Answer::Next(None) => return Ok(Found::Held),
             _ => {
+                // The start is stored for good, and the group's settings may have changed a moment ago.
+                if !context.broker.catch_up_metadata().await {
+                    return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+                }
+                wanted.settings = settings(call, &member.0);
                 let start = start(call, place, wanted.settings.start).await?;
                 let begin = Request::Begin {
                     key: key.clone(),

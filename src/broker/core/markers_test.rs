@@ -1,0 +1,129 @@
+//! A coordinator whose node hears late that the topic of a transaction was deleted and made again.
+
+use std::sync::Arc;
+
+use corelog_base::{
+    CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
+    TopicId,
+};
+use corelog_cluster::{Partition, Record, TopicCreated};
+use corelog_coordinator::Producer;
+use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
+use corelog_rt::Shared;
+
+use super::super::follow::applied;
+use super::super::testing::{Bench, TOPIC, check, member};
+use super::*;
+use crate::api::{Leadership, Produced, Quorum};
+use crate::metadata::Fresh;
+use crate::remote::Answer;
+
+const CONTROLLER: NodeId = NodeId(2);
+const OLD_LEADER: NodeId = NodeId(3);
+const NEW_LEADER: NodeId = NodeId(4);
+const WRITTEN: Produced = Produced {
+    base: Offset(1),
+    log_start: Offset(0),
+    append_time: TimestampMs::NONE,
+};
+
+fn lead(bench: &Bench, group: GroupId, node: NodeId) {
+    let (leader, epoch) = (Some(node), LeaderEpoch(1));
+    let leadership = Leadership { leader, epoch };
+    bench
+        .here
+        .shard
+        .with(|shard| shard.leaders.insert(group, leadership));
+}
+
+fn make_again(bench: &Bench) {
+    let group = GroupId(200);
+    let created = TopicCreated {
+        id: TopicId([4; 16]),
+        name: "t".into(),
+        partitions: vec![Partition {
+            index: PartitionIndex(0),
+            group,
+            replicas: vec![member(NEW_LEADER.0)],
+            moving: None,
+        }],
+        configs: Default::default(),
+    };
+    bench.here.shard.with(|shard| {
+        if shard.image.topic(TOPIC).is_some() {
+            for record in [Record::TopicDeleted(TOPIC), Record::TopicCreated(created)] {
+                let _ = Arc::make_mut(&mut shard.image).apply(&record);
+            }
+        }
+    });
+    lead(bench, group, NEW_LEADER);
+}
+
+fn job() -> MarkJob {
+    let mark = Mark {
+        id: "id".into(),
+        producer: Producer {
+            id: ProducerId(5),
+            epoch: ProducerEpoch(1),
+        },
+        protocol: Protocol::Epochs,
+        committed: false,
+        partitions: Partitions::from([("t".into(), BTreeSet::from([0]))]),
+    };
+    MarkJob {
+        group: GroupId::default(),
+        instance: 1,
+        epoch: 1,
+        mark,
+    }
+}
+
+/// The old topic's leader gives this answer. This node hears of the new topic when `tells` is asked something.
+fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
+    check(4, move |bench| async move {
+        bench.hear([Fresh::Complete]);
+        // The second core is silent, and this node would wait until it has applied the first update.
+        bench.here.run(|shard, fx| applied(shard, CoreId(1), 1, fx));
+        bench.learn(&[OLD_LEADER.0]);
+        lead(&bench, GroupId::METADATA, CONTROLLER);
+        let (ended, is_marked) = (Shared::new(None), Shared::new(false));
+        let (here, end) = (Rc::clone(&bench.here), ended.clone());
+        bench.here.rt.spawn(async move {
+            let is_done = mark_all(&here, &job(), || true).await;
+            end.with(|end| *end = Some(is_done));
+        });
+        let quorum = Quorum {
+            leader: CONTROLLER,
+            epoch: LeaderEpoch(1),
+            high_watermark: 0,
+            log_end: 0,
+            voters: vec![CONTROLLER],
+        };
+        for _ in 0..100 {
+            bench.here.rt.sleep(Duration::from_millis(1)).await;
+            bench.answer(|node| {
+                if node == tells {
+                    make_again(&bench);
+                }
+                is_marked.with(|is_marked| *is_marked |= node == NEW_LEADER);
+                Some(match node {
+                    CONTROLLER => Answer::Quorum(Ok(quorum.clone())),
+                    OLD_LEADER => Answer::Produced(vec![old.clone()]),
+                    _ => Answer::Produced(vec![Ok(WRITTEN)]),
+                })
+            });
+        }
+        assert_eq!(ended.with(|ended| *ended), Some(true));
+        assert!(is_marked.with(|is_marked| *is_marked));
+    });
+}
+
+#[test]
+fn a_marker_that_the_old_topic_refuses_goes_to_the_new_one() {
+    check_marked(Err(Error::UnknownPartition), OLD_LEADER);
+}
+
+#[test]
+fn a_marker_that_the_old_topic_takes_goes_to_the_new_one_too() {
+    check_marked(Ok(WRITTEN), CONTROLLER);
+}
