@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 1_000;
 pub struct Behind {
     pub node: NodeId,
     pub since: TimestampMs,
-    /// It has lost records that it had acknowledged, or some are damaged, and it does not have them again yet.
+    /// It has lost records that it had acknowledged, and it does not have them again yet.
     pub has_forgotten: bool,
 }
 

@@ -88,3 +88,72 @@ fn every_node_names_the_full_disk_of_one() {
         assert!(!said["reasons"].to_string().contains(&behind), "{said}");
     }
 }
+
+/// Fills a topic, and changes a bit in its first segment on each node. The nodes run again afterwards.
+fn corrupt(count: usize) -> (Vec<Node>, String) {
+    let (mut nodes, join, brokers) = cluster(count);
+    let create = ["topic", "create", "logs", "-c", "segment.bytes=1048576"];
+    assert_eq!(run(&brokers, &create, "").0, 0);
+    let lines = format!("{}\n", "x".repeat(1_000)).repeat(12_000);
+    assert_eq!(run(&brokers, &["produce", "logs", "-q"], &lines).0, 0);
+    let segments = |node: &Node| {
+        let topics = fs::read_dir(node.data().join("topics"));
+        let folders = topics.into_iter().flatten().flatten();
+        let files = folders.flat_map(|topic| fs::read_dir(topic.path().join("0")));
+        let mut files: Vec<_> = files.flatten().flatten().map(|file| file.path()).collect();
+        files.retain(|file| file.extension().is_some_and(|end| end == "log"));
+        files.sort();
+        files
+    };
+    let until = Instant::now() + Duration::from_secs(60);
+    while nodes.iter().any(|node| segments(node).len() < 3) {
+        assert!(Instant::now() < until, "the first segment is closed");
+        run(&brokers, &["cluster", "health"], "");
+    }
+    nodes.iter_mut().for_each(Node::kill);
+    for node in &mut nodes {
+        let first = &segments(node)[0];
+        let mut bytes = fs::read(first).unwrap();
+        bytes[100] ^= 1;
+        fs::write(first, bytes).unwrap();
+        node.join(&join);
+    }
+    nodes.iter().for_each(|node| drop(node.says("Try:")));
+    (nodes, brokers)
+}
+
+/// A consumer that stands before the corrupt records makes the leader find them.
+fn until_corrupt(brokers: &str, kind: &str) -> (i32, Value, Value) {
+    let mut reader = Command::new("timeout")
+        .args(["60", BINARY, "consume", "logs", "-n", "1", "-b", brokers])
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let found = until_found(brokers, "problems", kind);
+    let id = reader.id().to_string();
+    Command::new("kill").arg(id).status().unwrap();
+    reader.wait().unwrap();
+    found
+}
+
+#[test]
+fn a_corrupt_only_replica_is_a_problem_until_its_command_has_run() {
+    let (_nodes, broker) = corrupt(1);
+    let (code, found, _) = until_corrupt(&broker, "corrupt_only_replica");
+    assert_eq!(code, 1);
+    let command: Vec<&str> = found["command"].as_str().unwrap().split(' ').collect();
+    assert_eq!(run(&broker, &command[1..], "").0, 0);
+    super::failover::until_healthy(&broker);
+}
+
+/// All three have the same corrupt block, so no repair ends the state before it is seen.
+#[test]
+fn a_corrupt_block_is_no_lost_state() {
+    let (_nodes, brokers) = corrupt(3);
+    let (code, found, said) = until_corrupt(&brokers, "corrupt_replica");
+    assert_eq!(
+        (code, &found["partitions"][0]["topic"]),
+        (1, &"logs".into())
+    );
+    assert!(!said["reasons"].to_string().contains("has lost"), "{said}");
+}

@@ -202,8 +202,8 @@ fn behind<R: Runtime>(
         all = standings(lag_max.min(LAG_MAX));
     }
     all.into_iter().filter_map(move |standing| {
-        let has_forgotten = standing.has_forgotten || standing.is_damaged;
-        let lacks = (has_forgotten || standing.is_stuck).then_some(clock);
+        let has_forgotten = standing.has_forgotten;
+        let lacks = (has_forgotten || standing.is_damaged || standing.is_stuck).then_some(clock);
         let since = standing.behind_since.or(lacks);
         let ago = clock.since(since.or(standing.back_since)?);
         let ago = i64::try_from(ago.as_millis()).unwrap_or(0);

@@ -9,7 +9,7 @@ use corelog_coordinator::Event;
 use corelog_coordinator::transactions::Marked;
 use corelog_rt::Runtime;
 
-use super::{Core, controller, scatter};
+use super::{Core, controller, scatter, wait_for_permit};
 use crate::Error;
 use crate::api::{MarkerPart, PartitionKey};
 use crate::coordinators::{label, marker_parts};
@@ -86,7 +86,7 @@ async fn mark_all<R: Runtime>(
 
 /// The partitions of a transaction once this node has caught up with the metadata. None if it stops before.
 ///
-/// Only the controller can say that a partition is deleted. But while each name leads to a partition, transactions
+/// Only the controller quorum can say that a partition is deleted. But while each name leads to a partition, transactions
 /// don't wait for a controller that can't be reached.
 pub(super) async fn known_parts<R: Runtime>(
     here: &Rc<Core<R>>,
@@ -100,8 +100,8 @@ pub(super) async fn known_parts<R: Runtime>(
     };
     while !here.stopping() {
         if here.shard.with(|shard| shard.boot.is_complete())
-            && (known().len() == all && !has_controller()
-                || controller::knows_all_topics(here).await)
+            && (!has_controller() || controller::knows_all_topics(here).await)
+            && (known().len() == all || wait_for_permit(here).await.is_ok())
         {
             return Some(known());
         }

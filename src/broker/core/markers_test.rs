@@ -107,7 +107,7 @@ fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
                 }
                 is_marked.with(|is_marked| *is_marked |= node == NEW_LEADER);
                 Some(match node {
-                    CONTROLLER => Answer::Quorum(Ok(quorum.clone())),
+                    CONTROLLER => Answer::Quorum(Ok(quorum.clone()), None),
                     OLD_LEADER => Answer::Produced(vec![old.clone()]),
                     _ => Answer::Produced(vec![Ok(WRITTEN)]),
                 })

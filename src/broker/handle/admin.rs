@@ -7,7 +7,7 @@ use corelog_rt::Runtime;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
-use crate::core::controller;
+use crate::core::{controller, wait_for_permit};
 use crate::{Broker, Result};
 
 /// How long a block of producer ids may take to commit.
@@ -25,11 +25,16 @@ impl<R: Runtime> Broker<R> {
         controller::quorum(&self.0).await
     }
 
-    /// Waits a few seconds at most until this node has all metadata that was committed when it was called. Callers do
-    /// that before they conclude for good that something is absent, or store a default. False if no controller says how
-    /// far that is.
+    /// Waits two seconds at most until this node has the metadata that its controller has committed. False if there is
+    /// no controller, or this node doesn't get there in time.
     pub async fn catch_up_metadata(&self) -> bool {
         controller::knows_all_topics(&self.0).await
+    }
+
+    /// The same, and a quorum confirms that no other controller knows more. It is for callers that are about to store a
+    /// default for good. Without a controller it fails at once.
+    pub async fn confirm_metadata(&self) -> bool {
+        self.catch_up_metadata().await && wait_for_permit(&self.0).await.is_ok()
     }
 
     /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core

@@ -1,15 +1,92 @@
-//! What a core's disk means for the cluster's health.
+//! What a core's disk means for the cluster's health: it is full, has failed, or has corrupt records.
 
+use std::ops::Range;
+
+use corelog_base::{GroupId, Offset};
 use corelog_rt::Runtime;
 
+use crate::condition::Condition;
 use crate::findings::{Finding, FindingKind, Findings, Subject};
+use crate::replica::Replica;
 use crate::shard::Shard;
 
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");
+const FAILED: FindingKind = FindingKind::problem("replica_failed");
+/// Other replicas may have what is corrupt here.
+const CORRUPT: FindingKind = FindingKind::problem("corrupt_replica");
+const CORRUPT_ONLY: FindingKind = FindingKind::problem("corrupt_only_replica");
 
 pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
     if shard.site.log.core_stats().disk_full {
-        let why = "its disk is full up to its reserve, so it takes no records: free space, delete records or shorten retention";
+        let why = "its disk is full up to its reserve, so it takes no records: free space, delete records or shorten \
+                   retention";
         found.set(DISK_FULL, Subject::Node, Finding::new(why));
     }
+    for (group, places) in &shard.damaged {
+        if let Some(Range { start, end }) = places.first() {
+            let why = format!(
+                "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
+            );
+            found.set(CORRUPT, Subject::Group(*group), Finding::new(why));
+        }
+    }
+    for (group, replica) in &shard.replicas {
+        if let Some(finding) = corrupt_segment(shard, *group, replica) {
+            found.set(CORRUPT_ONLY, Subject::Group(*group), finding);
+        }
+    }
+    for (group, condition) in shard.conditions.all() {
+        let replica = shard.replicas.get(&group);
+        let failure = replica.and_then(|replica| replica.check_health().err());
+        let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
+        let (kind, why) = match condition {
+            Condition::ReadOnly => (
+                CORRUPT_ONLY,
+                format!(
+                    "the only replica is corrupt, so the partition is read only{failure}: copy what is sound, then \
+                     delete the topic"
+                ),
+            ),
+            Condition::Corrupt => (
+                CORRUPT,
+                "this replica's log is corrupt, and waits to be rebuilt from the leader".to_owned(),
+            ),
+            Condition::Failed { .. } => (
+                FAILED,
+                format!(
+                    "this replica has failed and takes no records{failure}: check the disk, then restart the node"
+                ),
+            ),
+            _ => continue,
+        };
+        found.set(kind, Subject::Group(group), Finding::new(why));
+    }
+}
+
+/// Corrupt records above the log start that no other voter has. The rest of the partition goes on.
+fn corrupt_segment<R: Runtime>(
+    shard: &Shard<R>,
+    group: GroupId,
+    replica: &Replica,
+) -> Option<Finding> {
+    let log_start = replica.partition().log_start();
+    let Range { start, end } = replica.upkeep.corrupt_above(log_start)?;
+    let roster = shard.consensus.roster(group);
+    if roster.is_some_and(|roster| roster.voters.len() > 1) {
+        return None;
+    }
+    let end: Offset = end.min(replica.partition().high_watermark());
+    let why = format!(
+        "the only replica has corrupt records from offset {start} to {end}, which readers are refused"
+    );
+    // A topic that is only compacted takes no log start.
+    Some(match replica.assigned.settings.cleanup.delete {
+        true => Finding::new(format!(
+            "{why}. Copy what is sound, then give up all records below {end}"
+        ))
+        .with_command(format!(
+            "corelog topic trim {{topic}} -p {{partition}} -o {end}"
+        )),
+        false => Finding::new(format!("{why}. Copy what is sound to a new topic")),
+    })
 }

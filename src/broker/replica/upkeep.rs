@@ -1,7 +1,7 @@
 //! What a replica does by the clock: expiry, the ends of transactions that a crash took, and the first step
 //! of retention and compaction.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use corelog_base::{Monotonic, Offset, ProducerId, TimestampMs};
@@ -27,8 +27,8 @@ pub(crate) struct Upkeep {
     unended: Vec<Aborted>,
     /// Aborted transactions are on their way into a file, or files are being removed.
     puts_aside: bool,
-    /// Where damage begins that was found by reads and logged; bounded by who adds to it.
-    damage_told: BTreeSet<Offset>,
+    /// Where damage begins and ends that was found by reads and logged; bounded by who adds to it.
+    damage_told: BTreeMap<Offset, Offset>,
     /// When the log was asked last whether to compact it.
     pub(super) compaction_asked: Monotonic,
     /// A leader has permitted to compact records below. A start forgets it until a leader names the next bound.
@@ -52,11 +52,20 @@ impl Upkeep {
         }
     }
 
+    /// From the first to the last corrupt offset that was found and that readers can still ask for.
+    pub(crate) fn corrupt_above(&self, log_start: Offset) -> Option<Range<Offset>> {
+        let left = self.damage_told.iter().filter(|(_, end)| **end > log_start);
+        let left = left.map(|(start, end)| log_start.max(*start)..*end);
+        left.reduce(|all, next| all.start..all.end.max(next.end))
+    }
+
     /// A read has found damage in a segment. Whoever asks for these offsets is refused; everything
     /// else goes on, as it does after a start, which does not read its segments.
     pub(crate) fn tell_damage(&mut self, partition: &str, range: &Range<Offset>) {
         // Each try of a client finds it anew.
-        if self.damage_told.len() < DAMAGE_TOLD_MAX && self.damage_told.insert(range.start) {
+        if self.damage_told.len() < DAMAGE_TOLD_MAX
+            && self.damage_told.insert(range.start, range.end).is_none()
+        {
             let Range { start, end } = range;
             tracing::error!(
                 partition,

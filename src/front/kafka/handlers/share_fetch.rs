@@ -284,7 +284,7 @@ async fn look<R: Runtime>(
             Answer::Next(None) => return Ok(Found::Held),
             _ => {
                 // The start is stored for good, and the group's settings may have changed a moment ago.
-                if !context.broker.catch_up_metadata().await {
+                if !context.broker.confirm_metadata().await {
                     return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
                 }
                 wanted.settings = settings(call, &member.0);
