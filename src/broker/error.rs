@@ -23,7 +23,7 @@ pub enum Error {
     OffsetOutOfRange { start: Offset, end: Offset },
     /// The leader has not yet committed an entry of its own term. Retriable.
     OffsetNotAvailable,
-    /// Too few replicas in sync; nothing was appended. Retriable.
+    /// Too few replicas are in sync, or store what the leader sends them; nothing was appended. Retriable.
     NotEnoughReplicas,
     /// Appended, but too few replicas hold it. Retriable.
     NotEnoughReplicasAfterAppend,
@@ -80,7 +80,10 @@ impl fmt::Display for Error {
                 write!(f, "the offset is not within {start} to {end}")
             }
             Error::OffsetNotAvailable => f.write_str("the new leader is not ready yet"),
-            Error::NotEnoughReplicas => f.write_str("too few replicas are in sync"),
+            Error::NotEnoughReplicas => f.write_str(
+                "too few replicas are in sync: fewer than a quorum or than min.insync.replicas \
+                 store this partition's records; `corelog cluster health` names the others",
+            ),
             Error::NotEnoughReplicasAfterAppend => {
                 f.write_str("appended, but too few replicas are in sync")
             }

@@ -38,7 +38,7 @@ pub use api::{
     Outcomes, PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo,
     Quorum, Source, Standing, StandingPart, TrimPart, Verified,
 };
-pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
+pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, aside_files, lanes};
 pub use error::{Error, Result};
 pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
 pub use handle::{Broker, Leaderless, Stats, SubmittedProduce};

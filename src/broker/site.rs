@@ -44,6 +44,10 @@ impl<R: Runtime> Outside for Site<R> {
         self.log.admit(log, bytes)
     }
 
+    fn unsettled_bytes_free(&self) -> u64 {
+        self.log.unsettled_bytes_free()
+    }
+
     fn read(&self, group: GroupId, range: ReadRange) -> Result<Read, Error> {
         let ReadRange {
             from,

@@ -1,5 +1,10 @@
 //! Visits in progress: one reply once every item has its outcome.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use corelog_base::Monotonic;
+
 use crate::message::ReplyTo;
 use crate::numbered::Numbered;
 use crate::{Outcomes, Result};
@@ -15,6 +20,8 @@ struct Visit<T> {
     reply_to: ReplyTo,
     outcomes: Vec<Option<Result<T>>>,
     missing: u32,
+    /// From when until when its caller waits; None if the caller waits for as long as it takes.
+    wait: Option<Range<Monotonic>>,
 }
 
 /// Bounded by the requests that the doors have in flight.
@@ -30,6 +37,10 @@ impl ItemId {
     pub(crate) fn new(visit: u64, item: u32) -> ItemId {
         ItemId { visit, item }
     }
+
+    pub(crate) fn visit(self) -> u64 {
+        self.visit
+    }
 }
 
 impl<T> Visits<T> {
@@ -40,7 +51,28 @@ impl<T> Visits<T> {
             reply_to,
             outcomes: (0..items).map(|_| None).collect(),
             missing: items,
+            wait: None,
         })
+    }
+
+    /// The caller of a visit waits only during this time.
+    pub(crate) fn limit(&mut self, visit: u64, wait: Range<Monotonic>) {
+        if let Some(visit) = self.0.get_mut(visit) {
+            visit.wait = Some(wait);
+        }
+    }
+
+    /// The visits whose callers wait no longer.
+    pub(crate) fn timed_out(&self, now: Monotonic) -> BTreeSet<u64> {
+        let is_over = |visit: &Visit<T>| visit.wait.as_ref().is_some_and(|wait| wait.end <= now);
+        let over = self.0.iter().filter(|(_, visit)| is_over(visit));
+        over.map(|(number, _)| number).collect()
+    }
+
+    /// When the oldest of the visits with a limit began.
+    pub(crate) fn oldest(&self) -> Option<Monotonic> {
+        let waits = self.0.iter().filter_map(|(_, visit)| visit.wait.as_ref());
+        waits.map(|wait| wait.start).min()
     }
 
     /// Settles one item, once; gives the reply when it was the last.

@@ -23,7 +23,7 @@ pub fn verify(dir: &Path) -> Result<Vec<Finding>, String> {
     let found = on_core(move |rt| {
         let path = path.clone();
         Box::pin(async move {
-            let found = corelog_log::verify(&rt, &path).await;
+            let found = corelog_log::verify_with(&rt, &path, &corelog_broker::aside_files).await;
             found.map_err(|e| e.to_string())
         })
     })?;

@@ -37,8 +37,10 @@ mod survive;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod timeouts;
 mod window;
 
+pub use checkpoints::aside_files;
 pub(crate) use core::Core;
 pub(crate) use leave::hand_over;
 pub use peers::{NoPeers, Peers, Traffic};

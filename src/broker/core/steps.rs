@@ -11,7 +11,7 @@ use corelog_rt::Runtime;
 
 use super::begin::begin;
 use super::follow::{end_raises, publish};
-use super::{mend, permit, rescue};
+use super::{mend, permit, rescue, timeouts};
 use crate::api::Leadership;
 use crate::condition::{self, Condition};
 use crate::effects::Effects;
@@ -368,6 +368,7 @@ pub(crate) fn upkeep<R: Runtime>(
     shard: &mut Shard<R>,
     fx: &mut Effects,
 ) -> Vec<(GroupId, Deletion)> {
+    timeouts::end_waits(shard, fx);
     release_blocked(shard, fx);
     shard.consensus.set_short(shard.site.log.is_short());
     if shard.site.log.is_stalled() {

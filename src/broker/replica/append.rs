@@ -12,6 +12,7 @@ use corelog_record::{BatchHeader, stamp, stamp_append_time};
 use super::commit::{SPREADING_MAX, answer};
 use super::cx::{Cx, News};
 use super::replica::{Replica, check_leads};
+use super::uncommitted::{self, Uncommitted};
 use crate::api::Produced;
 use crate::items::MarkerItem;
 use crate::job::{IdsJob, Job};
@@ -53,8 +54,10 @@ pub(super) struct Batches {
     pub(super) proposed: CommitWaiters<CommitWait>,
     /// Committed up to an entry that fewer members than `min.insync.replicas` hold, in log order.
     pub(super) spreading: VecDeque<(LogIndex, CommitWait)>,
-    /// Until this replica, newly elected, knows what is committed, or until the log has room: in
-    /// order of arrival.
+    /// What is proposed takes of the log's budget.
+    pub(super) uncommitted: Uncommitted,
+    /// Until this replica, newly elected, knows what is committed, until the log has room, or until
+    /// the next commit: in order of arrival.
     held: Vec<Append>,
     /// What is known of their producers refuses them, in order of arrival: each waits for a barrier
     /// of its own, proposed after it came.
@@ -88,11 +91,14 @@ enum Sure {
 pub(crate) enum Room {
     Some,
     None,
+    /// The log has room, but this partition has taken its share.
+    AfterCommit,
 }
 
 impl Batches {
     /// Takes all: nobody knows what becomes of them.
     pub(super) fn drain(&mut self) -> Vec<Appender> {
+        self.uncommitted = Uncommitted::default();
         let proposed = self.proposed.drain().map(|wait| wait.appender);
         let mut all: Vec<Appender> = proposed.collect();
         all.extend(self.spreading.drain(..).map(|(_, wait)| wait.appender));
@@ -140,8 +146,38 @@ impl Replica {
                 self.batches.held.push(append);
                 cx.tell(News::Blocked);
             }
-            Err(error) => refuse(self, append.appender, error, cx),
+            Ok(Room::AfterCommit) => {
+                self.batches.held.push(append);
+                uncommitted::await_commit(self);
+            }
+            Err(error) => {
+                refuse(self, append.appender, error, cx);
+                uncommitted::refuse_if_overdue(self, cx);
+            }
         }
+    }
+
+    /// Whether a batch is held here, or waits for its commit.
+    pub(crate) fn has_waits(&self) -> bool {
+        self.batches.are_held() || !self.batches.proposed.is_empty()
+    }
+
+    /// Answers the producers whose requests have timed out. A batch that is held leaves with its request, or each
+    /// retry would add one more to the memory. One that was proposed may still commit, but gives back its request's
+    /// place between two cores.
+    pub(crate) fn end_waits(&mut self, is_over: &dyn Fn(ItemId) -> bool, cx: &mut Cx<'_>) {
+        let is_over = |appender| matches!(appender, Appender::Item(item) if is_over(item));
+        for wait in self.batches.proposed.take_if(|wait| is_over(wait.appender)) {
+            cx.refuse(wait.appender, Error::TimedOut);
+        }
+        for held in self
+            .batches
+            .held
+            .extract_if(.., |held| is_over(held.appender))
+        {
+            cx.refuse(held.appender, Error::TimedOut);
+        }
+        uncommitted::refuse_if_overdue(self, cx);
     }
 
     /// Ends a producer's transaction here, by a marker.
@@ -180,7 +216,7 @@ impl Replica {
             return Err(Error::TooLarge);
         }
         match cx.outside.admit(self.log, bytes) {
-            Ok(()) => Ok(Room::Some),
+            Ok(()) => uncommitted::room(self, bytes, cx),
             Err(error) => match error.kind {
                 Kind::Overloaded => Ok(Room::None),
                 Kind::DiskFull => Err(Error::DiskFull),
@@ -336,6 +372,7 @@ fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
         in_sync: append.in_sync,
     };
     replica.batches.proposed.wait(accepted.next, wait);
+    uncommitted::proposed(replica, batch.len() as u64, cx);
     cx.counters.produced_batches += 1;
     cx.counters.produced_bytes += batch.len() as u64;
     cx.propose(

@@ -12,6 +12,7 @@ use super::cx::{Cx, News};
 use super::deletion::compaction_bound;
 use super::replica::{Replica, TrimWait, check_leads};
 use super::restore::{END_LOST, says_end_lost};
+use super::uncommitted;
 use crate::api::Isolation;
 use crate::visits::ItemId;
 use crate::{Error, Result};
@@ -40,6 +41,7 @@ impl Replica {
             cx.outside.commit(self.log, last.index);
         }
         acknowledge(self, cx);
+        uncommitted::committed(self, bytes, cx);
         tell_readers(self, Isolation::Uncommitted, bytes, cx);
         let after = ends(self);
         if before.1 != after.1 {

@@ -20,6 +20,7 @@ pub(crate) trait Outside {
     fn wall(&self) -> TimestampMs;
     /// See [`corelog_log::Log::admit`], and so on.
     fn admit(&self, log: Key, bytes: u64) -> std::result::Result<(), LogError>;
+    fn unsettled_bytes_free(&self) -> u64;
     fn read(&self, group: GroupId, range: ReadRange) -> std::result::Result<Read, LogError>;
     fn commit(&self, log: Key, index: LogIndex);
     fn start_at(&self, group: GroupId, offset: Offset, upto: LogIndex) -> Option<LogStart>;

@@ -25,6 +25,7 @@ mod rounds;
 mod rules_test;
 #[cfg(test)]
 mod testing;
+mod uncommitted;
 mod upkeep;
 mod written;
 
@@ -40,3 +41,4 @@ pub(crate) use read::{Named, ReadAside, Reader, Share};
 pub(crate) use replica::{Assignment, Replica, followed, overhear};
 pub(crate) use restore::{Kept, Restored, bound_producers, lead_read_only, lose_end};
 pub(crate) use rounds::Rounds;
+pub(crate) use uncommitted::COMMIT_WAIT_MAX;

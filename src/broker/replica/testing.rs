@@ -1,6 +1,7 @@
 //! One replica without a runtime: a core that does what the test says, and what the replica leaves.
 
 use std::cell::{Cell, RefCell};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{
@@ -25,6 +26,9 @@ pub(super) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 #[derive(Default)]
 pub(super) struct Core {
     pub(super) refuses: Cell<Option<Kind>>,
+    /// Of the budget for unsettled entries; None for more than any test takes.
+    pub(super) free_bytes: Cell<Option<u64>>,
+    pub(super) elapsed: Cell<Duration>,
     pub(super) committed: Cell<LogIndex>,
     pub(super) flushed_start: Cell<Offset>,
     pub(super) reads: RefCell<Vec<Offset>>,
@@ -36,7 +40,7 @@ pub(super) struct Core {
 
 impl Outside for Core {
     fn now(&self) -> Monotonic {
-        Monotonic::default()
+        Monotonic::default() + self.elapsed.get()
     }
 
     fn wall(&self) -> TimestampMs {
@@ -46,6 +50,10 @@ impl Outside for Core {
     fn admit(&self, _log: Key, _bytes: u64) -> Result<(), LogError> {
         let refused = |kind| LogError::new(kind, "append");
         self.refuses.get().map_or(Ok(()), |kind| Err(refused(kind)))
+    }
+
+    fn unsettled_bytes_free(&self) -> u64 {
+        self.free_bytes.get().unwrap_or(u64::MAX)
     }
 
     fn read(&self, _group: GroupId, range: ReadRange) -> Result<Read, LogError> {
