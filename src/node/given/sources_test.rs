@@ -69,6 +69,29 @@ fn kafkas_files_are_read_as_they_are() {
 }
 
 #[test]
+fn the_variables_of_a_compose_file_name_the_cluster() {
+    let variables = [
+        ("KAFKA_CFG_NODE_ID", "0"),
+        ("KAFKA_CFG_PROCESS_ROLES", "controller,broker"),
+        ("KAFKA_CFG_CONTROLLER_QUORUM_VOTERS", "1@b:9093,0@a:9093"),
+        (
+            "KAFKA_CFG_LISTENERS",
+            "PLAINTEXT://:9092,CONTROLLER://:9093",
+        ),
+        ("KAFKA_CFG_ADVERTISED_LISTENERS", "PLAINTEXT://a:9092"),
+    ];
+    let mut given = given("", &variables, &["insecure=true", "cores=2"]);
+    let rows = super::super::explain(&mut given);
+    let join = rows.iter().find(|row| row.name == "join").unwrap();
+    assert_eq!(join.value, "a:9093,b:9093");
+    assert!(join.from.ends_with("QUORUM_VOTERS"), "{join:?}");
+    assert!(rows.iter().all(|row| row.idle.is_none()), "{rows:?}");
+    let (settings, _) = given.finish("explain").unwrap();
+    assert_eq!(settings.peers_advertise, "a:9093".parse().ok());
+    assert_eq!(settings.peers_listen, "0.0.0.0:9093".parse().ok());
+}
+
+#[test]
 fn all_that_is_refused_is_told_at_once() {
     let text =
         "ssl.keystore.location=/a\nsasl.enabled.mechanisms=PLAIN\nport=9092\nnum.partitions=x\n";
