@@ -114,6 +114,8 @@ impl Conductor {
             self.retire(&placement.journals).await?;
         }
         self.plan.recovered.store(true, Ordering::Relaxed);
+        self.order(0, Order::Compare)?;
+        self.gather(1).await?;
         self.all(|| Order::Start).await?;
         if !placement.finished {
             placement.finished = true;

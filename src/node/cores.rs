@@ -1,4 +1,4 @@
-//! What each core does, in the order in which the conductor asks: scan, open, start, serve, stop.
+//! What each core does, in the order in which the conductor asks: scan, open, compare, start, serve, stop.
 //!
 //! The conductor is the housekeeping thread. A core that fails says so and ends; the conductor
 //! then stops the process with what it said.
@@ -23,6 +23,7 @@ use corelog_rt::{Runtime, Shared};
 use futures_lite::future::{or, zip};
 
 use crate::findings::Reporter;
+use crate::outdated::{Outdated, compare};
 use crate::roll::{Clerk, keep};
 use crate::way::{Way, Ways};
 
@@ -46,6 +47,7 @@ pub(crate) struct Plan {
     pub(crate) learners: Vec<Member>,
     /// This data directory took the place of a lost one.
     pub(crate) is_replaced: bool,
+    pub(crate) outdated: Outdated,
     /// None in a cluster of one that other nodes can't join.
     pub(crate) ways: Option<Ways>,
     pub(crate) clerk: Clerk,
@@ -90,6 +92,8 @@ pub(crate) enum Order {
     Retire {
         keep: Vec<JournalId>,
     },
+    /// For core 0: finds out whether the data directory is a restored copy.
+    Compare,
     Start,
     Serve,
     /// Other nodes take over what this one leads, while all its doors are open: clients hear from this node who
@@ -104,6 +108,7 @@ pub(crate) enum Report {
     Scanned(Box<Scan>),
     Opened,
     Retired,
+    Compared,
     Started,
     Serving,
     HandedOver,
@@ -262,15 +267,22 @@ async fn obey<R: Runtime>(
             let opened = opened.map_err(|e| format!("open the log: {e}"))?;
             Ok((Stage::Opened(opened, way, scanned), Report::Opened))
         }
+        (Order::Compare, stage) => {
+            if let Stage::Opened(_, Some(way), _) = &stage {
+                compare(rt, way, plan).await;
+            }
+            Ok((stage, Report::Compared))
+        }
         (Order::Start, Stage::Opened(opened, way, scanned)) => {
+            if plan.outdated.is_set() {
+                opened.lose_state();
+            }
             let broker = opened.start().await?;
             go_on(rt, plan, &broker, way.as_ref(), scanned).await?;
             Ok((Stage::Started(broker, way), Report::Started))
         }
         (Order::Serve, Stage::Started(broker, way)) => {
-            heed_rival(&broker, plan);
-            let doors = Doors::open(&broker, plan).await?;
-            publish_figures(&broker, &doors, seat).await;
+            let doors = serve(&broker, way.as_ref(), plan, seat).await?;
             Ok((Stage::Serving(broker, way, doors), Report::Serving))
         }
         (Order::HandOver, stage) => {
@@ -304,7 +316,7 @@ async fn go_on<R: Runtime>(
     }
     // Only then the first start is finished: the next one goes by what the log has.
     let is_first = plan.is_replaced && !scanned.is_known;
-    if is_first && !broker.flush().await {
+    if (is_first || plan.outdated.is_set()) && !broker.flush().await {
         return Err("the log could not be flushed".to_owned());
     }
     if rt.core() == CoreId(0) {
@@ -313,6 +325,22 @@ async fn go_on<R: Runtime>(
         keep(broker, plan);
     }
     Ok(())
+}
+
+/// All cores have started their replicas.
+async fn serve<R: Runtime>(
+    broker: &Broker<R>,
+    way: Option<&Way<R>>,
+    plan: &Arc<Plan>,
+    seat: &Seat,
+) -> Result<Doors<R>, String> {
+    if let Some(keeper) = way.and_then(Way::age_keeper) {
+        keeper.hand_to_logs().await;
+    }
+    heed_rival(broker, plan);
+    let doors = Doors::open(broker, plan).await?;
+    publish_figures(broker, &doors, seat).await;
+    Ok(doors)
 }
 
 /// Opens the way to other nodes, if there are any.

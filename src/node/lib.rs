@@ -33,6 +33,7 @@ mod memory;
 mod metrics;
 mod name;
 mod notify;
+mod outdated;
 mod own;
 mod parse;
 mod placement;

@@ -36,6 +36,7 @@ use crate::latency::Hold;
 use crate::member::{Member, replicas};
 use crate::memory::Limits;
 use crate::metrics::render;
+use crate::outdated::Outdated;
 use crate::own::{Own, by_default};
 use crate::recovery::Recovery;
 use crate::roll::{Clerk, Desk};
@@ -378,6 +379,7 @@ fn plan(settings: &Settings, identity: Identity, cores: u16, clerk: Clerk) -> Re
         ways: None,
         clerk,
         rival: OnceLock::new(),
+        outdated: Outdated::default(),
         findings: Reporter::new(),
         node: Node {
             id: identity.node,

@@ -112,6 +112,7 @@ pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, d
     };
     tokio::select! {
         why = watching => why,
+        why = plan.outdated.restart() => why,
         () = attending => pending().await,
     }
 }

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::{Broker, Traffic};
 use corelog_cluster::{ClusterId, Endpoint, Node};
-use corelog_peers::{Directories, Frame, Lane, Me, Peers, Place, Reach, Receiver, Secret, Sent};
+use corelog_peers::{
+    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Secret, Sent,
+};
 use corelog_rt::{Runtime, Shared};
 
 use crate::look_up::LookUp;
@@ -51,6 +54,8 @@ pub(crate) struct Way<R: Runtime> {
     directories: Directories,
     /// As they were told last.
     nodes: Shared<BTreeMap<NodeId, Node>>,
+    /// On core 0, once the start has compared.
+    age_keeper: Shared<Option<AgeKeeper<R>>>,
 }
 
 impl<R: Runtime> Clone for Way<R> {
@@ -62,6 +67,7 @@ impl<R: Runtime> Clone for Way<R> {
             look_up: self.look_up.clone(),
             directories: self.directories.clone(),
             nodes: self.nodes.clone(),
+            age_keeper: self.age_keeper.clone(),
         }
     }
 }
@@ -99,6 +105,7 @@ impl<R: Runtime> Way<R> {
             look_up: ways.look_up.clone(),
             directories: ways.directories.clone(),
             nodes: Shared::new(BTreeMap::new()),
+            age_keeper: Shared::new(None),
         };
         for (node, last) in &ways.known {
             if let Some(address) = last {
@@ -148,12 +155,25 @@ impl<R: Runtime> Way<R> {
         }
     }
 
+    /// See [`AgeKeeper::prove`].
+    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> AgeKeeper<R> {
+        let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await;
+        self.age_keeper.with(|slot| slot.insert(keeper).clone())
+    }
+
+    pub(crate) fn age_keeper(&self) -> Option<AgeKeeper<R>> {
+        self.age_keeper.with(|keeper| keeper.clone())
+    }
+
     /// From now on the broker hears what comes.
     pub(crate) fn attach(&self, broker: &Broker<R>) {
         self.peers.attach(Ear(broker.clone()));
     }
 
     pub(crate) async fn close(&self) {
+        if let Some(keeper) = self.age_keeper() {
+            keeper.stop().await;
+        }
         self.peers.close().await;
     }
 }

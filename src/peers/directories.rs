@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::{NodeId, succeeds};
 
+use crate::age::Age;
 use crate::question::{Founded, Introduced, Introduction};
 
 /// Clones are the same.
@@ -18,6 +19,8 @@ struct State {
     /// What questions are answered with.
     about: Option<Introduction>,
     callers: Option<Box<Callers>>,
+    /// None until it is read from the disk.
+    age: Option<Age>,
 }
 
 /// Hears the name of a node that wants to become a member, again and again until it is one. Gives why it is none
@@ -41,6 +44,9 @@ impl Directories {
     /// The answers name these members from now on.
     pub fn found(&self, founded: Founded) {
         self.with(|state| {
+            if let Some(age) = &mut state.age {
+                age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
+            }
             if let Some(about) = &mut state.about {
                 about.founded = Some(founded);
             }
@@ -130,8 +136,26 @@ impl Directories {
     pub(crate) fn fall(&self, node: NodeId) {
         self.with(|state| {
             let directory = state.nodes.get_mut(&node);
-            directory.expect("it was up").connections -= 1;
+            let directory = directory.expect("it was up");
+            directory.connections -= 1;
+            if let (0, Some(age)) = (directory.connections, &mut state.age) {
+                age.lose_peer();
+            }
         });
+    }
+
+    /// Whether a core of this node has a connection with any other node.
+    pub(crate) fn hears_any(&self) -> bool {
+        self.with(|state| state.nodes.values().any(|d| d.connections > 0))
+    }
+
+    pub(crate) fn set_age(&self, age: Age) {
+        self.with(|state| state.age = Some(age));
+    }
+
+    /// None until the age of this node's own directory is known.
+    pub(crate) fn age<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
+        self.with(|state| state.age.as_mut().map(visit))
     }
 
     fn with<O>(&self, look: impl FnOnce(&mut State) -> O) -> O {

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Runtime, Stream};
 
+use crate::age::Claim;
 use crate::head::{HEAD_BYTES, Kind};
 use crate::hello::{Greeting, Hello, Side};
 use crate::peers::Inner;
@@ -83,6 +84,23 @@ impl<R: Runtime> Inner<R> {
         hello.judge(&self.me, expected, known)
     }
 
+    /// This side's proof for the core that has said `hello`.
+    fn prove(&self, greeting: &Greeting, side: Side, hello: &Hello) -> [u8; HEAD_BYTES] {
+        let mut proof = greeting.prove(&self.me.secret, side);
+        self.age(|age| age.claim(hello).write(&mut proof));
+        proof
+    }
+
+    /// Compares the ages in a proof that was checked. No frame travels if that shows the running replicas outdated.
+    fn compare(&self, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
+        let claim = Claim::read(proof)?;
+        self.age(|age| age.compare(hello, claim));
+        match self.is_overtaken() {
+            true => Err(Refusal::Starting),
+            false => Ok(()),
+        }
+    }
+
     /// The answer to a node that wants to become a member. What becomes of that, it is told when it calls again.
     async fn hear(
         &self,
@@ -124,9 +142,10 @@ impl<R: Runtime> Inner<R> {
         let greeting = Greeting {
             hellos: [mine, theirs],
         };
-        send(stream, greeting.prove(&self.me.secret, Side::Connects)).await?;
+        send(stream, self.prove(&greeting, Side::Connects, &hello)).await?;
         let proof = receive(stream).await?;
         let proven = greeting.check(&self.me.secret, Side::Listens, &proof);
+        let proven = proven.and_then(|()| self.compare(&hello, &proof));
         proven.map_err(|why| Failed::Refused(node, why))?;
         Ok(hello)
     }
@@ -155,7 +174,8 @@ impl<R: Runtime> Inner<R> {
             };
         };
         let node = Some(hello.node);
-        if self.receiver().is_none() {
+        // A node that starts goes through the greeting once it knows its age: all nodes may be waiting to compare.
+        if self.receiver().is_none() && self.age(|_| ()).is_none() {
             return Err(refuse(stream, node, Refusal::Starting).await);
         }
         let mine = Hello::of(&self.me, hello.lane).encode(self.nonce());
@@ -165,10 +185,14 @@ impl<R: Runtime> Inner<R> {
         };
         let proof = receive(stream).await?;
         let proven = greeting.check(&self.me.secret, Side::Connects, &proof);
-        if let Err(why) = proven.and_then(|()| self.judge(&hello, None)) {
+        let welcome = proven
+            .and_then(|()| self.judge(&hello, None))
+            .and_then(|()| self.compare(&hello, &proof))
+            .and_then(|()| self.receiver().map(drop).ok_or(Refusal::Starting));
+        if let Err(why) = welcome {
             return Err(refuse(stream, node, why).await);
         }
-        let proof = greeting.prove(&self.me.secret, Side::Listens);
+        let proof = self.prove(&greeting, Side::Listens, &hello);
         Ok(Some((hello, proof)))
     }
 }

@@ -19,7 +19,8 @@
 //! | 3 | process; 0 from nodes that don't tell it |
 //! | 16 | nonce |
 //!
-//! A proof is a head whose last 32 bytes are the sum.
+//! A proof is a head whose last 32 bytes are the sum. The bytes before them compare the ages of the two data
+//! directories: see [`crate::age`].
 
 use std::ops::RangeInclusive;
 

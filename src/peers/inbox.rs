@@ -5,7 +5,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::frame::{BEAT, HEADER_BYTES, checksum};
+use crate::frame::{BEAT, COUNTER, HEADER_BYTES, checksum};
 
 /// Memory is taken for at most so many bytes of a frame that have not come, or for as many as have
 /// come if that is more: its length is only what the peer says.
@@ -25,6 +25,8 @@ pub(crate) enum Bad {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Next {
     Beat,
+    /// A frame with the sender's counter begins.
+    Counter,
     /// A frame begins, with so many bytes.
     Frame(u32),
 }
@@ -57,6 +59,7 @@ impl Inbox {
         self.bytes.advance(HEADER_BYTES);
         match length {
             BEAT => Ok(Some(Next::Beat)),
+            COUNTER => Ok(Some(Next::Counter)),
             _ if length > self.frame_bytes_max => Err(Bad::Length),
             _ => Ok(Some(Next::Frame(length))),
         }

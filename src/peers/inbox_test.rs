@@ -26,6 +26,7 @@ fn receive(mut sent: &[u8], most: usize) -> Result<(Vec<Bytes>, usize), Bad> {
         match inbox.next()? {
             None if !fill(&mut inbox, HEADER_BYTES) => return Ok((frames, ahead)),
             None | Some(Next::Beat) => {}
+            Some(Next::Counter) => unreachable!("no test here sends one"),
             Some(Next::Frame(length)) => loop {
                 if let Some(frame) = inbox.frame(length)? {
                     frames.push(frame);

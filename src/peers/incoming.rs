@@ -5,10 +5,11 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use corelog_rt::{Credits, Listener, Notify, Runtime, Stream, timeout};
 use futures_lite::future::or;
 
-use crate::frame::{HEADER_BYTES, beat};
+use crate::frame::{COUNTER_BYTES, HEADER_BYTES, beat};
 use crate::greet::{Failed, GREET_WAIT};
 use crate::head::HEAD_BYTES;
 use crate::hello::Hello;
@@ -146,6 +147,13 @@ impl<R: Runtime> Inner<R> {
             let length = match inbox.next()? {
                 Some(Next::Frame(length)) => length,
                 Some(Next::Beat) => continue,
+                Some(Next::Counter) => {
+                    let counter = frame(&mut inbox, stream, COUNTER_BYTES, pulse)
+                        .await?
+                        .get_u64_le();
+                    self.age(|age| age.hear(hello, counter));
+                    continue;
+                }
                 None => {
                     fill(&mut inbox, stream, HEADER_BYTES, pulse).await?;
                     continue;
@@ -155,12 +163,7 @@ impl<R: Runtime> Inner<R> {
                 Lane::Urgent => Held::NOTHING,
                 Lane::Bulk => hold(&memory, length, pulse).await,
             };
-            let bytes = loop {
-                match inbox.frame(length)? {
-                    Some(bytes) => break bytes,
-                    None => fill(&mut inbox, stream, length as usize, pulse).await?,
-                }
-            };
+            let bytes = frame(&mut inbox, stream, length, pulse).await?;
             ledger.with(|ledger| {
                 ledger.counts.received_frames += 1;
                 ledger.counts.received_bytes += u64::from(length);
@@ -172,6 +175,21 @@ impl<R: Runtime> Inner<R> {
                 bytes,
                 held,
             });
+        }
+    }
+}
+
+/// Receives the frame that has begun.
+async fn frame<S: Stream>(
+    inbox: &mut Inbox,
+    stream: &S,
+    length: u32,
+    pulse: &Pulse,
+) -> Result<Bytes, Ended> {
+    loop {
+        match inbox.frame(length)? {
+            Some(bytes) => return Ok(bytes),
+            None => fill(inbox, stream, length as usize, pulse).await?,
         }
     }
 }

@@ -3,11 +3,15 @@
 //! [`Peers`] is one core's end. It listens on a port of its own, connects when there is something
 //! to send, and tells its [`Receiver`] what has arrived and which nodes can be reached. Frames may
 //! be lost, and the sender is told when it is known at once: the protocols above repeat themselves.
-//! [`Question`] and [`answer`] are for nodes that look for their cluster.
+//! [`Question`] and [`answer`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
+//! data directory is a restored copy.
 //!
 //! This room does not know what frames carry. It resolves no names, and decodes nothing of a peer
 //! that has not proven that it knows the cluster's secret.
 
+mod age;
+mod age_file;
+mod age_keeper;
 mod directories;
 mod frame;
 mod greet;
@@ -30,6 +34,8 @@ mod receiver;
 mod refusal;
 mod secret;
 
+pub use age::Quorum;
+pub use age_keeper::AgeKeeper;
 pub use directories::{Callers, Directories};
 pub use head::HEAD_BYTES;
 pub use knock::Knock;

@@ -10,7 +10,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Runtime, Shared, Stream, timeout};
 use futures_lite::future::or;
 
-use crate::frame::beat;
+use crate::frame::{beat, counter_beat};
 use crate::greet::{Failed, GREET_WAIT};
 use crate::hello::Hello;
 use crate::ledger::Ledger;
@@ -121,7 +121,11 @@ impl<R: Runtime> Inner<R> {
         link.up();
         if let Ok(id) = self.rise(hello, Way::Out, &pulse) {
             let ledger = self.nodes.with(|nodes| nodes.node(to.node).ledger.clone());
-            let sending = send(&stream, link, &pulse, &ledger);
+            let beat = || {
+                let counter = self.age(|age| age.counter_for(to.node));
+                counter.flatten().map_or_else(beat, counter_beat)
+            };
+            let sending = send(&stream, link, &pulse, &ledger, beat);
             let ending = or(link.stop.notified(), listen(&stream, &pulse));
             or(ending, sending).await;
             stream.close();
@@ -133,7 +137,13 @@ impl<R: Runtime> Inner<R> {
 }
 
 /// Sends all that has gathered, again and again, until that fails.
-async fn send<S: Stream>(stream: &S, link: &Link, pulse: &Pulse, ledger: &Shared<Ledger>) {
+async fn send<S: Stream>(
+    stream: &S,
+    link: &Link,
+    pulse: &Pulse,
+    ledger: &Shared<Ledger>,
+    beat: impl Fn() -> Bytes,
+) {
     loop {
         let mut parts = link.take();
         if pulse.take_beat() {

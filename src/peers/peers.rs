@@ -9,6 +9,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
+use crate::age::Age;
 use crate::directories::Directories;
 use crate::hello::Hello;
 use crate::ledger::Counts;
@@ -23,7 +24,7 @@ use crate::receiver::{Dropped, Lane, Reach, Receiver, Sent};
 use crate::refusal::Refusal;
 
 /// Clones are the same end.
-pub struct Peers<R: Runtime>(Rc<Inner<R>>);
+pub struct Peers<R: Runtime>(pub(crate) Rc<Inner<R>>);
 
 impl<R: Runtime> Clone for Peers<R> {
     fn clone(&self) -> Self {
@@ -192,6 +193,16 @@ impl<R: Runtime> Inner<R> {
         self.receiver.with(|receiver| receiver.clone())
     }
 
+    /// See [`Directories::age`].
+    pub(crate) fn age<O>(&self, visit: impl FnOnce(&mut Age) -> O) -> Option<O> {
+        self.nodes.with(|nodes| nodes.directories.age(visit))
+    }
+
+    /// See [`Age::is_overtaken`].
+    pub(crate) fn is_overtaken(&self) -> bool {
+        self.age(|age| age.is_overtaken()) == Some(true)
+    }
+
     /// The way to a core, made when it is first needed.
     pub(crate) fn link(self: &Rc<Self>, to: Target) -> Result<Link, Dropped> {
         let (link, is_new) = self.nodes.with(|nodes| nodes.link(to))?;
@@ -308,8 +319,11 @@ impl<R: Runtime> Inner<R> {
                 let ledgers = nodes_.map(|(id, node)| (*id, node.ledger.clone()));
                 (nodes.pulses(), ledgers.collect::<Vec<_>>())
             });
+            let is_overtaken = self.is_overtaken();
             for ((node, core, lane, way), pulse) in pulses {
-                if pulse.sweep() {
+                if is_overtaken {
+                    pulse.stop.notify();
+                } else if pulse.sweep() {
                     tracing::info!(%node, %core, ?lane, ?way, "a peer is silent: closed");
                 }
             }

@@ -57,6 +57,12 @@ impl Pulse {
         self.state.with(|state| std::mem::take(&mut state.beat))
     }
 
+    /// The next beat doesn't wait for a sweep.
+    pub(crate) fn beat_now(&self) {
+        self.state.with(|state| state.beat = true);
+        self.wake.notify();
+    }
+
     /// Makes a beat due, and ends the connection if its peer has been silent for too long. Returns
     /// whether it did.
     pub(crate) fn sweep(&self) -> bool {

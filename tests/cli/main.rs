@@ -15,6 +15,7 @@ mod nearest;
 mod produce;
 mod recover;
 mod rejoin;
+mod restored;
 mod service;
 mod settings;
 mod shares;

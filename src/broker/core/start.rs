@@ -142,6 +142,12 @@ impl<R: Runtime> Opened<R> {
         })
     }
 
+    /// The data directory is a restored copy: all of its replicas start as ones that have lost their state. Their logs
+    /// remember that once [`crate::Broker::ready`] and then [`crate::Broker::flush`] have returned.
+    pub fn lose_state(&self) {
+        self.here.shard.with(|shard| shard.boot.lose_state());
+    }
+
     /// See [`Opened::start`].
     pub(crate) async fn serve(self) -> Result<Rc<Core<R>>, String> {
         let Opened {

@@ -33,7 +33,7 @@ struct Raising {
 pub(crate) struct Lost {
     /// The scan lost what may have named groups: one that it did not find counts as damaged.
     pub(crate) names: bool,
-    /// It took the place of one that was lost: see `Setup`.
+    /// It took the place of one that was lost (see `Setup`), or is a restored copy.
     pub(crate) all_before: bool,
     /// Records that were not flushed: see `Setup`.
     pub(crate) power: bool,
@@ -99,6 +99,11 @@ impl Boot {
         };
         let known = || Restored::of(found, kept, now).checkpoint();
         Some(checkpoint.get_or_insert_with(known).clone())
+    }
+
+    /// The directory is not the one that made this node's last promises.
+    pub(crate) fn lose_state(&mut self) {
+        self.lost.all_before = true;
     }
 
     /// Other nodes have the metadata too.

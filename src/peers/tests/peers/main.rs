@@ -1,5 +1,6 @@
 //! The transport on simulated sockets, under faults, and once on real ones.
 
+mod age;
 mod bounds;
 mod faults;
 mod greeting;

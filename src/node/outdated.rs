@@ -1,0 +1,77 @@
+//! What a node does whose data directory is a restored copy. [`AgeKeeper`] finds that out.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use corelog_peers::{AgeKeeper, Quorum};
+use corelog_rt::Runtime;
+use futures_lite::future::{or, pending};
+use tokio::sync::Notify;
+
+use crate::cores::Plan;
+use crate::end::End;
+use crate::way::Way;
+
+/// All threads of the node share it.
+#[derive(Default)]
+pub(crate) struct Outdated {
+    at_start: AtomicBool,
+    later: Notify,
+}
+
+impl Outdated {
+    /// Whether all replicas start as ones that have lost their state. Known before any core starts them.
+    pub(crate) fn is_set(&self) -> bool {
+        self.at_start.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set(&self) {
+        self.at_start.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until the directory is found outdated while its replicas run. Nothing that they remember can be trusted
+    /// then, so this process becomes a new one, as after a kill. Returns only if that fails.
+    pub(crate) async fn restart(&self) -> End {
+        self.later.notified().await;
+        let why = "the other nodes have heard from a later state of this node, so it runs on a restored copy or a \
+            resumed snapshot";
+        tracing::warn!("{why}: it starts again");
+        let mut arguments = std::env::args_os();
+        let called = arguments.next().unwrap_or_default();
+        let error = match std::env::current_exe() {
+            Ok(program) => Command::new(program).arg0(called).args(arguments).exec(),
+            Err(error) => error,
+        };
+        End::Failed(format!(
+            "{why}. It could not start again by itself ({error}): start it, and the others repair it"
+        ))
+    }
+}
+
+/// On core 0: compares with a quorum, and counts on from then on.
+pub(crate) async fn compare<R: Runtime>(rt: &R, way: &Way<R>, plan: &Arc<Plan>) {
+    let quorum = Quorum {
+        voters: plan.voters.len(),
+        is_voter: plan.voters.iter().any(|voter| voter.node == plan.node.id),
+    };
+    let meeting = async {
+        way.meet().await;
+        pending().await
+    };
+    let keeper: AgeKeeper<R> = or(way.prove_age(&plan.dir, quorum), meeting).await;
+    if keeper.was_outdated() {
+        tracing::warn!(
+            "the data directory is older than what the other nodes have heard from this node, as a backup or a \
+             snapshot is: its replicas have lost their state, and are repaired from the others"
+        );
+        plan.outdated.set();
+    }
+    let plan = Arc::clone(plan);
+    rt.spawn(async move {
+        if keeper.run().await {
+            plan.outdated.later.notify_one();
+        }
+    });
+}

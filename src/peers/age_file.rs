@@ -1,0 +1,87 @@
+//! The file `age` in the data directory. It is replaced as a whole.
+//!
+//! | bytes | field (little-endian) |
+//! |---|---|
+//! | 8 | `CLGAGE`, and the version as a u16: 1 |
+//! | 4 | CRC32C of all that follows |
+//! | 16 | cluster |
+//! | 8 | counter |
+//! | 1 | 1 if the directory is outdated, and not all of its logs say so yet |
+//! | 23 per peer | node id (4), incarnation (8), the highest counter that was heard (8), process (3) |
+
+use bytes::{Buf, BufMut};
+use corelog_base::{NodeId, crc32c};
+
+use crate::age::{Stamp, Stored};
+
+pub(crate) const NAME: &str = "age";
+const MAGIC: &[u8; 8] = b"CLGAGE\x01\x00";
+const OWN_BYTES: usize = 9;
+const PEER_BYTES: usize = 23;
+
+pub(crate) fn encode(cluster: [u8; 16], stored: &Stored) -> Vec<u8> {
+    let mut body = cluster.to_vec();
+    body.put_u64_le(stored.counter);
+    body.put_u8(u8::from(stored.is_outdated));
+    for (node, (incarnation, stamp)) in &stored.heard {
+        body.put_i32_le(node.0);
+        body.put_u64_le(*incarnation);
+        body.put_u64_le(stamp.counter);
+        body.put_slice(&stamp.process);
+    }
+    [&MAGIC[..], &crc32c(&body).to_le_bytes(), &body].concat()
+}
+
+/// None if the file is corrupt. After `corelog log recover` it is of another cluster, and says nothing.
+pub(crate) fn decode(cluster: [u8; 16], bytes: &[u8]) -> Option<Stored> {
+    let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    if crc32c(body) != u32::from_le_bytes(*sum) {
+        return None;
+    }
+    let Some(body) = body.strip_prefix(&cluster) else {
+        return Some(Stored::default());
+    };
+    let (mut own, peers) = body.split_at_checked(OWN_BYTES)?;
+    let peer = |mut bytes: &[u8]| {
+        let (node, incarnation) = (NodeId(bytes.get_i32_le()), bytes.get_u64_le());
+        let mut stamp = Stamp {
+            counter: bytes.get_u64_le(),
+            process: [0; 3],
+        };
+        bytes.copy_to_slice(&mut stamp.process);
+        (node, (incarnation, stamp))
+    };
+    Some(Stored {
+        counter: own.get_u64_le(),
+        is_outdated: own.get_u8() != 0,
+        heard: peers.chunks_exact(PEER_BYTES).map(peer).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_sound_file_of_this_cluster_counts() {
+        let stamp = Stamp {
+            counter: 5,
+            process: [1, 2, 3],
+        };
+        let stored = Stored {
+            counter: 9,
+            is_outdated: true,
+            heard: [(NodeId(2), (22, stamp))].into(),
+        };
+        let bytes = encode([7; 16], &stored);
+        assert_eq!(bytes.len(), 28 + OWN_BYTES + PEER_BYTES);
+        assert_eq!(decode([7; 16], &bytes), Some(stored));
+        assert_eq!(decode([8; 16], &bytes), Some(Stored::default()));
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            assert_eq!(decode([7; 16], &flipped), None);
+            assert_eq!(decode([7; 16], &bytes[..at]), None);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Members that are started from an older data directory.
+
+use super::failover::until_healthy;
+use super::founding::{Node, cluster};
+use super::*;
+
+const OUTDATED: &str = "the data directory is older than what the other nodes have heard";
+
+/// Of a node that is stopped.
+fn backup(node: &Node) -> TempDir {
+    let copy = scratch();
+    let mut command = Command::new("cp");
+    command.args(["-a", "--reflink=never"]);
+    command.arg(node.data().join(".")).arg(copy.path());
+    assert!(command.status().unwrap().success());
+    copy
+}
+
+#[track_caller]
+fn ok(brokers: &str, line: &str, input: &str) -> String {
+    let arguments: Vec<&str> = line.split(' ').collect();
+    let (code, out, error) = run(brokers, &arguments, input);
+    assert_eq!(code, 0, "{line}: {error}");
+    out
+}
+
+fn produce(brokers: &str, count: usize) {
+    ok(brokers, "produce orders -q", &"record\n".repeat(count));
+}
+
+fn count(brokers: &str) -> usize {
+    ok(brokers, "consume orders -e", "").lines().count()
+}
+
+/// Three nodes, whose only partition has 100 records.
+fn three() -> (Vec<Node>, String, String) {
+    let (nodes, join, brokers) = cluster(3);
+    ok(&brokers, "topic create orders -p 1 -r 3", "");
+    produce(&brokers, 100);
+    until_healthy(&brokers);
+    (nodes, join, brokers)
+}
+
+/// The first node is restored, the second one lags, and only the third one has all records.
+#[test]
+fn a_restored_node_makes_no_quorum_with_one_that_lags() {
+    let (mut nodes, join, brokers) = three();
+    nodes[0].stop();
+    let old = backup(&nodes[0]);
+    nodes[0].join(&join);
+    nodes[0].is_ready();
+    until_healthy(&brokers);
+    nodes[1].stop();
+    produce(&brokers, 100);
+    nodes[2].stop();
+    nodes[0].kill();
+    nodes[0].put_data(old);
+    nodes[1].join(&join);
+    nodes[0].join(&join);
+    nodes[0].says(OUTDATED);
+    // A restart doesn't make it forget that.
+    nodes[0].kill();
+    nodes[0].join(&join);
+    nodes[0].says(OUTDATED);
+    nodes[0].says(&format!("waits for {}", nodes[2].name()));
+    assert_eq!((nodes[0].ready().0, nodes[1].ready().0), (503, 503));
+    nodes[2].join(&join);
+    nodes.iter().for_each(Node::is_ready);
+    until_healthy(&brokers);
+    assert_eq!(count(&brokers), 200);
+    // It is repaired, and counts again.
+    nodes[2].kill();
+    nodes[0].stop();
+    nodes[0].join(&join);
+    nodes[0].is_ready();
+    produce(&brokers, 100);
+    assert_eq!(count(&brokers), 300);
+}
+
+#[test]
+fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
+    let (mut nodes, join, brokers) = three();
+    nodes[1].stop();
+    nodes[0].stop();
+    let old = backup(&nodes[0]);
+    // Only the third node hears of this start.
+    nodes[0].join(&join);
+    nodes[0].is_ready();
+    nodes[0].stop();
+    nodes[2].stop();
+    nodes[0].put_data(old);
+    nodes[1].join(&join);
+    nodes[0].join(&join);
+    nodes[0].is_ready();
+    nodes[2].join(&join);
+    nodes[0].says("it starts again");
+    nodes[0].says(OUTDATED);
+    nodes[0].is_ready();
+    until_healthy(&brokers);
+    assert_eq!(count(&brokers), 100);
+}
+
+#[test]
+fn a_cluster_that_is_restored_as_a_whole_goes_on() {
+    let (mut nodes, join, brokers) = three();
+    nodes.iter_mut().for_each(Node::stop);
+    let backups: Vec<TempDir> = nodes.iter().map(backup).collect();
+    nodes.iter_mut().for_each(|node| node.join(&join));
+    nodes.iter().for_each(Node::is_ready);
+    produce(&brokers, 100);
+    nodes.iter_mut().for_each(Node::kill);
+    for (node, old) in nodes.iter_mut().zip(backups) {
+        node.put_data(old);
+        node.join(&join);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    until_healthy(&brokers);
+    assert_eq!(count(&brokers), 100);
+}
