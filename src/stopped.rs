@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_cli::{Failure, Format, print, print_json, run_command};
 use corelog_log::{Finding, Salvaged};
-use corelog_node::{Remains, recover, stopped};
+use corelog_node::{Remains, reclaim, recover, stopped};
 use serde_json::json;
 
 /// Look into the data directory of a stopped node.
@@ -29,6 +29,9 @@ enum Command {
     /// Let one node go on alone, once the majority of its cluster is gone for good. Without --lost, only list what it
     /// has. Changes nothing then.
     Recover(Recover),
+    /// Let this directory take its place in the cluster again at its next start, after the node has run on another one,
+    /// such as an empty mount point. Its replicas keep their records, and count as having lost their state.
+    Reclaim(Reclaim),
 }
 
 #[derive(Args)]
@@ -66,6 +69,12 @@ struct Recover {
     format: Format,
 }
 
+#[derive(Args)]
+struct Reclaim {
+    /// The data directory.
+    dir: PathBuf,
+}
+
 impl Log {
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
@@ -74,6 +83,7 @@ impl Log {
                 Command::Dump(dump) => dump.run(),
                 Command::Salvage(salvage) => salvage.run(),
                 Command::Recover(recover) => recover.run().await,
+                Command::Reclaim(reclaim) => reclaim.run(),
             }
         })
     }
@@ -152,6 +162,17 @@ impl Recover {
             Format::Json => print_json(&remains_json(&remains)),
             Format::Text => print(&remains_text(&remains)),
         }
+    }
+}
+
+impl Reclaim {
+    fn run(self) -> Result<(), Failure> {
+        check_stopped(&self.dir)?;
+        let (node, cluster) = reclaim(&self.dir).map_err(Failure::refused)?;
+        print(&format!(
+            "At its next start, this directory takes the place of node {node} in cluster {cluster}; all other members \
+             must run then. They repair its replicas. 'corelog cluster recover' shows the partitions that only it has.\n"
+        ))
     }
 }
 

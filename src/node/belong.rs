@@ -6,16 +6,18 @@ use std::net::{IpAddr, SocketAddr};
 use corelog_base::entropy;
 use corelog_cluster::LEVELS;
 use corelog_front::http::Board;
-use corelog_peers::{Directories, Introduction};
+use corelog_peers::{Directories, Founded, Introduction};
 
 use crate::Settings;
 use crate::disk::on_disk;
+use crate::found::{Founding, id_of};
 use crate::founding::{found, introduce};
 use crate::identity::{Identity, Past, found_alone};
 use crate::look_up::LookUp;
 use crate::member::{Member, Peer};
 use crate::name::{Name, list};
 use crate::own::{Own, resolve};
+use crate::reclaim::{Former, Reclaim};
 use crate::way::{Ways, reached};
 
 /// The names among which this node finds itself; none if it is no member of a cluster of several, and is not to
@@ -68,7 +70,7 @@ fn names_of(peers: &[Peer]) -> Vec<Name> {
 }
 
 /// Makes a blank node a member of a cluster: of its own, or of one that it founds with others. That takes until
-/// all of them are there.
+/// all of them are there. A member stays what it is, unless it reclaims its place.
 ///
 /// # Errors
 /// Why it cannot belong to the others, or what could not be written.
@@ -81,7 +83,15 @@ pub(crate) async fn belong(
 ) -> Result<(Identity, Member), String> {
     let dir = &settings.data;
     let member = match past {
-        Past::Member(identity, member) => return Ok((identity, member)),
+        Past::Member(identity, member) => {
+            return match (Reclaim::of(dir, identity, &member).await?, own) {
+                (Reclaim::Asked, Some(own)) => {
+                    let (member, founding) = reclaiming(identity, member, own, cores)?;
+                    found(dir, member, own, founding, &settings.secret(), board).await
+                }
+                _ => Ok((identity, member)),
+            };
+        }
         Past::Blank(member) => member,
     };
     let (join, node_id) = match member.me() {
@@ -101,7 +111,34 @@ pub(crate) async fn belong(
     }
     let mut me = introduce(own, &member, &join, cores);
     me.node_id = node_id.map(|id| id.0);
-    found(dir, member, own, me, &settings.secret(), board).await
+    let agreed = (!member.voters.is_empty()).then(|| {
+        let agreed = member.founded([0; 16]);
+        let cluster = id_of(&agreed.members);
+        Founded { cluster, ..agreed }
+    });
+    let founding = Founding::new(me, agreed);
+    found(dir, member, own, founding, &settings.secret(), board).await
+}
+
+/// A directory that reclaims its place introduces itself as a blank one, under an incarnation that nobody knows.
+fn reclaiming(
+    identity: Identity,
+    member: Member,
+    own: &Own,
+    cores: u16,
+) -> Result<(Member, Founding), String> {
+    let me = member.me().ok_or("member.json doesn't name this node")?;
+    let replica = me.replica.id;
+    let all: Vec<Peer> = member.all().cloned().collect();
+    let blank = Member {
+        level: member.level,
+        ..Member::new()
+    };
+    let me = introduce(own, &blank, &names_of(&all), cores);
+    Ok((
+        blank,
+        Founding::reclaiming(me, Former { identity, replica }),
+    ))
 }
 
 /// Where the name of this node has led last; see [`locate`].
@@ -181,7 +218,7 @@ mod tests {
     use super::*;
     use corelog_base::{NodeId, successor};
     use corelog_cluster::ClusterId;
-    use corelog_peers::{Founded, Introduced};
+    use corelog_peers::Introduced;
 
     fn founder(names: &[&str]) -> Member {
         let member = |(node, name): (i32, &&str)| Introduced {

@@ -14,6 +14,7 @@ use crate::disk::on_disk;
 use crate::identity::RESTORE;
 use crate::placement::{Placement, journals, unshare};
 use crate::power::Power;
+use crate::reclaim;
 
 /// Parcels that wait in one lane of the mesh; each is all that had gathered meanwhile.
 const LANE_PARCELS_MAX: usize = 64;
@@ -120,6 +121,9 @@ impl Conductor {
         if !placement.finished {
             placement.finished = true;
             self.commit(placement.clone()).await?;
+        }
+        if self.plan.outdated.is_set() {
+            self.in_dir(reclaim::finish).await?;
         }
         self.all(|| Order::Serve).await
     }

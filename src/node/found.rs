@@ -22,6 +22,7 @@ use corelog_peers::{Founded, Introduced, Introduction};
 use sha2::{Digest, Sha256};
 
 use crate::decision::{Decision, waits_for};
+use crate::reclaim::Former;
 use crate::rejoin::{Answers, cluster, come_back, named};
 
 /// From this version on, a member answers those that call it.
@@ -41,6 +42,8 @@ pub(crate) struct Founding {
     comes_back: bool,
     /// Members that have called this node, which names only itself.
     callers: BTreeSet<String>,
+    /// Its directory has data, and may take this place and no other: see [`crate::reclaim()`].
+    former: Option<Former>,
 }
 
 impl Founding {
@@ -56,6 +59,15 @@ impl Founding {
             heard: Answers::new(),
             comes_back: false,
             callers: BTreeSet::new(),
+            former: None,
+        }
+    }
+
+    /// For a directory that reclaims its place. `me.join` has the members that it knows.
+    pub(crate) fn reclaiming(me: Introduction, former: Former) -> Self {
+        Self {
+            former: Some(former),
+            ..Self::new(me, None)
         }
     }
 
@@ -158,6 +170,9 @@ impl Founding {
         if let Some(words) = waits_for(silent) {
             return Decision::Wait(words);
         }
+        if self.former.is_some() {
+            return Decision::Wait("waits for a member that has its data".into());
+        }
         if let Some(trouble) = self.trouble() {
             return Decision::Wait(trouble);
         }
@@ -173,6 +188,12 @@ impl Founding {
 
     /// `name` belongs to a cluster already.
     fn join(&self, name: &str, founded: &Founded) -> Decision {
+        if let Some(why) = self
+            .former
+            .and_then(|former| former.gone(&self.me.name, founded))
+        {
+            return Decision::Refuse(why);
+        }
         let members = founded.members.iter();
         // It may be known as a member that comes back, and have been let in as a new node since.
         let same = members.filter(|member| member.incarnation == self.me.incarnation);
@@ -189,6 +210,7 @@ impl Founding {
         }
         match named(founded, &self.me.name) {
             Some(mine) if !mine.is_new => match come_back(&self.me, mine, founded, &self.heard) {
+                decision if self.former.is_some() => decision,
                 Decision::Wait(why) if !self.comes_back => self.enter_instead(name, why),
                 // It might be let in twice if it asked.
                 Decision::Wait(why) => Decision::Wait(format!(
@@ -196,6 +218,9 @@ impl Founding {
                 )),
                 decision => decision,
             },
+            _ if self.former.is_some() => Decision::Wait(format!(
+                "waits for {name} to learn that this node was a member"
+            )),
             // Or its data directory was emptied before it had taken part.
             _ => self.enter(name, founded),
         }

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::answers::{Knocker, Listening, answer_all};
 use crate::decision::{Decision, waits_for};
 use crate::disk::on_disk;
-use crate::found::{Founding, id_of};
+use crate::found::Founding;
 use crate::identity::{self, Identity};
 use crate::member::Member;
 use crate::name::Name;
@@ -55,7 +55,7 @@ pub(crate) fn introduce(own: &Own, member: &Member, join: &[Name], cores: u16) -
     }
 }
 
-/// Founds a cluster with all nodes that `me.join` names, and returns once this node belongs to it. What is
+/// Founds a cluster with all nodes that `founding` names, and returns once this node belongs to it. What is
 /// on the disk then decides about all later starts.
 ///
 /// # Errors
@@ -64,17 +64,11 @@ pub(crate) async fn found(
     dir: &Path,
     mut member: Member,
     own: &Own,
-    me: Introduction,
+    mut founding: Founding,
     secret: &Secret,
     board: &Board,
 ) -> Result<(Identity, Member), String> {
-    member.name = Some(me.name.clone());
-    let agreed = (!member.voters.is_empty()).then(|| {
-        let agreed = member.founded([0; 16]);
-        let cluster = id_of(&agreed.members);
-        corelog_peers::Founded { cluster, ..agreed }
-    });
-    let mut founding = Founding::new(me, agreed);
+    member.name = Some(founding.about().name.clone());
     let listener = corelog_front::listen(own.listen);
     let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
     let (about, told) = watch::channel(founding.about().clone());
@@ -89,20 +83,14 @@ pub(crate) async fn found(
     let mut asked = BTreeSet::new();
     let mut waiting = Waiting::new(board);
     loop {
-        while let Ok(knocker) = knocks.try_recv() {
-            listening.hear(&knocker, Instant::now());
-            if let Knocker::Named(name) = knocker {
-                founding.called_by(name);
-            }
-        }
+        hear_knocks(&mut knocks, &mut listening, &mut founding);
         for name in founding.names() {
             if asked.insert(name.clone()) {
                 let (secret, heard, called) = (secret.clone(), heard.clone(), called.clone());
                 tasks.spawn(ask_again(name, secret, heard, called));
             }
         }
-        let listens = listening.waits(Instant::now());
-        match founding.decide_unless(listens) {
+        match founding.decide_unless(listening.waits(Instant::now())) {
             Decision::Wait(why) => waiting.say(why),
             Decision::Call { member, why } => {
                 call.send_replace(Some(Call {
@@ -142,6 +130,19 @@ pub(crate) async fn found(
     }
 }
 
+fn hear_knocks(
+    knocks: &mut mpsc::Receiver<Knocker>,
+    listening: &mut Listening,
+    founding: &mut Founding,
+) {
+    while let Ok(knocker) = knocks.try_recv() {
+        listening.hear(&knocker, Instant::now());
+        if let Knocker::Named(name) = knocker {
+            founding.called_by(name);
+        }
+    }
+}
+
 /// Writes down that this directory belongs to a cluster.
 fn settle(dir: &Path, member: Member, cluster: [u8; 16]) -> Result<(Identity, Member), String> {
     let mine = member.me().expect("it is a member itself").replica;
@@ -152,7 +153,7 @@ fn settle(dir: &Path, member: Member, cluster: [u8; 16]) -> Result<(Identity, Me
     identity::found(dir, identity, &member)?;
     let is_learner = member.learners.iter().any(|peer| peer.replica == mine);
     let what = match (member.replaces, is_learner) {
-        (true, _) => "back in the cluster, without the data that this node had",
+        (true, _) => "back in the cluster, without the state that this node had",
         (false, true) => "joined the cluster",
         (false, false) => "founded",
     };

@@ -38,6 +38,7 @@ use crate::memory::Limits;
 use crate::metrics::render;
 use crate::outdated::Outdated;
 use crate::own::{Own, by_default};
+use crate::reclaim::Reclaim;
 use crate::recovery::Recovery;
 use crate::roll::{Clerk, Desk};
 use crate::watch::watch;
@@ -225,6 +226,9 @@ async fn join(
     plan.learners = replicas(&member.learners);
     plan.is_replaced = member.replaces;
     plan.node.incarnation = member.incarnation;
+    if Reclaim::of(&settings.data, identity, &member).await? != Reclaim::NotAsked {
+        plan.outdated.set();
+    }
     if let Some(why) = rival::noted(&settings.data).await {
         tracing::error!("{why}");
         plan.rival = why.into();

@@ -196,11 +196,12 @@ impl Watch<'_> {
                 None
             }
             News::Out => Some(End::Failed(format!(
-                "node {} of cluster {} has another data directory since {} was in use: start it from that \
-                 one, or empty this one, and the other nodes give it their records",
+                "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
+                 the only replica of some partitions. If the other one came from a start without the disk, run \
+                 `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
                 self.identity.node,
                 self.identity.cluster,
-                self.dir.display()
+                dir = self.dir.display()
             ))),
             News::Alone => {
                 if let Some(me) = self.name.clone() {

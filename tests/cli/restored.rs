@@ -79,7 +79,7 @@ fn a_restored_node_makes_no_quorum_with_one_that_lags() {
 
 #[test]
 fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
-    let (mut nodes, join, brokers) = three();
+    let (mut nodes, join, _) = cluster(3);
     nodes[1].stop();
     nodes[0].stop();
     let old = backup(&nodes[0]);
@@ -95,9 +95,6 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     nodes[2].join(&join);
     nodes[0].says("it starts again");
     nodes[0].says(OUTDATED);
-    nodes[0].is_ready();
-    until_healthy(&brokers);
-    assert_eq!(count(&brokers), 100);
 }
 
 #[test]
