@@ -3,6 +3,7 @@
 mod bench;
 mod copy;
 mod failover;
+mod files;
 mod founding;
 mod groups;
 mod health;

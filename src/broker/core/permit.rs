@@ -49,9 +49,9 @@ pub(super) fn alone<R: Runtime>(shard: &mut Shard<R>) -> Option<Permit> {
     is_own_quorum.then(|| shard.rounds.permit_alone(&shard.site))
 }
 
-/// The start has replayed all metadata.
+/// The start has replayed all metadata, and recorded what was edited in this node's file.
 fn is_current<R: Runtime>(shard: &Shard<R>) -> bool {
-    shard.boot.is_complete()
+    shard.boot.is_complete() && shard.image.knows_own_file()
 }
 
 /// Gets a permit in the background, and lets these replicas delete. Called by the clock. A replica that gets no permit

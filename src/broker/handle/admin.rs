@@ -5,6 +5,7 @@ use std::time::Duration;
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_rt::Runtime;
 
+use super::file;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
 use crate::core::{controller, wait_for_permit};
@@ -16,8 +17,20 @@ const IDS_WAIT_MAX: Duration = Duration::from_secs(10);
 impl<R: Runtime> Broker<R> {
     /// Asks the metadata's leader, whichever node has it, and waits at most `limit` until the change
     /// is committed and served by every core of this node. After a timeout it may still happen.
+    ///
+    /// A node that registers itself also reports what its configuration file says.
     pub async fn admin(&self, request: AdminRequest, limit: Duration) -> Result<AdminReply> {
-        controller::admin(&self.0, request, limit).await
+        let own = match &request {
+            AdminRequest::RegisterNode { node, .. } if node.id == self.0.node => {
+                Some(node.incarnation)
+            }
+            _ => None,
+        };
+        let reply = controller::admin(&self.0, request, limit).await?;
+        if let Some(incarnation) = own {
+            file::report(&self.0, incarnation).await;
+        }
+        Ok(reply)
     }
 
     /// The metadata's replicas, as their leader sees them.

@@ -4,6 +4,7 @@ mod admin;
 mod broker;
 mod coordinate;
 mod fetch;
+mod file;
 mod health;
 mod leaderless;
 mod produce;
