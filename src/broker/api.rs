@@ -228,6 +228,28 @@ pub struct CopyLeft {
     pub(crate) roster: Roster,
 }
 
+/// What a replica is asked before records are given up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Inspection {
+    State,
+    /// The same, and it reads all of its segments, unless it has done so lately.
+    Read,
+    /// The same, and whether it has all that a log has which ends there.
+    Holds(corelog_log::LogEnd),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Inspected {
+    /// Its votes count, and no leader contradicts it.
+    pub(crate) has_state: bool,
+    /// As far as it knows.
+    pub(crate) is_corrupt: bool,
+    /// It has read all of its segments.
+    pub(crate) is_read: bool,
+    /// It lacks nothing, knows of no corruption, and has committed what it was asked for.
+    pub(crate) holds: bool,
+}
+
 /// The end of a transaction in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MarkerPart {

@@ -32,6 +32,8 @@ pub(crate) enum Job {
     Ids(IdsJob),
     /// Damaged records of a partition that other nodes have too.
     Mend(GroupId),
+    /// A replica is read whole.
+    Read(GroupId),
 }
 
 /// A batch waits until this node knows all producer ids that were given out.

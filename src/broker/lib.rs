@@ -20,6 +20,7 @@ mod job;
 mod message;
 mod metadata;
 mod numbered;
+mod reads;
 mod recover;
 mod remote;
 mod replica;

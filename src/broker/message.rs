@@ -12,8 +12,8 @@ use corelog_consensus::PeerMessage;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{
-    Acks, CopyLeft, EpochFound, Fetched, Isolation, Leadership, OffsetFound, OffsetQuery,
-    PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
+    Acks, CopyLeft, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, OffsetFound,
+    OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
 };
 use crate::findings::Summary;
 use crate::items::{
@@ -125,6 +125,7 @@ pub(crate) enum Request {
     Follow(LogIndex, Monotonic),
     Coordinate(CoordinateVisit),
     Remains(GroupId),
+    Inspect(GroupId, Inspection),
     /// Only from another broker.
     History(GroupId, HistoryPart),
 }
@@ -155,6 +156,7 @@ impl Request {
                 query: OffsetQuery::Latest,
             }]),
             Question::Remains(group) => Request::Remains(group),
+            Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
             Question::History(group, part) => Request::History(group, part),
         }
     }
@@ -184,6 +186,7 @@ pub(crate) enum Reply {
     Coordinating,
     Coordinated(corelog_coordinator::Result<corelog_coordinator::Reply>),
     Remains(Result<Option<CopyLeft>>),
+    Inspected(Option<Inspected>),
     /// For another broker.
     History(Result<HistoryPiece>),
 }

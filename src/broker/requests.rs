@@ -7,7 +7,8 @@ use corelog_coordinator::{Producer, Request as Asked, groups};
 use corelog_partition::Origin;
 use corelog_rt::Runtime;
 
-use crate::api::{Acks, CopyLeft, PartitionSize};
+use crate::api::{Acks, CopyLeft, Inspected, Inspection, PartitionSize};
+use crate::condition::Condition;
 use crate::effects::Effects;
 use crate::health::summaries;
 use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
@@ -15,6 +16,7 @@ use crate::job::{FetchJob, HistoryJob, Job, OffsetsJob, Part, Sought};
 use crate::message::{
     CoordinateVisit, FetchReply, FetchVisit, ProduceVisit, Reply, ReplyTo, Request,
 };
+use crate::reads::Read;
 use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
 use crate::shard::Shard;
 use crate::visits::ItemId;
@@ -68,6 +70,7 @@ pub(crate) fn handle<R: Runtime>(
         Request::Findings => Reply::Findings(summaries(shard)),
         Request::Quorum => Reply::Quorum(shard.quorum()),
         Request::Remains(group) => Reply::Remains(remains(shard, group)),
+        Request::Inspect(group, asked) => Reply::Inspected(inspect(shard, group, asked, fx)),
     };
     fx.reply(to, reply);
 }
@@ -326,6 +329,46 @@ fn copy_left<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<CopyLeft> {
         offsets: log.start..log.end,
         is_whole: !shard.conditions.of(id).is_recovering() && !shard.consensus.is_contradicted(id),
         roster: shard.consensus.roster(id)?.clone(),
+    })
+}
+
+/// None while this node starts, and if the group is another core's.
+fn inspect<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    inspection: Inspection,
+    fx: &mut Effects,
+) -> Option<Inspected> {
+    if !shard.boot.is_complete() || !shard.site.owns(id) {
+        return None;
+    }
+    let is_here = shard.consensus.roster(id).is_some();
+    let read = shard.reads.of(id, shard.site.rt.now());
+    if inspection == Inspection::Read && is_here && read.is_none() {
+        shard.reads.begin(id);
+        fx.jobs.push(Job::Read(id));
+    }
+    let condition = shard.conditions.of(id);
+    let has_state = is_here && !condition.has_lost_state() && !shard.consensus.is_contradicted(id);
+    let is_unsound = matches!(
+        read,
+        Some(Read::Done {
+            is_sound: false,
+            ..
+        })
+    );
+    let stays_corrupt = shard.replicas.get(&id).is_some_and(|replica| {
+        let start = replica.partition().log_start();
+        replica.upkeep.corrupt_above(start).is_some()
+    });
+    let is_corrupt = is_unsound || stays_corrupt || shard.damaged.contains_key(&id);
+    let is_sound = has_state && !is_corrupt && condition == Condition::Serving;
+    let log = &shard.site.log;
+    Some(Inspected {
+        has_state,
+        is_corrupt,
+        is_read: matches!(read, Some(Read::Done { .. })),
+        holds: matches!(inspection, Inspection::Holds(end) if is_sound && log.has_committed(id, end)),
     })
 }
 

@@ -24,6 +24,7 @@ use crate::findings::Findings;
 use crate::job::{FlushJob, Flushed, Job, LoadJob};
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
 use crate::metadata::{Boot, Controller, Deleted, ProducerIds, not_controller};
+use crate::reads::Reads;
 use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Rounds};
 use crate::site::Site;
 use crate::visits::Visits;
@@ -59,6 +60,7 @@ pub(crate) struct Shard<R: Runtime> {
     pub(crate) spreading: BTreeSet<GroupId>,
     pub(crate) consensus: Consensus,
     pub(crate) conditions: Conditions,
+    pub(crate) reads: Reads,
     /// Damaged offsets that are being fetched from other copies.
     pub(crate) damaged: BTreeMap<GroupId, Vec<Range<Offset>>>,
     /// When consensus wants to be asked again, if nothing happens before.
@@ -91,6 +93,7 @@ impl<R: Runtime> Shard<R> {
             blocked: VecDeque::new(),
             spreading: BTreeSet::new(),
             conditions: Conditions::default(),
+            reads: Reads::default(),
             damaged: BTreeMap::new(),
             flush_due: None,
             inputs: Vec::new(),

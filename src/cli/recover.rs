@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use corelog_client::{ClusterHealth, LostMajority};
+use corelog_client::{Client, ClusterHealth, LostMajority};
 use serde_json::json;
 
 use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
 
-/// Show the partitions that have lost the majority of their copies for good, and let them go on with what is left.
+/// The kind of problem by which brokers say that the metadata has no quorum.
+const QUORUM_LOST: &str = "controller_quorum_lost";
+
+/// Show the partitions that have lost the quorum of their replicas, and let them go on with what is left.
 #[derive(Args)]
 pub(super) struct Recover {
-    /// All nodes that are lost for good, by their ids. Each partition without a majority then goes on with the copy
-    /// that has most. Records that only the lost nodes have are lost.
+    /// The nodes whose records are given up, by their ids: all that can't be reached, and those that the listing names
+    /// because their replicas are corrupt or have lost their state. Each partition without a quorum then goes on with
+    /// the sound replica that has most, or empty if there is none.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<i32>,
     #[command(flatten)]
@@ -23,10 +27,14 @@ impl Recover {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let health = client.health().await?;
-        if !self.lost.is_empty() {
-            judge(&self.lost, &health).map_err(Failure::refused)?;
-        }
         let left = client.lost_majorities().await?;
+        let no_quorum = health.problems.iter().find(|one| one.kind == QUORUM_LOST);
+        if !self.lost.is_empty() {
+            if let Some(problem) = no_quorum {
+                return Err(Failure::refused(problem.message.clone()));
+            }
+            judge(&self.lost, &health, &left).map_err(Failure::refused)?;
+        }
         if self.common.is_json() {
             let left = left.iter().map(|one| {
                 json!({
@@ -36,25 +44,29 @@ impl Recover {
                 })
             });
             print_json(&json!(left.collect::<Vec<_>>()))?;
+        } else if let Some(problem) = no_quorum {
+            print(&format!("{}\n{}\n", lines(&left), problem.message))?;
         } else {
             print(&tell(&left, &self.lost, &health))?;
         }
-        if self.lost.is_empty() {
-            return Ok(());
+        match self.lost.is_empty() {
+            true => Ok(()),
+            false => self.give_up(&client, &left).await,
         }
+    }
+
+    async fn give_up(&self, client: &Client, left: &[LostMajority]) -> Result<(), Failure> {
         // The others get their leaders by themselves.
-        let lost = unreachable(&health);
-        let given_up = left.iter().filter(|one| Need::of(one, &lost) != Need::Time);
+        let given_up = left.iter().filter(|one| Need::of(one) != Need::Time);
         let given_up: Vec<&LostMajority> = given_up.collect();
         let mut failed = Vec::new();
         for one in &given_up {
             // That may take long, and what nobody has named is not given up.
-            if let Err(why) = judge(&self.lost, &client.health().await?) {
+            if let Err(why) = judge(&self.lost, &client.health().await?, left) {
                 failed.push(why);
                 break;
             }
-            let elected = client.elect_unclean(&one.partition).await;
-            failed.extend(elected.err().map(|error| error.to_string()));
+            failed.extend(self.go_on(client, one).await.err());
         }
         if !failed.is_empty() {
             return Err(Failure {
@@ -71,6 +83,38 @@ impl Recover {
             ),
         }
     }
+
+    async fn go_on(&self, client: &Client, one: &LostMajority) -> Result<(), String> {
+        let partition = &one.partition;
+        if let Some(node) = missed(one).find(|node| !self.lost.contains(node)) {
+            let all: BTreeSet<i32> = missed(one).chain(self.lost.iter().copied()).collect();
+            return Err(format!(
+                "{partition} stays as it is: the replica on node {node} is corrupt or has lost its state, and may have \
+                 records that no other has. To go on without them, say --lost {}",
+                list(all)
+            ));
+        }
+        loop {
+            let done = match Need::of(one) {
+                Need::Replica => client.start_empty(partition).await,
+                _ => client.elect_unclean(partition).await,
+            };
+            match done.map_err(|error| error.to_string()) {
+                // The broker has waited, and a large replica takes longer than one request may.
+                Err(why) if why.contains("still reads its replica") => {}
+                done => return done,
+            }
+        }
+    }
+}
+
+/// The nodes whose records a partition would give up. Brokers say it in words only.
+fn missed(one: &LostMajority) -> impl Iterator<Item = i32> {
+    let nodes = one
+        .left
+        .split_once("; lost: ")
+        .map_or("", |(_, nodes)| nodes);
+    nodes.split(", ").filter_map(|node| node.parse().ok())
 }
 
 fn unreachable(health: &ClusterHealth) -> BTreeSet<i32> {
@@ -83,8 +127,9 @@ fn list(nodes: impl IntoIterator<Item = i32>) -> String {
     nodes.join(",")
 }
 
-/// Nobody gives up anything by mistake: each node that can't be reached is named, and no other one.
-fn judge(lost: &[i32], health: &ClusterHealth) -> Result<(), String> {
+/// Nobody gives up anything by mistake: each node that can't be reached is named, and no other one but
+/// those that a partition misses.
+fn judge(lost: &[i32], health: &ClusterHealth, left: &[LostMajority]) -> Result<(), String> {
     let unreachable = unreachable(health);
     for node in lost {
         if health.nodes.iter().all(|known| known.node.0 != *node) {
@@ -96,7 +141,7 @@ fn judge(lost: &[i32], health: &ClusterHealth) -> Result<(), String> {
                 }
             ));
         }
-        if !unreachable.contains(node) {
+        if !unreachable.contains(node) && !left.iter().flat_map(missed).any(|one| one == *node) {
             return Err(format!("node {node} can be reached: it is not lost"));
         }
     }
@@ -114,16 +159,20 @@ fn tell(left: &[LostMajority], lost: &[i32], health: &ClusterHealth) -> String {
     if left.is_empty() {
         return "all partitions have a leader\n".to_owned();
     }
-    let lines = left.iter().map(|one| {
-        let (topic, index) = (&one.partition.topic, one.partition.partition);
-        format!("{topic}:{index}  {}\n", one.left)
-    });
-    let mut said: String = lines.collect();
+    let mut said = lines(left);
     if lost.is_empty() {
         said += "\n";
         said += &advice(left, &unreachable(health));
     }
     said
+}
+
+fn lines(left: &[LostMajority]) -> String {
+    let lines = left.iter().map(|one| {
+        let (topic, index) = (&one.partition.topic, one.partition.partition);
+        format!("{topic}:{index}  {}\n", one.left)
+    });
+    lines.collect()
 }
 
 /// What a partition without a leader needs.
@@ -133,59 +182,54 @@ enum Need {
     Time,
     /// A node is there that doesn't say what it has.
     Answer,
-    /// A copy that can't be reached, or that somebody gives those up.
+    /// Replicas that are lost, or that somebody gives those up.
     Nodes,
-    /// No copy is left that could be used.
-    Copy,
+    /// The same, and no replica is left that could be used.
+    Replica,
 }
 
 impl Need {
-    /// Brokers say it in words only.
-    fn of(one: &LostMajority, unreachable: &BTreeSet<i32>) -> Self {
-        if one.left.starts_with("no copy is left") {
-            return Self::Copy;
-        }
-        if one.left.contains("doesn't say what it has") {
-            return Self::Answer;
-        }
-        let missed = one.left.split_once("; lost: ").map(|(_, nodes)| nodes);
-        let mut missed = missed.unwrap_or_default().split(", ");
-        // Of nodes that are there, damaged copies get their records again from the others.
-        let is_away = |node: &str| node.parse().is_ok_and(|node| unreachable.contains(&node));
-        match missed.any(is_away) {
-            true => Self::Nodes,
-            false => Self::Time,
+    fn of(one: &LostMajority) -> Self {
+        match &one.left {
+            left if left.starts_with("no copy is left") => Self::Replica,
+            left if left.contains("doesn't say what it has") => Self::Answer,
+            left if left.contains("; lost: ") => Self::Nodes,
+            _ => Self::Time,
         }
     }
 }
 
 /// How these partitions get their leaders back.
 fn advice(left: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
-    let needs = |need| left.iter().any(|one| Need::of(one, unreachable) == need);
+    let needs = |need| left.iter().any(|one| Need::of(one) == need);
+    if !needs(Need::Nodes) && !needs(Need::Replica) {
+        return "Nothing has to be given up: look again in a few seconds.\n".to_owned();
+    }
+    let mut lost: BTreeSet<i32> = left.iter().flat_map(missed).collect();
     let mut advice = String::new();
-    if needs(Need::Nodes) {
+    let there: Vec<i32> = lost.difference(unreachable).copied().collect();
+    if !there.is_empty() {
         advice += &format!(
-            "If these nodes come back, nothing is lost. If they are lost for good, let the partitions go on with \
-             what is left: --lost {}\n",
-            list(unreachable.iter().copied())
+            "Replicas on these nodes are corrupt or have lost their state: {}. What they still have stays on their disks, \
+             for 'corelog log salvage'.\n",
+            list(there)
         );
     }
-    if needs(Need::Copy) {
-        advice += match unreachable.is_empty() {
-            true => {
-                "Where no copy is left, all are damaged. Stop a node that has one, let 'corelog log salvage' take out what \
-                 is sound, and delete the topic.\n"
-            }
-            false => {
-                "Where no copy is left, a node that can't be reached has the only one: start it. If it is lost for good, \
-                 delete the topic.\n"
-            }
-        };
+    lost.extend(unreachable);
+    if lost.is_empty() {
+        return "Members were changing: 'kafka-leader-election.sh --election-type unclean' lets these partitions go on \
+                with the replica that has most.\n"
+            .to_owned();
     }
-    if advice.is_empty() {
-        advice += "Nothing has to be given up: look again in a few seconds.\n";
-    }
+    let back = match unreachable.is_empty() {
+        true => "If the disk that these nodes had before exists, start them on it. If it is",
+        false => "If these nodes come back, nothing is lost. If they are",
+    };
     advice
+        + &format!(
+            "{back} lost for good, let the partitions go on with what is left: --lost {}\n",
+            list(lost)
+        )
 }
 
 #[cfg(test)]
@@ -213,12 +257,14 @@ mod tests {
 
     #[test]
     fn each_lost_node_is_named_and_no_other_one() {
-        let check = |said: &[i32], expected: &str| match judge(said, &health(&[2, 3])) {
+        let left = [lost("node 1 has offsets 0 to 9; lost: 2, 4")];
+        let check = |said: &[i32], expected: &str| match judge(said, &health(&[2, 3]), &left) {
             Ok(()) => assert_eq!("", expected),
             Err(why) => assert!(!expected.is_empty() && why.contains(expected), "{why}"),
         };
         check(&[2, 3], "");
         check(&[3, 2], "");
+        check(&[2, 3, 4], "");
         check(&[2], "say --lost 2,3");
         check(&[1, 2, 3], "node 1 can be reached");
         check(
@@ -247,16 +293,15 @@ mod tests {
         let silent =
             "node 2 is there, but doesn't say what it has: ask again soon. If it is lost, stop it";
         let two = "node 1 has offsets 0 to 9; lost: 2, 3";
-        let none = "no copy is left: nodes 2, 3 can't be reached, or theirs are damaged";
+        let none = "no copy is left, so it would start empty; lost: 2, 3";
         check(&[soon, silent], &[], &["look again"]);
         check(&[soon], &[4], &["look again"]);
         check(&[two], &[2, 3, 4], &["--lost 2,3,4"]);
         // The copy of node 2 is damaged.
-        check(&[soon, two], &[3], &["--lost 3"]);
-        check(&[two], &[], &["look again"]);
-        check(&[none], &[], &["corelog log salvage"]);
-        check(&[none], &[3], &["start it"]);
-        check(&[none, two], &[2, 3], &["--lost 2,3", "start it"]);
+        check(&[soon, two], &[3], &["their state: 2.", "--lost 2,3"]);
+        check(&[two], &[], &["their state: 2,3.", "--lost 2,3"]);
+        check(&[none], &[], &["corelog log salvage", "--lost 2,3"]);
+        check(&[none, two], &[2, 3], &["--lost 2,3"]);
     }
 
     #[test]

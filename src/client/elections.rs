@@ -12,6 +12,7 @@ use crate::{Client, Error, TopicPartition};
 const UNCLEAN: i8 = 1;
 /// corelog's own. Others refuse it.
 const LOOKS: i8 = 100;
+const EMPTY: i8 = 101;
 
 /// A partition without a leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,12 +54,24 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be asked, or refuses: enough copies are there, or none.
     pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<(), Error> {
+        self.elect(partition, UNCLEAN).await
+    }
+
+    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, is not corelog's, or refuses because a replica is left.
+    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<(), Error> {
+        self.elect(partition, EMPTY).await
+    }
+
+    async fn elect(&self, partition: &TopicPartition, election_type: i8) -> Result<(), Error> {
         let asked = ElectLeadersTopicPartitions {
             topic: &partition.topic,
             partitions: vec![partition.partition.0].into(),
         };
         let request = ElectLeadersRequest {
-            election_type: UNCLEAN,
+            election_type,
             topic_partitions: Some(vec![asked].into()),
             timeout_ms: milliseconds(self.options().request_timeout),
         };

@@ -289,6 +289,7 @@ impl Engine {
                 }
             }
             MsgRequestVote | MsgRequestPreVote => {
+                self.memory.waive_log(&mut message.raft);
                 self.see(message.raft);
                 self.answered_candidate(now, from);
                 // Somebody hears no leader.

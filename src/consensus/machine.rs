@@ -10,6 +10,7 @@ use corelog_base::{
 
 use crate::api::{Forgot, In, Limits, Out, Restored, Spec, Standing};
 use crate::engine::Engine;
+use crate::memory::say_forgotten;
 use crate::roster::Roster;
 
 /// The groups of one core.
@@ -494,14 +495,4 @@ impl Consensus {
             self.touched.push(slot);
         }
     }
-}
-
-fn say_forgotten(group: GroupId, forgot: Forgot, out: &mut Vec<Out>) {
-    let why = match forgot {
-        Forgot::Nothing => return,
-        Forgot::Records => "it stopped before its last records were flushed",
-        Forgot::Votes | Forgot::Everything => "it has lost what it wrote",
-    };
-    let why = why.to_owned();
-    out.push(Out::Forgotten { group, forgot, why });
 }

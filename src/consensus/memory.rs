@@ -31,7 +31,7 @@
 //! A replica whose log is damaged, or that has none any more, gets a new one first: see `begin.rs`.
 
 use bytes::Bytes;
-use corelog_base::LogIndex;
+use corelog_base::{GroupId, LogIndex};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
@@ -106,6 +106,14 @@ impl Memory {
         raft.set_msg_type(MessageType::MsgHeartbeat);
         raft.entries.clear();
         (raft.commit, raft.commit_term) = (0, 0);
+    }
+
+    /// A replica that has lost its state can't lead, so its log must not keep another one from it. The candidate
+    /// counts this vote only where replicas with their state vouch for its log.
+    pub(crate) fn waive_log(&self, request: &mut Message) {
+        if self.forgot.is_state() {
+            (request.log_term, request.index) = (u64::MAX, u64::MAX);
+        }
     }
 
     /// An answer to a leader is about to leave. True if by it, this replica holds again all that
@@ -317,6 +325,17 @@ impl Engine {
             false => Vec::new(),
         }
     }
+}
+
+/// What a replica has forgotten when it starts.
+pub(crate) fn say_forgotten(group: GroupId, forgot: Forgot, out: &mut Vec<Out>) {
+    let why = match forgot {
+        Forgot::Nothing => return,
+        Forgot::Records => "it stopped before its last records were flushed",
+        Forgot::Votes | Forgot::Everything => "it has lost what it wrote",
+    };
+    let why = why.to_owned();
+    out.push(Out::Forgotten { group, forgot, why });
 }
 
 fn round_of(context: &[u8]) -> Option<u64> {

@@ -228,19 +228,9 @@ impl World {
             "unstuck" => self.stuck.retain(|stuck| *stuck != at),
             "kill" => self.nodes[at].up = false,
             "survive" => self.survive(at, number(2)),
-            // Its disk is another one.
-            "replace" => self.replace(at),
-            // Its next start finds a sound log, and knows that its state is lost.
-            "lost" => self.nodes[at].disk.forgot = Forgot::Votes,
-            // It has lost its disk, and nobody knows.
-            "wipe" => self.nodes[at].disk = Default::default(),
             // The log of this member begins at its last entry.
             "shorten" => self.shorten(at),
-            "forgets" => {
-                self.nodes[at].disk.lose(number(2));
-                self.nodes[at].disk.forgot = Forgot::Records;
-            }
-            "loses" => self.nodes[at].disk.lose(number(2)),
+            "replace" | "lost" | "wipe" | "forgets" | "loses" => self.harm(words[0], at, number(2)),
             // Nothing can make the log of this member whole.
             "damaged" => self.forget(at),
             "campaign" => self.step(at, vec![In::Campaign { group }]),
@@ -260,6 +250,24 @@ impl World {
             // Who follows this leader for sure.
             "followed" => self.followed(at),
             other => panic!("no command: {other}"),
+        }
+    }
+
+    /// Something happens to the disk of a node that doesn't run.
+    fn harm(&mut self, what: &str, at: usize, count: u64) {
+        match what {
+            // Its disk is another one.
+            "replace" => self.replace(at),
+            // Its next start finds a sound log, and knows that its state is lost.
+            "lost" => self.nodes[at].disk.forgot = Forgot::Votes,
+            // It has lost its disk, and nobody knows.
+            "wipe" => self.nodes[at].disk = Default::default(),
+            "forgets" => {
+                self.nodes[at].disk.lose(count);
+                self.nodes[at].disk.forgot = Forgot::Records;
+            }
+            "loses" => self.nodes[at].disk.lose(count),
+            other => panic!("no harm: {other}"),
         }
     }
 

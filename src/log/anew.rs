@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, HardState, LogIndex, LogStart, Offset, TimestampMs};
+use corelog_base::{GroupId, HardState, LogIndex, LogStart, Offset, TimestampMs, TopicId};
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, oneshot};
 
@@ -17,6 +17,7 @@ use crate::core::Core;
 use crate::former::former;
 use crate::group::{Group, Journaled, SegmentMeta, Segments, folder, map_path, segment_path};
 use crate::journal::Item;
+use crate::kept::set_aside;
 use crate::map::SegmentMap;
 use crate::open::make_folder;
 use crate::scan_segments::{BESIDE, list};
@@ -252,7 +253,7 @@ impl<R: Runtime> Log<R> {
         let mut map = begin.map(group, now);
         let is_alone = begin.copied.list.is_empty();
         let written = match begin.follows_copied() {
-            true => match self.clear_former(group, &folder).await {
+            true => match self.keep_before(group, &folder, begin.start.offset).await {
                 Ok(()) => self.write_first(&next, &mut map, is_alone).await,
                 failed => failed,
             },
@@ -268,19 +269,22 @@ impl<R: Runtime> Log<R> {
             drop(self.clear(&next).await);
             return Err(error.group(group));
         }
-        let keeps = self.with(|c| {
+        let (topic, fate) = self.with(|c| {
+            let old = c.groups.get(&group);
+            let known = old.map(|old| (old.topic, Fate::of(old, begin.start.offset)));
             c.begin_anew(group, map, begin);
-            c.groups.get(&group).is_some_and(|state| state.is_forgetful)
+            known.unwrap_or((TopicId::ZERO, Fate::Kept))
         });
         let fenced = || Error::new(Kind::Fenced, "begin log anew").group(group);
         if !self.bury(group).await {
             return Err(fenced());
         }
-        if let Err(error) = take_place(&self.rt, &folder, keeps).await {
+        if let Err(error) = take_place(&self.rt, &folder, fate).await {
             self.with(|c| c.fence(format!("begin log anew: {error}")));
             self.wake.events.notify();
             return Err(fenced());
         }
+        self.note_kept(topic);
         let flushed = self.with(|c| c.begun_anew(group));
         self.wake.write.notify();
         let flushed = match flushed {
@@ -288,6 +292,12 @@ impl<R: Runtime> Log<R> {
             None => None,
         };
         flushed.ok_or_else(fenced)
+    }
+
+    /// Makes way for the present log, and saves its records from an offset on that only the journal has.
+    async fn keep_before(&self, group: GroupId, folder: &Path, from: Offset) -> Result<(), Error> {
+        self.clear_former(group, folder).await?;
+        self.keep_unsettled(group, folder, from).await
     }
 
     /// Removes what was written for a log that did not begin.
@@ -325,18 +335,46 @@ pub(crate) fn beside(folder: &Path) -> PathBuf {
     name.into()
 }
 
-/// What lies beside a folder replaces it, durably. `keeps`: other replicas may need what it has.
-async fn take_place<R: Runtime>(rt: &R, folder: &Path, keeps: bool) -> Result<(), Error> {
+/// What becomes of a log that another one replaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    /// All of it lies below the new log's start.
+    Deleted,
+    /// Other replicas may need it for their repair: see `former.rs`.
+    Former,
+    Kept,
+}
+
+impl Fate {
+    fn of(old: &Group, start: Offset) -> Self {
+        match old.damage.is_empty() && old.last().next_offset <= start {
+            true => Self::Deleted,
+            false => Self::unless_deleted(old.is_forgetful),
+        }
+    }
+
+    fn unless_deleted(is_forgetful: bool) -> Self {
+        if is_forgetful {
+            Self::Former
+        } else {
+            Self::Kept
+        }
+    }
+}
+
+/// What lies beside a folder replaces it, durably.
+async fn take_place<R: Runtime>(rt: &R, folder: &Path, fate: Fate) -> Result<(), Error> {
     let before = former(folder);
     // After several begins, the first log has the most: those that followed were not whole.
-    let is_first = keeps && list(rt, &before).await?.is_empty();
-    match is_first && !list(rt, folder).await?.is_empty() {
-        true => {
-            let renamed = rt.rename(folder, &before).await;
-            renamed.map_err(|e| Error::io("put partition folder aside", folder, e))?;
-            flush_name(rt, folder).await?;
-        }
-        false => remove_folder(rt, folder).await?,
+    let is_first = fate == Fate::Former && list(rt, &before).await?.is_empty();
+    if is_first && !list(rt, folder).await?.is_empty() {
+        let renamed = rt.rename(folder, &before).await;
+        renamed.map_err(|e| Error::io("put partition folder aside", folder, e))?;
+        flush_name(rt, folder).await?;
+    } else if fate == Fate::Deleted {
+        remove_folder(rt, folder).await?;
+    } else {
+        set_aside(rt, folder, folder).await?;
     }
     let renamed = rt.rename(&beside(folder), folder).await;
     renamed.map_err(|e| Error::io("rename partition folder", folder, e))?;
@@ -351,7 +389,7 @@ pub(crate) async fn take_place_again<R: Runtime>(
 ) -> Result<(), Error> {
     match list(rt, &beside(folder)).await?.is_empty() {
         true => flush_name(rt, folder).await,
-        false => take_place(rt, folder, keeps).await,
+        false => take_place(rt, folder, Fate::unless_deleted(keeps)).await,
     }
 }
 

@@ -62,6 +62,8 @@ pub(crate) struct Core<F> {
     pub cache: Cache<F>,
     pub compaction: Queue,
     pub walked: Walked,
+    /// Topics of which a log was set aside, until the broker has heard of it.
+    pub kept: std::collections::BTreeSet<corelog_base::TopicId>,
     /// Buffers for segment data, used again.
     pub spare: Vec<AlignedBuf>,
     pub stats: CoreStats,

@@ -1,8 +1,8 @@
 //! The log that a replica had before its present one began anew.
 //!
 //! It may hold records that other replicas have lost, and the present log gets them only from those. So it stays
-//! beside the present one until the replica is whole, or until room is short. Nothing is written to it. See *A log
-//! that begins anew* in the formats.
+//! beside the present one until the replica is whole, or until room is short, and is set aside then (`kept.rs`). Nothing
+//! is written to it. See *A log that begins anew* in the formats.
 //!
 //! What is read here has lost maps, perhaps, and the sums in them. Whoever asks has sums of his own.
 
@@ -12,26 +12,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, Offset, PartitionIndex, TopicId};
+use corelog_base::{GroupId, Offset, PartitionIndex, Term, TopicId};
+use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime, timeout};
 
-use crate::anew::flush_name;
 use crate::codec::{count, index, round_down, round_up};
 use crate::core::Core;
-use crate::group::{Group, folder, segment_path};
+use crate::group::{folder, segment_path};
+use crate::kept::{KeptLog, LogEnd, set_aside};
 use crate::leftovers::generations;
 use crate::map::SegmentMap;
 use crate::mend::Cut;
 use crate::salvage::sound_batch;
 use crate::scan_segments::{list, numbers, read_map};
-use crate::trim::remove_folder;
 use crate::unit::Framing;
 use crate::{Error, Kind, Log};
 
 /// Behind the name of a partition's folder.
 pub(crate) const FORMER: &str = ".old";
-/// The same, once the replica is whole: a former log with records that the present one has never got.
-const KEPT: &str = ".kept";
+/// The same of a log that was set aside.
+pub(crate) const KEPT: &str = ".kept";
 /// Read at once.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Nobody waits longer for a walk through a segment.
@@ -49,44 +49,42 @@ pub(crate) fn former(folder: &Path) -> PathBuf {
     named(folder, FORMER)
 }
 
-/// Where a former log is that may be the only one with some records.
-pub(crate) fn kept(folder: &Path) -> PathBuf {
-    named(folder, KEPT)
-}
-
-fn named(folder: &Path, ending: &str) -> PathBuf {
+pub(crate) fn named(folder: &Path, ending: &str) -> PathBuf {
     let mut name = folder.as_os_str().to_owned();
     name.push(ending);
     name.into()
 }
 
-/// Every earlier log that is still there, also of partitions that have moved to other nodes.
+/// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.
 pub(crate) async fn earlier<R: Runtime>(
     rt: &R,
     dir: &Path,
-) -> Result<Vec<(TopicId, PartitionIndex, PathBuf)>, Error> {
+    only: Option<TopicId>,
+) -> Result<Vec<KeptLog>, Error> {
     let topics = dir.join("topics");
+    let ids = match only {
+        Some(id) => vec![id],
+        None => {
+            let listed = list(rt, &topics).await?;
+            let names = listed.iter().filter_map(|entry| entry.name.to_str());
+            names.filter_map(|name| name.parse().ok()).collect()
+        }
+    };
     let mut found = Vec::new();
-    for topic in list(rt, &topics).await? {
-        let path = topics.join(&topic.name);
-        let Some(id) = topic.name.to_str().and_then(|name| name.parse().ok()) else {
-            continue;
-        };
+    for topic in ids {
+        let path = topics.join(topic.to_string());
         for folder in list(rt, &path).await? {
             let name = folder.name.to_str().unwrap_or_default();
-            let number = name.strip_suffix(FORMER).or(name.strip_suffix(KEPT));
-            if let Some(number) = number.and_then(|number| number.parse().ok()) {
-                found.push((id, PartitionIndex(number), path.join(name)));
-            }
+            let stem = name.strip_suffix(FORMER).or(name.strip_suffix(KEPT));
+            let number = stem.and_then(|stem| stem.split('.').next()?.parse().ok());
+            found.extend(number.map(|number| KeptLog {
+                topic,
+                partition: PartitionIndex(number),
+                path: path.join(name),
+            }));
         }
     }
     Ok(found)
-}
-
-/// Where the present log ends, if others get nothing from the former one any more. None if the replica isn't whole:
-/// then the former log goes for room alone.
-fn end_if_whole(state: &Group) -> Option<Offset> {
-    (!state.is_forgetful).then(|| state.last().next_offset)
 }
 
 impl<F: Clone> Core<F> {
@@ -108,57 +106,20 @@ impl<F: Clone> Core<F> {
 impl<R: Runtime> Log<R> {
     /// What is left of a former log that the group needs no more: the next one takes its place.
     pub(crate) async fn clear_former(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
-        let gone = self.with(|c| {
+        let topic = self.with(|c| {
             let state = c.groups.get(&group);
             let state = state.filter(|state| !state.segments.may_have_former);
-            state.map(end_if_whole)
+            state.map(|state| state.topic)
         });
-        match gone {
-            Some(end) => self.give_up(folder, end).await,
-            None => Ok(()),
-        }
+        let Some(topic) = topic else {
+            return Ok(());
+        };
+        let done = set_aside(&self.rt, &former(folder), folder).await;
+        self.note_kept(topic);
+        done
     }
 
-    /// Removes a former log. If it goes on behind `end`, where the present one ends, the others that had these records
-    /// are lost: it is put aside for good, and people are told.
-    async fn give_up(&self, folder: &Path, end: Option<Offset>) -> Result<(), Error> {
-        let path = former(folder);
-        let has_more = match end {
-            Some(end) => self.goes_behind(&path, end).await?,
-            None => false,
-        };
-        let Some(end) = end.filter(|_| has_more) else {
-            return remove_folder(&self.rt, &path).await;
-        };
-        let kept = kept(folder);
-        let is_first = list(&self.rt, &kept).await?.is_empty();
-        if is_first {
-            let renamed = self.rt.rename(&path, &kept).await;
-            renamed.map_err(|e| Error::io("keep the log before the present one", &path, e))?;
-        }
-        tracing::error!(
-            "offsets from {end} on are only in an earlier log of this partition, {}: `corelog log salvage` takes them out",
-            if is_first { &kept } else { &path }.display()
-        );
-        flush_name(&self.rt, folder).await
-    }
-
-    /// Whether the log in a folder has anything from an offset on.
-    async fn goes_behind(&self, folder: &Path, end: Offset) -> Result<bool, Error> {
-        let files = newest(&list(&self.rt, folder).await?);
-        let Some((base, _)) = files.last_key_value() else {
-            return Ok(false);
-        };
-        if let Ok(Some(map)) = read_map(&self.rt, folder, *base).await {
-            return Ok(map.settled.next_offset > end);
-        }
-        // Its map is what was lost, perhaps: the batches say how far it goes. What cannot be read may be more.
-        let mut cut = Cut::new(0, 1);
-        let read = self.read_unmapped(folder, end, &mut cut).await;
-        Ok(read.is_err() || cut.is_full())
-    }
-
-    /// Removes a former log that the group has forgotten.
+    /// Sets aside a former log that the group has forgotten.
     pub(crate) fn drop_former(&self, group: GroupId) {
         if self.with(|c| c.disk.closing) {
             return;
@@ -172,21 +133,20 @@ impl<R: Runtime> Log<R> {
             // The group may have begun anew once more.
             let found = log.with(|c| {
                 let state = c.groups.get(&group)?;
-                let folder = folder(&c.options.dir, state.topic, state.partition);
-                (!state.segments.may_have_former).then(|| (folder, end_if_whole(state)))
+                Some(folder(&c.options.dir, state.topic, state.partition))
             });
             let removed = match found {
-                Some((folder, end)) => log.give_up(&folder, end).await,
+                Some(folder) => log.clear_former(group, &folder).await,
                 None => Ok(()),
             };
             if let Err(error) = removed {
-                tracing::warn!("remove the log before the present one: {error}");
+                tracing::warn!("set aside the log before the present one: {error}");
             }
             log.release_hold(hold);
         });
     }
 
-    /// Room is short: new records matter more than what others may lack.
+    /// Room is short: former logs go as soon as a quorum has confirmed their records, and repair no others meanwhile.
     pub(crate) fn drop_formers(&self) {
         let dropped = self.with(|c| {
             let groups = c.groups.iter();
@@ -244,6 +204,30 @@ impl<R: Runtime> Log<R> {
         }
         Ok(())
     }
+}
+
+/// The last record of a segment without a map. None if something in it is no batch, or it has none.
+pub(crate) async fn end_of_batches<R: Runtime>(
+    log: &Log<R>,
+    path: &Path,
+) -> Result<Option<LogEnd>, Error> {
+    let failed = |e| Error::io("read segment", path, e);
+    let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
+    let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
+    let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
+    let (mut at, mut end) = (0, None);
+    let header_bytes = count(Framing::Kafka.header_bytes());
+    while let Some(header) = walk.bytes(at, header_bytes).await.map_err(failed)? {
+        let Ok(header) = BatchHeader::parse(&header) else {
+            return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
+        };
+        at += u64::from(header.batch_bytes);
+        end = Some(LogEnd {
+            offset: header.next_offset(),
+            term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
+        });
+    }
+    Ok(end)
 }
 
 /// Of each segment the newest file.

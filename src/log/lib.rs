@@ -29,6 +29,7 @@ mod group;
 mod grow;
 mod journal;
 mod judge;
+mod kept;
 mod leftovers;
 mod log;
 mod map;
@@ -77,6 +78,7 @@ mod written;
 pub use aside::AsideFile;
 pub use copy::{SegmentCopy, SegmentFile};
 pub use error::{Error, Kind, is_full};
+pub use kept::{KeptLog, LogEnd};
 pub use log::Log;
 pub use mend::Hole;
 pub use options::{

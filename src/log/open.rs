@@ -111,6 +111,7 @@ pub(crate) fn core<F: Clone>(
         cache: Cache::new(options.block_cache_bytes_max, options.segment_files_max),
         compaction: Queue::default(),
         walked: Walked::default(),
+        kept: Default::default(),
         spare: Vec::new(),
         stats: CoreStats::default(),
         options,

@@ -17,6 +17,7 @@ use crate::bad_blocks::read_around;
 use crate::codec::{count, index, round_up};
 use crate::former::{earlier, newest};
 use crate::group::{map_path, segment_path};
+use crate::kept::KeptLog;
 use crate::leftovers::{generations, look_at_compacted};
 use crate::map_codec::parse_map;
 use crate::scan::look;
@@ -65,12 +66,17 @@ pub async fn salvage<R: Runtime>(rt: &R, dir: &Path, out: &Path) -> Result<Vec<S
         let known = (&group.entries[..], group.settled.next_offset);
         all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
     }
-    for (topic, partition, from) in earlier(rt, dir).await? {
+    for KeptLog {
+        topic,
+        partition,
+        path: from,
+    } in earlier(rt, dir, None).await?
+    {
         let files = newest(&list(rt, &from).await?);
-        let (Some((first, _)), Some(ending)) = (files.first_key_value(), from.extension()) else {
+        let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
             continue;
         };
-        let name = format!("{topic}-{partition}.{}", ending.display());
+        let name = format!("{topic}-{}", name.display());
         let place = (topic, partition);
         let saved = Saved::new(*first);
         let known = (&[][..], Offset(0));

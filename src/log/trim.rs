@@ -8,7 +8,7 @@ use corelog_rt::Runtime;
 use crate::anew::beside;
 use crate::close::before;
 use crate::core::Core;
-use crate::former::{former, kept};
+use crate::former::former;
 use crate::group::{Group, SegmentMeta, folder, map_path, segment_path};
 use crate::journal::Item;
 use crate::replay::prune_terms;
@@ -349,7 +349,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// After the deletion committed: drops the entries and unlinks the folder. Fine if the group is
+    /// After the deletion committed, or a quorum has confirmed the records: drops the entries and unlinks the folder. Fine if the group is
     /// unknown. Idempotent, and called again at boot for deletions that were cut short.
     ///
     /// # Errors
@@ -361,38 +361,20 @@ impl<R: Runtime> Log<R> {
         partition: PartitionIndex,
     ) -> Result<(), Error> {
         let hold = self.hold(group).await;
-        let removed = self.remove_held(group, topic, partition).await;
-        if removed.is_ok() {
-            self.with(|c| {
-                c.remove(group);
-                c.compaction.forget(group);
-            });
-        }
+        let removed = self.remove_held(&hold, topic, partition).await;
         self.release_hold(hold);
         self.wake.release.notify();
         removed
     }
 
-    /// Removes what may be the only copy of some records: their topic is deleted.
-    ///
-    /// # Errors
-    /// `Io` if the folder cannot be removed.
-    pub async fn remove_kept(
-        &self,
-        topic: TopicId,
-        partition: PartitionIndex,
-    ) -> Result<(), Error> {
-        let folder = self.with(|c| folder(&c.options.dir, topic, partition));
-        remove_folder(&self.rt, &kept(&folder)).await
-    }
-
     /// The last record stays live until the folder is gone for good.
-    async fn remove_held(
+    pub(crate) async fn remove_held(
         &self,
-        group: GroupId,
+        hold: &Hold,
         topic: TopicId,
         partition: PartitionIndex,
     ) -> Result<(), Error> {
+        let group = hold.group();
         if !self.bury(group).await {
             return Err(Error::new(Kind::Fenced, "remove group").group(group));
         }
@@ -403,7 +385,12 @@ impl<R: Runtime> Log<R> {
         // What was to take its place, and what had it before.
         self.clear(&beside(&path)).await?;
         self.clear(&former(&path)).await?;
-        remove_folder(&self.rt, &path).await
+        remove_folder(&self.rt, &path).await?;
+        self.with(|c| {
+            c.remove(group);
+            c.compaction.forget(group);
+        });
+        Ok(())
     }
 
     /// Writes the last record of a group: from now on nothing of it counts. Fine if it is unknown.

@@ -6,7 +6,7 @@ use super::*;
 
 /// Asks until the answer has these words.
 #[track_caller]
-fn until_it_says(brokers: &str, arguments: &[&str], words: &str) -> String {
+pub(super) fn until_it_says(brokers: &str, arguments: &[&str], words: &str) -> String {
     let until = Instant::now() + Duration::from_secs(60);
     loop {
         let (_, out, error) = run(brokers, arguments, "");

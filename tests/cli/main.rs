@@ -10,6 +10,7 @@ mod health;
 mod joining;
 mod kafka_cluster;
 mod lost;
+mod lost_state;
 mod members;
 mod moving;
 mod nearest;

@@ -227,6 +227,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             begun.await.unwrap();
             let count = if is_whole { ENTRIES } else { ENTRIES / 2 };
             write_from(&log, 1, count).await;
+            log.commit(GROUP, LogIndex(count));
             assert!(old.exists());
             if !has_map {
                 for file in fs::read_dir(&old).unwrap() {
@@ -239,6 +240,19 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             log.set_forgetful(GROUP, false);
             while old.exists() {
                 rt.yield_now().await;
+            }
+            let found = log.kept_logs(Some(TOPIC)).await.unwrap().remove(0);
+            let end = log.kept_end(&found).await.unwrap().unwrap();
+            assert_eq!(log.has_committed(GROUP, end), is_whole, "{end:?}");
+            if is_whole {
+                let other = corelog_log::LogEnd {
+                    term: corelog_base::Term(end.term.0 + 1),
+                    ..end
+                };
+                assert!(!log.has_committed(GROUP, other));
+                log.delete_kept(&found, Some((GROUP, other))).await.unwrap();
+                assert!(kept.exists(), "it is not the log that was confirmed");
+                log.delete_kept(&found, Some((GROUP, end))).await.unwrap();
             }
             log.close().await.unwrap();
             assert_eq!(kept.exists(), !is_whole);

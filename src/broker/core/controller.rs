@@ -112,6 +112,17 @@ pub(super) fn look_after<R: Runtime>(here: &Rc<Core<R>>) {
             };
             silence.votes = needed.iter().map(|member| member.node).collect();
         }
+        let is_led = |group| {
+            let leader = shard.leadership(group).leader;
+            leader.is_some_and(|leader| !silence.now.contains(&leader))
+        };
+        if shard.controller.is_some()
+            && shard.leadership(GroupId::METADATA).leader == Some(here.node)
+        {
+            let partitions = shard.image.topics().flat_map(|topic| topic.partitions());
+            let groups = partitions.map(|partition| partition.group);
+            silence.leaderless = groups.filter(|group| !is_led(*group)).collect();
+        }
         if let Some(controller) = &mut shard.controller {
             controller.look_after(now, silence, fx);
         }

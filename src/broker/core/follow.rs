@@ -4,25 +4,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, Member, PartitionIndex, TopicId};
+use corelog_base::{CoreId, GroupId, PartitionIndex, TopicId};
 use corelog_cluster::{Change, Image};
 use corelog_consensus::{Forgot, In, Spec, Wish};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
+use super::removal::{lower, lower_moved};
 use super::rescue;
 use super::survive::survive;
 use crate::Error;
 use crate::api::PartitionKey;
 use crate::condition::{Condition, Event};
 use crate::effects::Effects;
-use crate::job::{Job, RemoveJob};
+use crate::job::Job;
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
     Case, Controller, Placed, Published, Replay, config, create_metadata_log, join, placed, raise,
 };
-use crate::replica::{Assignment, Replica, followed, lead_read_only};
+use crate::replica::lead_read_only;
 use crate::shard::Shard;
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
@@ -94,6 +95,7 @@ pub(super) fn join_with<R: Runtime>(
     fx: &mut Effects,
 ) {
     shard.conditions.note(spec.group, Event::Started(known.1));
+    shard.reads.forget(spec.group);
     join(spec, wish, known, fx);
 }
 
@@ -374,35 +376,6 @@ fn wish<R: Runtime>(
     }
 }
 
-/// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
-/// one.
-fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
-    let Assignment { key, me, .. } = replica.assigned;
-    let topic = shard.image.topic(key.topic);
-    let partition = topic.and_then(|topic| topic.partition(key.partition));
-    let is_it = |member: &Member| member.node == shard.site.node && member.id == me;
-    // One that goes on alone may not know yet that it has another id.
-    partition.is_some_and(|p| p.replicas.iter().chain(p.members()).any(is_it))
-}
-
-/// Partitions of these groups may have moved to other nodes.
-fn lower_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>, fx: &mut Effects) {
-    for group in groups {
-        let replica = shard.replicas.get(&group);
-        let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
-            continue;
-        };
-        let (key, before) = (replica.assigned.key, followed(replica));
-        let known = shard.leadership(group);
-        if before.epoch == known.epoch && before.leader != Some(shard.site.node) {
-            shard.leaders.insert(group, before);
-            fx.leaders.push((group, before));
-        }
-        let elsewhere = shard.leadership(group).not_leader(shard.site.node);
-        lower(shard, group, key, &elsewhere, fx);
-    }
-}
-
 /// Brings up a replica with what its log has, and what it has forgotten. False if it leads at once, because
 /// nobody else can.
 pub(super) fn bring_up<R: Runtime>(
@@ -438,25 +411,6 @@ pub(super) fn bring_up<R: Runtime>(
     let wish = rescue::wish_for(shard, placed, placed.me.id);
     join_with(shard, placed.spec(), wish, (found, forgot), fx);
     true
-}
-
-/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go.
-fn lower<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    key: PartitionKey,
-    gone: &Error,
-    fx: &mut Effects,
-) {
-    let here = shard.with(id, fx, |replica, cx| replica.turn_away(gone, cx));
-    if here.is_none() && shard.boot.take_stashed(id).is_none() {
-        return;
-    }
-    shard.replicas.remove(&id);
-    shard.conditions.note(id, Event::Left);
-    fx.inputs.push(In::Remove { group: id });
-    fx.jobs.push(Job::Remove(RemoveJob { group: id, key }));
-    shard.raised(id, fx);
 }
 
 /// The files of a partition are gone. It may have come back meanwhile, as a new replica.

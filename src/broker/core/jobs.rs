@@ -7,11 +7,10 @@ use corelog_base::{GroupId, Offset};
 use corelog_rt::{Runtime, timeout};
 
 use super::controller::catch_up_metadata;
-use super::follow::left;
-use super::{Core, aside, begin, feed, history, load, markers, mend, peers, rescue};
+use super::{Core, aside, begin, feed, history, inspect, kept, load, markers, mend, peers, rescue};
 use crate::api::{Fetched, Isolation, OffsetFound};
 use crate::items::FetchItem;
-use crate::job::{FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, RemoveJob, Sought};
+use crate::job::{FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, Sought};
 use crate::message::{FetchReply, Reply};
 use crate::replica::{Share, heard_of_ids};
 use crate::requests;
@@ -25,8 +24,6 @@ pub(crate) const DISK_TURNS: u64 = 32;
 pub(crate) const COPY_TURNS: u64 = 16;
 /// How long the disk may take if other nodes may lead soon.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
-/// After a partition's files could not be removed.
-const REMOVE_AGAIN: Duration = Duration::from_secs(1);
 
 /// Runs a job as a task of this core, inside the gate, so that shutdown waits for it.
 pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
@@ -38,7 +35,8 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
         match job {
             Job::Fetch(job) => fetch(&task, job).await,
             Job::Offsets(job) => offsets(&task, job).await,
-            Job::Remove(job) => remove(&task, job).await,
+            Job::Remove(job) => kept::remove(&task, job).await,
+            Job::Read(group) => inspect::read(&task, group).await,
             Job::Catchup(job) => feed::run(&task, job).await,
             Job::Load(job) => load::run(&task, job).await,
             Job::Mark(job) => markers::run(&task, job).await,
@@ -199,34 +197,6 @@ fn read_failed<R: Runtime>(
         Ok(reader) => reader.failed(from, error),
         Err(gone) => gone,
     }
-}
-
-/// Unlinks a deleted group's files. Until they are gone, its partition can't come back to this node.
-async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
-    let RemoveJob { group, key } = job;
-    let mut told = String::new();
-    while let Err(error) = here.log.remove_group(group, key.topic, key.partition).await {
-        let why = error.to_string();
-        if why != told {
-            tracing::warn!(group = group.0, "remove a deleted partition's files: {why}");
-            told = why;
-        }
-        // The next start does it.
-        if here.stopping() {
-            return;
-        }
-        here.rt.sleep(REMOVE_AGAIN).await;
-    }
-    let is_deleted = here
-        .shard
-        .with(|shard| shard.image.topic(key.topic).is_none());
-    if is_deleted && let Err(error) = here.log.remove_kept(key.topic, key.partition).await {
-        tracing::warn!(
-            group = group.0,
-            "remove an earlier log of a deleted partition: {error}"
-        );
-    }
-    here.run(|shard, fx| left(shard, group, key, fx));
 }
 
 async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {

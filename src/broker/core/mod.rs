@@ -15,7 +15,9 @@ mod feed;
 mod follow;
 pub(crate) mod health;
 mod history;
+pub(crate) mod inspect;
 mod jobs;
+mod kept;
 pub(crate) mod layout;
 mod leaders;
 mod leave;
@@ -27,6 +29,7 @@ mod pace;
 pub(crate) mod peers;
 mod pending;
 mod permit;
+mod removal;
 #[cfg(test)]
 mod replaced_test;
 mod rescue;

@@ -88,7 +88,7 @@ pub(crate) fn core_there<R: Runtime>(here: &Core<R>, node: NodeId, group: GroupI
 }
 
 /// Whether a node runs a version that knows a level. One that has not registered may know the lowest only.
-pub(super) fn knows<R: Runtime>(here: &Core<R>, node: NodeId, level: u16) -> bool {
+pub(crate) fn knows<R: Runtime>(here: &Core<R>, node: NodeId, level: u16) -> bool {
     let known = here.shard.with(|shard| {
         let node = shard.image.node(node);
         node.map(|node| *node.versions.end())
@@ -191,6 +191,7 @@ pub(super) fn answer<R: Runtime>(here: &Core<R>, node: NodeId, to: ReplyTo, repl
             Answer::End(end.map(|end| end.offset))
         }
         Reply::Remains(copy) => Answer::Remains(copy),
+        Reply::Inspected(told) => Answer::Inspected(told),
         Reply::History(told) => Answer::History(told),
         _ => unreachable!("no other question comes from another broker"),
     };

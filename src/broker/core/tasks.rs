@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{Core, controller, copies, feed, layout, leaders, moves, peers, permit, steps};
+use super::{Core, controller, copies, feed, kept, layout, leaders, moves, peers, permit, steps};
 use crate::message::METADATA_CORE;
 use crate::returns::Returns;
 
@@ -66,6 +66,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
             core.rt.sleep(UPKEEP).await;
         }
         core.log.look_for_damage();
+        kept::sweep(&core).await;
     });
     let core = Rc::clone(here);
     here.rt.spawn(async move {

@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says, 30 what a replica holds, 31 its answer |
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
@@ -19,12 +19,13 @@ use rkyv::util::AlignedVec;
 
 use super::file::FileReportV1;
 use super::findings::SummaryV1;
+use super::inspect::{InspectV1, InspectedV1};
 use super::v1::{AnswerV1, CopiesV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
 use super::{HistoryPart, HistoryPiece};
 use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{CopyLeft, Leadership, Produced, Quorum};
+use crate::api::{CopyLeft, Inspected, Inspection, Leadership, Produced, Quorum};
 use crate::findings::Summary;
 use crate::items::MarkerItem;
 use crate::survey::CopiesNews;
@@ -46,6 +47,8 @@ const ANSWER_3: u8 = 9;
 const ASK_FINDINGS: u8 = 10;
 const FINDINGS: u8 = 11;
 const FILE_REPORT: u8 = 20;
+const INSPECT: u8 = 30;
+const INSPECTED: u8 = 31;
 
 /// One message between two brokers.
 #[derive(Debug)]
@@ -89,6 +92,8 @@ pub(crate) enum Question {
     End(GroupId),
     /// What the node has of a partition that has no leader.
     Remains(GroupId),
+    /// What the replica there holds, before records are given up.
+    Inspect(GroupId, Inspection),
     /// For a copy that begins anew.
     History(GroupId, HistoryPart),
 }
@@ -109,6 +114,8 @@ pub(crate) enum Answer {
     End(Result<Offset>),
     /// None if there is no copy that is of use; an error if the node can't say that yet.
     Remains(Result<Option<CopyLeft>>),
+    /// None if the node can't say that yet.
+    Inspected(Option<Inspected>),
     History(Result<HistoryPiece>),
 }
 
@@ -130,6 +137,7 @@ impl Question {
             Self::Admin(request) => request.level(),
             Self::Quorum | Self::Markers(_) | Self::Transaction(..) | Self::History(..) => 2,
             Self::Share(..) | Self::End(_) | Self::Remains(_) => 4,
+            Self::Inspect(..) => 5,
         }
     }
 }
@@ -150,6 +158,12 @@ impl Frame {
                     (FILE_REPORT, *slot, vec![archive(&report)])
                 } else if let Some(question) = QuestionV3::of(question) {
                     (QUESTION_3, *slot, vec![archive(&question)])
+                } else if let Question::Inspect(group, what) = question {
+                    (
+                        INSPECT,
+                        *slot,
+                        vec![archive(&InspectV1::new(*group, *what))],
+                    )
                 } else if let Some(question) = QuestionV2::of(question) {
                     (QUESTION_2, *slot, vec![archive(&question)])
                 } else {
@@ -163,6 +177,8 @@ impl Frame {
                 }
                 if let Some(answer) = AnswerV3::of(answer) {
                     (ANSWER_3, *slot, vec![archive(&answer)])
+                } else if let Answer::Inspected(told) = answer {
+                    (INSPECTED, *slot, vec![archive(&InspectedV1::new(*told))])
                 } else if let Some(admitted) = AdmittedV2::of(answer) {
                     (ADMITTED, *slot, vec![archive(&admitted)])
                 } else {
@@ -252,6 +268,15 @@ impl Frame {
                 let found = found.into_iter().map(Into::into).collect();
                 Ok(Frame::Findings { slot, found })
             }
+            INSPECT => Ok(Frame::Question {
+                core,
+                slot,
+                question: read::<InspectV1>(&bytes)?.into(),
+            }),
+            INSPECTED => Ok(Frame::Answer {
+                slot,
+                answer: read::<InspectedV1>(&bytes)?.into(),
+            }),
             LEADERS => {
                 let news: Vec<LeaderV1> = read(&bytes)?;
                 Ok(Frame::Leaders(news.iter().map(LeaderNews::from).collect()))

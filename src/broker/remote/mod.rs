@@ -9,6 +9,7 @@ mod file;
 mod findings;
 mod frame;
 mod history;
+mod inspect;
 mod v1;
 mod v2;
 mod v3;

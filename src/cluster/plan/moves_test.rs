@@ -11,6 +11,7 @@ const HEARD: Silence = Silence {
     long: BTreeSet::new(),
     votes: BTreeSet::new(),
     moves: BTreeSet::new(),
+    leaderless: BTreeSet::new(),
 };
 
 fn member(node: i32, id: u64) -> Member {

@@ -34,6 +34,8 @@ pub struct Silence {
     /// Moves that have been under way for so long that another one begins beside them, by their epochs. Some may never
     /// end.
     pub moves: BTreeSet<u32>,
+    /// Groups of which the controller knows no leader that it hears.
+    pub leaderless: BTreeSet<corelog_base::GroupId>,
 }
 
 /// The next records of a cluster that looks after itself; none if there is nothing to do before something else

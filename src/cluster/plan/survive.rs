@@ -18,12 +18,17 @@ pub struct Survivor {
     pub replica: Member,
 }
 
+impl Survivor {
+    /// In the place of a replica's id: no replica is left, and the partition starts empty on that node.
+    pub const EMPTY: u64 = 0;
+}
+
 /// The records that give up all copies of a partition but one. That one gets another id: see
 /// [`Partition::heir`](crate::Partition::heir). From it, as many copies are made as there were: on other nodes, and
 /// if these are too few, on lost ones, once they are there again.
 ///
 /// # Errors
-/// `UnknownTopic`, also where there is no such partition or copy; `InvalidRequest` if no copy is lost, or some node
+/// `UnknownTopic`, also where there is no such partition or copy; `InvalidRequest` if the partition has a leader and all its nodes, or some node
 /// runs an older version.
 pub fn plan_survive(
     image: &Image,
@@ -47,13 +52,16 @@ pub fn plan_survive(
         replica,
     } = *asked;
     let found = image.topic(topic).and_then(|t| t.partition(partition));
-    let found = found.filter(|partition| partition.members().any(|member| *member == replica));
+    let is_empty = replica.id == Survivor::EMPTY;
+    let found = found.filter(|p| is_empty || p.members().any(|member| *member == replica));
     let Some(partition) = found else {
         let why = "the partition has changed: look at what is left of it again";
         return Err(Error::new(Kind::UnknownTopic, why));
     };
     let is_lost = |node: &NodeId| silence.now.contains(node);
-    if !partition.members().any(|member| is_lost(&member.node)) || is_lost(&replica.node) {
+    let is_offline = silence.leaderless.contains(&partition.group);
+    let lacks_node = !is_empty && partition.members().any(|member| is_lost(&member.node));
+    if !is_offline && !lacks_node || is_lost(&replica.node) {
         let why = "the copies of this partition are there: it gets a leader by itself";
         return Err(Error::new(Kind::InvalidRequest, why));
     }
@@ -73,7 +81,16 @@ pub fn plan_survive(
             nodes.push(node);
         }
     }
-    let members = nodes.into_iter().zip(image.next_replica()..);
+    // An empty replica goes the same way, so that its term is above those of the lost ones.
+    let mut ids = image.next_replica()..;
+    let replica = match is_empty {
+        true => Member {
+            id: ids.next().expect("ids don't end"),
+            ..replica
+        },
+        false => replica,
+    };
+    let members = nodes.into_iter().zip(ids);
     let moving = Moving {
         target: members.map(|(node, id)| Member { node, id }).collect(),
         others: Vec::new(),
@@ -195,6 +212,28 @@ mod tests {
         assert!(refused.message.contains("older version"), "{refused}");
         // One that is lost does no harm.
         assert!(plan_survive(&image, &lost(&others), &asked).is_ok());
+    }
+
+    #[test]
+    fn a_partition_without_a_leader_goes_on_although_its_nodes_are_there() {
+        for id in [None, Some(Survivor::EMPTY)] {
+            let (mut image, mut asked) = three(3);
+            let before = image.next_replica();
+            asked.replica.id = id.unwrap_or(asked.replica.id);
+            let partition =
+                |image: &Image| image.topic(asked.topic).unwrap().partitions()[0].clone();
+            assert!(plan_survive(&image, &lost(&[]), &asked).is_err());
+            let silence = Silence {
+                leaderless: [partition(&image).group].into(),
+                ..Silence::default()
+            };
+            let records = plan_survive(&image, &silence, &asked).unwrap();
+            let _ = apply(&mut image, &records);
+            let partition = partition(&image);
+            assert_eq!(partition.replicas[0].id >= before, id.is_some());
+            assert!(partition.heir(asked.replica.node).unwrap().id > partition.replicas[0].id);
+            assert_eq!(partition.members().count(), 3);
+        }
     }
 
     #[test]

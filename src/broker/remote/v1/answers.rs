@@ -134,8 +134,8 @@ impl From<&Answer> for AnswerV1 {
                 }))
             }
             Answer::Transaction(answer) => Self::Transaction(JoinedV1::from(answer)),
-            Answer::Share(_) | Answer::End(_) | Answer::Remains(_) => {
-                unreachable!("version 3 has these answers")
+            Answer::Share(_) | Answer::End(_) | Answer::Remains(_) | Answer::Inspected(_) => {
+                unreachable!("later versions have these answers")
             }
             Answer::History(told) => {
                 let told = told.as_ref().map(HistoryPieceV1::from);

@@ -195,8 +195,11 @@ impl From<&Question> for QuestionV1 {
             Question::History(group, part) => {
                 Self::History(Box::new(HistoryPartV1::new(*group, part)))
             }
-            Question::Share(..) | Question::End(_) | Question::Remains(_) => {
-                unreachable!("version 3 has these questions")
+            Question::Share(..)
+            | Question::End(_)
+            | Question::Remains(_)
+            | Question::Inspect(..) => {
+                unreachable!("later versions have these questions")
             }
         }
     }

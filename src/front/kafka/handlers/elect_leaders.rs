@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
-use corelog_broker::{Error, Leaderless, PartitionKey};
+use corelog_broker::{CopyLeft, Error, Leaderless, PartitionKey};
 use corelog_cluster::Kind;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -20,6 +20,8 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// Says what an unclean election would go on with.
 const LOOKS: i8 = 100;
+/// A partition of which no replica is left starts empty.
+const EMPTY: i8 = 101;
 
 /// How long a request waits at most, and how long between two looks.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -39,7 +41,7 @@ struct Limits {
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = ElectLeadersRequest::decode(call.version, call.body())?;
     let kind = request.election_type;
-    if !matches!(kind, PREFERRED | UNCLEAN | LOOKS) {
+    if !matches!(kind, PREFERRED | UNCLEAN | LOOKS | EMPTY) {
         return Ok(call.reply(&ElectLeadersResponse {
             error_code: ErrorCode::INVALID_REQUEST,
             ..Default::default()
@@ -170,9 +172,15 @@ async fn elect_unclean<R: Runtime>(
         // Its members are others than the metadata say: they are changing.
         return not_needed("the partition has a leader");
     }
-    let Some(copy) = left.survivor().filter(|_| kind == UNCLEAN) else {
+    let copy = left.survivor();
+    if !(kind == UNCLEAN && copy.is_some() || kind == EMPTY && left.is_empty()) {
         return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&left));
-    };
+    }
+    if let Some(copy) = copy
+        && let Err(fault) = read(call, key, (&left, copy), limits).await
+    {
+        return fault;
+    }
     if broker.stays_led(key, limits.noticed).await {
         return not_needed(
             "the partition has a leader, which reaches copies that this node does not",
@@ -206,6 +214,34 @@ async fn elect_unclean<R: Runtime>(
     Fault::new(ErrorCode::NONE, tell(&left))
 }
 
+/// The replica that was chosen reads all that it has. That, and the time that it takes, must not change what is given
+/// up.
+async fn read<R: Runtime>(
+    call: &Call<R>,
+    key: PartitionKey,
+    (left, copy): (&Leaderless, &CopyLeft),
+    limits: Limits,
+) -> Result<(), Fault> {
+    let broker = &call.context.broker;
+    let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
+    while !broker.has_read(key, copy).await {
+        if broker.runtime().now() >= until {
+            let why = format!(
+                "node {} still reads its replica: ask again",
+                copy.replica.node
+            );
+            return Err(Fault::new(ErrorCode::REQUEST_TIMED_OUT, why));
+        }
+        broker.runtime().sleep(LOOK_EVERY).await;
+    }
+    let now = broker.leaderless(key).await?;
+    if now.survivor().map(|copy| copy.replica) == Some(copy.replica) && now.lost == left.lost {
+        return Ok(());
+    }
+    let why = format!("the replicas were read, and now {}", tell(&now));
+    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why))
+}
+
 /// What there is, and what may be lost with the rest.
 fn tell(left: &Leaderless) -> String {
     if left.can_elect() {
@@ -220,9 +256,11 @@ fn tell(left: &Leaderless) -> String {
     let lost: Vec<String> = left.lost.iter().map(ToString::to_string).collect();
     let lost = lost.join(", ");
     let Some(copy) = left.copies.first() else {
-        return format!("no copy is left: nodes {lost} can't be reached, or theirs are damaged");
+        return format!("no copy is left, so it would start empty; lost: {lost}");
     };
     let (node, from, to) = (copy.replica.node, copy.offsets.start, copy.offsets.end);
+    // A change of members may have stopped halfway, with nobody lost.
+    let lost = if lost.is_empty() { "none" } else { &lost };
     format!("node {node} has offsets {from} to {to}; lost: {lost}")
 }
 

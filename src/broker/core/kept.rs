@@ -1,0 +1,210 @@
+//! The end of logs that a replica has no use for any more: see `kept.rs` in the log.
+//!
+//! Such a log is deleted once a quorum of the partition's replicas says that it has committed the same records and
+//! knows of no corruption, or that its log starts behind them. Until then the log stays, and health names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{GroupId, NodeId, TopicId};
+use corelog_log::{KeptLog, LogEnd};
+use corelog_rt::Runtime;
+
+use super::follow::left;
+use super::{Core, inspect};
+use crate::api::{Inspection, PartitionKey};
+use crate::findings::{Finding, FindingKind, Subject};
+use crate::job::RemoveJob;
+use crate::message::METADATA_CORE;
+use crate::shard::Shard;
+
+const KEPT_LOG: FindingKind = FindingKind::warning("kept_log");
+
+/// After a partition's files could not be removed, and between two looks for new kept logs.
+const AGAIN: Duration = Duration::from_secs(1);
+/// The replicas are asked about a log that stays at longer and longer intervals, up to this one.
+const AGAIN_MAX: Duration = Duration::from_secs(16);
+
+/// A replica has left this node, or its topic is deleted. Until its files are out of the way, its partition can't come
+/// back.
+pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
+    let RemoveJob { group, key } = job;
+    let PartitionKey { topic, partition } = key;
+    let (log, mut told) = (&here.log, String::new());
+    loop {
+        let is_deleted = here.shard.with(|shard| shard.image.topic(topic).is_none());
+        // Asking first needs no room on a disk that somebody is emptying.
+        let may_go = match log.end(group) {
+            _ if is_deleted => true,
+            Some(end) => is_confirmed(here, key, end).await,
+            None => false,
+        };
+        let removed = match may_go {
+            true => log.remove_group(group, topic, partition).await,
+            false => log.set_group_aside(group, topic, partition).await,
+        };
+        let Err(error) = removed else {
+            break;
+        };
+        let why = error.to_string();
+        if why != told {
+            tracing::warn!(group = group.0, "remove a partition's files: {why}");
+            told = why;
+        }
+        // The next start does it.
+        if here.stopping() {
+            return;
+        }
+        here.rt.sleep(AGAIN).await;
+    }
+    here.run(|shard, fx| left(shard, group, key, fx));
+}
+
+/// The group of a partition, and the nodes that may speak for it. While its replicas change, nobody may: the only one
+/// that is left after a recovery may be corrupt without knowing.
+fn speakers<R: Runtime>(shard: &Shard<R>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
+    let (group, members) = match key.topic {
+        TopicId::METADATA => (GroupId::METADATA, shard.image.voters()),
+        topic => {
+            let partition = shard.image.topic(topic)?.partition(key.partition)?;
+            let replicas = partition
+                .moving
+                .is_none()
+                .then_some(&partition.replicas[..]);
+            (partition.group, replicas.unwrap_or_default())
+        }
+    };
+    Some((group, members.iter().map(|member| member.node).collect()))
+}
+
+/// Whether a log of a partition that ends there holds nothing that its replicas lack.
+async fn is_confirmed<R: Runtime>(here: &Rc<Core<R>>, key: PartitionKey, end: LogEnd) -> bool {
+    if end.offset.0 == 0 {
+        return true;
+    }
+    let Some((group, nodes)) = here.shard.with(|shard| speakers(shard, key)) else {
+        return false;
+    };
+    let mut have = 0;
+    for node in &nodes {
+        let told = inspect::ask(here, *node, group, Inspection::Holds(end)).await;
+        have += usize::from(told.is_some_and(|told| told.holds));
+        if 2 * have > nodes.len() {
+            return true;
+        }
+    }
+    false
+}
+
+/// The kept logs that one core looks after.
+#[derive(Default)]
+struct Sweeper {
+    /// Their topics, and whether the metadata has had each since this start.
+    topics: BTreeMap<TopicId, bool>,
+    /// What health says of them.
+    told: BTreeSet<Subject>,
+}
+
+/// Deletes kept logs as they are confirmed, from the time when the metadata is complete.
+pub(super) async fn sweep<R: Runtime>(here: &Rc<Core<R>>) {
+    let mut sweeper = Sweeper::default();
+    let all = loop {
+        match here.log.kept_logs(None).await {
+            Ok(all) => break all,
+            Err(error) => tracing::warn!("look for kept logs: {error}"),
+        }
+        here.rt.sleep(AGAIN_MAX).await;
+    };
+    let mut new: Vec<TopicId> = all.iter().map(|kept| kept.topic).collect();
+    let (mut pause, mut due) = (AGAIN, here.rt.now());
+    loop {
+        new.extend(here.log.take_kept_topics());
+        for topic in new.drain(..) {
+            sweeper.topics.entry(topic).or_default();
+            (pause, due) = (AGAIN, here.rt.now());
+        }
+        if !sweeper.topics.is_empty() && here.rt.now() >= due {
+            let Some(_pass) = here.gate.enter() else {
+                return;
+            };
+            sweeper.round(here).await;
+            due = here.rt.now() + pause;
+            pause = AGAIN_MAX.min(pause * 2);
+        }
+        here.rt.sleep(AGAIN).await;
+    }
+}
+
+impl Sweeper {
+    async fn round<R: Runtime>(&mut self, here: &Rc<Core<R>>) {
+        let mut stay: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
+        for (topic, was_known) in std::mem::take(&mut self.topics) {
+            let (is_known, is_noted) = here.shard.with(|shard| {
+                let is_noted = shard.deleted.topics().any(|(id, _)| *id == topic);
+                (shard.image.topic(topic).is_some(), is_noted)
+            });
+            let is_deleted = is_noted || was_known && !is_known;
+            let found = here.log.kept_logs(Some(topic)).await;
+            let mut stays = found.is_err();
+            for kept in found.unwrap_or_default() {
+                if let Some(subject) = look_at(here, &kept, is_deleted).await {
+                    stay.entry(subject).or_default().push(kept.path);
+                    stays = true;
+                }
+            }
+            if stays {
+                self.topics.insert(topic, was_known || is_known);
+            }
+        }
+        here.shard.with(|shard| {
+            for subject in std::mem::take(&mut self.told) {
+                shard.findings.clear(KEPT_LOG, subject);
+            }
+            for (subject, paths) in stay {
+                shard.findings.set(KEPT_LOG, subject, finding(&paths));
+                self.told.insert(subject);
+            }
+        });
+    }
+}
+
+/// Deletes a kept log if it may go. Gives under what health names it if it stays, and is this core's matter.
+async fn look_at<R: Runtime>(
+    here: &Rc<Core<R>>,
+    kept: &KeptLog,
+    is_deleted: bool,
+) -> Option<Subject> {
+    let key = PartitionKey {
+        topic: kept.topic,
+        partition: kept.partition,
+    };
+    let group = here.shard.with(|shard| speakers(shard, key));
+    let Some((group, _)) = group else {
+        // The metadata of a recovered node may never have heard of the topic.
+        let is_gone = is_deleted && here.log.delete_kept(kept, None).await.is_ok();
+        return (!is_gone && here.rt.core() == METADATA_CORE).then_some(Subject::Node);
+    };
+    if !here.shard.with(|shard| shard.site.owns(group)) {
+        return None;
+    }
+    let is_gone = match here.log.kept_end(kept).await {
+        Ok(Some(end)) if !here.stopping() && is_confirmed(here, key, end).await => {
+            let deleted = here.log.delete_kept(kept, Some((group, end))).await;
+            deleted.is_ok()
+        }
+        _ => false,
+    };
+    (!is_gone).then_some(Subject::Group(group))
+}
+
+fn finding(paths: &[PathBuf]) -> Finding {
+    let why = "an earlier log stays on the disk, because no quorum has confirmed that it has the same records. \
+               `corelog log salvage` takes them out of the stopped node. To give them up, delete its folders";
+    let quoted = paths.iter().map(|path| {
+        let path = path.to_string_lossy().replace('\'', r"'\''");
+        format!("'{path}'")
+    });
+    Finding::new(why).with_command(format!("rm -r {}", quoted.collect::<Vec<_>>().join(" ")))
+}

@@ -1,0 +1,66 @@
+//! Replicas that the current metadata doesn't have on this core any more.
+
+use corelog_base::{GroupId, Member};
+use corelog_consensus::In;
+use corelog_rt::Runtime;
+
+use crate::Error;
+use crate::api::PartitionKey;
+use crate::condition::Event;
+use crate::effects::Effects;
+use crate::job::{Job, RemoveJob};
+use crate::replica::{Assignment, Replica, followed};
+use crate::shard::Shard;
+
+/// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
+/// one.
+fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
+    let Assignment { key, me, .. } = replica.assigned;
+    let topic = shard.image.topic(key.topic);
+    let partition = topic.and_then(|topic| topic.partition(key.partition));
+    let is_it = |member: &Member| member.node == shard.site.node && member.id == me;
+    // One that goes on alone may not know yet that it has another id.
+    partition.is_some_and(|p| p.replicas.iter().chain(p.members()).any(is_it))
+}
+
+/// Partitions of these groups may have moved to other nodes.
+pub(super) fn lower_moved<R: Runtime>(
+    shard: &mut Shard<R>,
+    groups: Vec<GroupId>,
+    fx: &mut Effects,
+) {
+    for group in groups {
+        let replica = shard.replicas.get(&group);
+        let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
+            continue;
+        };
+        let (key, before) = (replica.assigned.key, followed(replica));
+        let known = shard.leadership(group);
+        if before.epoch == known.epoch && before.leader != Some(shard.site.node) {
+            shard.leaders.insert(group, before);
+            fx.leaders.push((group, before));
+        }
+        let elsewhere = shard.leadership(group).not_leader(shard.site.node);
+        lower(shard, group, key, &elsewhere, fx);
+    }
+}
+
+/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `kept.rs`.
+pub(super) fn lower<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    key: PartitionKey,
+    gone: &Error,
+    fx: &mut Effects,
+) {
+    let here = shard.with(id, fx, |replica, cx| replica.turn_away(gone, cx));
+    if here.is_none() && shard.boot.take_stashed(id).is_none() {
+        return;
+    }
+    shard.replicas.remove(&id);
+    shard.conditions.note(id, Event::Left);
+    shard.reads.forget(id);
+    fx.inputs.push(In::Remove { group: id });
+    fx.jobs.push(Job::Remove(RemoveJob { group: id, key }));
+    shard.raised(id, fx);
+}

@@ -1,0 +1,227 @@
+//! Logs that a replica has no use for any more, and that may hold the last copy of some records.
+//!
+//! Apart from retention, DeleteRecords, compaction and deleted topics, committed records leave a replica only through
+//! [`set_aside`]. It renames the log's folder to `PARTITION.kept` or `PARTITION.N.kept`. Records that only the journal
+//! has go into such a folder of their own, as one segment without a map. `corelog log salvage` reads both.
+//!
+//! The log never decides to delete a kept log. The broker does, once a quorum has committed the same records.
+
+use std::path::{Path, PathBuf};
+
+use corelog_base::{EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
+use corelog_rt::Runtime;
+
+use crate::anew::flush_name;
+use crate::former::{KEPT, earlier, end_of_batches, former, named, newest};
+use crate::group::{Group, folder, segment_path};
+use crate::open::make_folder;
+use crate::scan_segments::{list, read_map};
+use crate::settler::Hold;
+use crate::trim::remove_folder;
+use crate::{Error, Kind, Log, TermStart};
+
+/// The last record of a log. Two logs that have a record of one term at one offset are the same up to there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogEnd {
+    /// Behind that record; 0 if the log has none.
+    pub offset: Offset,
+    /// Of its leader; 0 if it is not known.
+    pub term: Term,
+}
+
+impl LogEnd {
+    fn at(offset: Offset, terms: &[TermStart]) -> Self {
+        let start = terms.iter().rfind(|start| start.offset < offset);
+        let term = start.map_or(Term(0), |start| start.term);
+        Self { offset, term }
+    }
+}
+
+/// A folder that was set aside.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeptLog {
+    pub topic: TopicId,
+    pub partition: PartitionIndex,
+    pub path: PathBuf,
+}
+
+impl Group {
+    /// The batches that only the journal has, from an offset on: the offset of the first, and their bytes.
+    fn unsettled(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
+        let entries = self.tail.range(self.place(self.settled.index.next())..);
+        let entries = entries.map(|tail| &tail.entry);
+        let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
+        let batches: Vec<_> = batches.collect();
+        let data: Vec<&[u8]> = batches.iter().map(|entry| &entry.data[..]).collect();
+        Some((batches.first()?.base_offset, data.concat()))
+    }
+
+    /// Behind the last committed record.
+    fn committed_end(&self) -> Offset {
+        let committed = self.tail.range(..self.place(self.committed.next()));
+        let end = committed.map(|tail| tail.entry.next_offset).next_back();
+        end.unwrap_or(Offset(0)).max(self.settled.next_offset)
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// The last record of a group, committed or not. None if the group is unknown.
+    pub fn end(&self, group: GroupId) -> Option<LogEnd> {
+        self.with(|c| {
+            let state = c.groups.get(&group)?;
+            Some(LogEnd::at(state.last().next_offset, &state.terms))
+        })
+    }
+
+    /// Whether all records of another log, which ends there, are committed in this group or lie below its start.
+    pub fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
+        self.with(|c| {
+            c.groups.get(&group).is_some_and(|state| {
+                let is_same = end.term != Term(0) && LogEnd::at(end.offset, &state.terms) == end;
+                end.offset <= state.start.offset || is_same && end.offset <= state.committed_end()
+            })
+        })
+    }
+
+    /// As [`Log::remove_group`], but the group's records stay on the disk, in kept logs. Killed meanwhile, the next
+    /// start finds the group, whole or corrupt, and it can be done again.
+    ///
+    /// # Errors
+    /// `Io` or `DiskFull`: the group stays. `Fenced`.
+    pub async fn set_group_aside(
+        &self,
+        group: GroupId,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Result<(), Error> {
+        let hold = self.hold(group).await;
+        let folder = self.with(|c| folder(&c.options.dir, topic, partition));
+        let done = match self.set_held_aside(group, &folder).await {
+            Ok(()) => self.remove_held(&hold, topic, partition).await,
+            failed => failed,
+        };
+        self.note_kept(topic);
+        self.release_hold(hold);
+        self.wake.release.notify();
+        done
+    }
+
+    async fn set_held_aside(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
+        if self.with(|c| c.disk.fenced.is_some()) {
+            return Err(Error::new(Kind::Fenced, "set log aside").group(group));
+        }
+        // It writes to the segment by its name.
+        if let Some(ended) = self.with(|c| c.end_bulk(group)) {
+            ended.await;
+        }
+        self.keep_unsettled(group, folder, Offset(0)).await?;
+        set_aside(&self.rt, &former(folder), folder).await?;
+        set_aside(&self.rt, folder, folder).await
+    }
+
+    /// Writes the group's records from an offset on into a kept log, as far as only the journal has them. Its name
+    /// follows from the last entry, so a second try writes the same folder.
+    pub(crate) async fn keep_unsettled(
+        &self,
+        group: GroupId,
+        folder: &Path,
+        from: Offset,
+    ) -> Result<(), Error> {
+        let found = self.with(|c| {
+            let state = c.groups.get(&group)?;
+            Some((state.last(), state.unsettled(from)?))
+        });
+        let Some((last, (base, bytes))) = found else {
+            return Ok(());
+        };
+        let (LogIndex(index), Term(term)) = (last.index, last.term);
+        let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
+        make_folder(&self.rt, &kept).await?;
+        let path = segment_path(&kept, base, 0);
+        let written = self.rt.write_small(&path, bytes).await;
+        written.map_err(|e| Error::io("keep records of the journal", &path, e))
+    }
+
+    pub(crate) fn note_kept(&self, topic: TopicId) {
+        self.with(|c| c.kept.insert(topic));
+    }
+
+    /// The topics of which something may have been set aside since the last call.
+    pub fn take_kept_topics(&self) -> Vec<TopicId> {
+        self.with(|c| std::mem::take(&mut c.kept).into_iter().collect())
+    }
+
+    /// The kept logs of a topic, or of all, whichever core has set them aside.
+    ///
+    /// # Errors
+    /// `Io` if a folder cannot be listed.
+    pub async fn kept_logs(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
+        let dir = self.with(|c| c.options.dir.clone());
+        let mut all = earlier(&self.rt, &dir, topic).await?;
+        all.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
+        Ok(all)
+    }
+
+    /// Where a kept log ends. None if its last segment is too corrupt to say.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+        let files = newest(&list(&self.rt, &kept.path).await?);
+        let (Some((first, _)), Some((base, generation))) =
+            (files.first_key_value(), files.last_key_value())
+        else {
+            return Ok(Some(LogEnd::default()));
+        };
+        if let Ok(Some(map)) = read_map(&self.rt, &kept.path, *base).await {
+            let end = map.settled.next_offset;
+            return Ok(Some(match end == *first {
+                true => LogEnd::default(),
+                false => LogEnd::at(end, &map.terms),
+            }));
+        }
+        end_of_batches(self, &segment_path(&kept.path, *base, *generation)).await
+    }
+
+    /// Deletes a kept log of a group, if it still ends there: its name may be another log's by now. Without an end, it
+    /// goes whatever it holds.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn delete_kept(
+        &self,
+        kept: &KeptLog,
+        confirmed: Option<(GroupId, LogEnd)>,
+    ) -> Result<(), Error> {
+        let Some((group, end)) = confirmed else {
+            return remove_folder(&self.rt, &kept.path).await;
+        };
+        let hold: Hold = self.hold(group).await;
+        let removed = match self.kept_end(kept).await {
+            Ok(Some(now)) if now == end => remove_folder(&self.rt, &kept.path).await,
+            other => other.map(drop),
+        };
+        self.release_hold(hold);
+        removed
+    }
+}
+
+/// Renames the log in `from` to the next free kept log of the partition whose folder is `folder`, durably. A folder
+/// without files is removed. The caller holds the group.
+pub(crate) async fn set_aside<R: Runtime>(rt: &R, from: &Path, folder: &Path) -> Result<(), Error> {
+    if list(rt, from).await?.is_empty() {
+        return remove_folder(rt, from).await;
+    }
+    let mut kept = named(folder, KEPT);
+    for number in 2u32.. {
+        if list(rt, &kept).await?.is_empty() {
+            break;
+        }
+        kept = named(folder, &format!(".{number}{KEPT}"));
+    }
+    // A kill may have left it empty.
+    remove_folder(rt, &kept).await?;
+    let renamed = rt.rename(from, &kept).await;
+    renamed.map_err(|e| Error::io("set log aside", from, e))?;
+    flush_name(rt, folder).await
+}
