@@ -47,6 +47,14 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
     let told = until(&first, &SHOW);
     assert!(told.contains("Each node can still go back"), "{told}");
+    // The first node logs it when it is alone no more.
+    nodes[0].says("is not finalized");
+    // A warning leaves the exit code 0.
+    let told = until(&first, &["cluster", "health"]);
+    assert!(
+        told.contains("warning: feature level 5 is not finalized"),
+        "{told}"
+    );
 
     // A node that is away may come back with the version before.
     nodes[2].kill();
@@ -70,6 +78,8 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let told = until(&first, &SHOW);
     assert!(told.contains("the highest that its nodes know"), "{told}");
     until_healthy(&first);
+    let told = until(&first, &["cluster", "health"]);
+    assert!(!told.contains("not finalized"), "{told}");
     let read = until(&nodes[2].kafka(), &["consume", "orders", "-e"]);
     assert_eq!(read, "a\nb\nc\n");
     nodes.iter_mut().for_each(Node::stop);

@@ -82,8 +82,12 @@ fn job() -> MarkJob {
 fn check_marked(old: Result<Produced, Error>, tells: NodeId) {
     check(4, move |bench| async move {
         bench.hear([Fresh::Complete]);
-        // The second core is silent, and this node would wait until it has applied the first update.
-        bench.here.run(|shard, fx| applied(shard, CoreId(1), 1, fx));
+        // The second core is silent, and this node would wait until it has applied the updates of the start.
+        for version in 1..=2 {
+            bench
+                .here
+                .run(|shard, fx| applied(shard, CoreId(1), version, fx));
+        }
         bench.learn(&[OLD_LEADER.0]);
         lead(&bench, GroupId::METADATA, CONTROLLER);
         let (ended, is_marked) = (Shared::new(None), Shared::new(false));

@@ -283,17 +283,7 @@ async fn look<R: Runtime>(
             Answer::Next(Some(offset)) => offset,
             Answer::Next(None) => return Ok(Found::Held),
             _ => {
-                // The start is stored for good, and the group's settings may have changed a moment ago.
-                if !context.broker.confirm_metadata().await {
-                    return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-                }
-                wanted.settings = settings(call, &member.0);
-                let start = start(call, place, wanted.settings.start).await?;
-                let begin = Request::Begin {
-                    key: key.clone(),
-                    start,
-                };
-                ask(context, &key, begin, None).await?;
+                begin(call, place, wanted).await?;
                 continue;
             }
         };
@@ -336,6 +326,25 @@ async fn look<R: Runtime>(
         }
     }
     Ok(Found::Held)
+}
+
+/// Stores where the group starts in a partition. That is for good, and its settings may have changed a moment ago.
+async fn begin<R: Runtime>(
+    call: &Call<R>,
+    place: Place,
+    wanted: &mut Wanted<'_>,
+) -> Result<(), ErrorCode> {
+    if !call.context.broker.confirm_metadata().await {
+        return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    }
+    let group = &wanted.member.0;
+    wanted.settings = settings(call, group);
+    let key = key(group, place);
+    let begin = Request::Begin {
+        key: key.clone(),
+        start: start(call, place, wanted.settings.start).await?,
+    };
+    ask(&call.context, &key, begin, None).await.map(drop)
 }
 
 impl Wanted<'_> {
