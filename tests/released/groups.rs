@@ -11,7 +11,7 @@ use corelog_wire::kafka::{
 };
 use serde_json::{Value, json};
 
-use crate::node::Node;
+use crate::node::{Node, To};
 
 /// Topic, partition, offset, metadata.
 type Committed = (String, i32, i64, String);
@@ -58,7 +58,11 @@ async fn offsets(node: &Node, group: &str) -> Vec<Committed> {
         ..Default::default()
     };
     // Version 10 names topics by id only.
-    let reply = node.ask_at(8..=9, &request).await;
+    let reply = node.ask_at(To::Coordinator(group), 8..=9, &request, |reply| {
+        let response: OffsetFetchResponse<'_> = reply.read().unwrap();
+        response.groups.first().unwrap().error_code
+    });
+    let reply = reply.await;
     let response: OffsetFetchResponse<'_> = reply.read().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");
@@ -83,7 +87,11 @@ async fn share_offsets(node: &Node, group: &str) -> Vec<Committed> {
     let request = DescribeShareGroupOffsetsRequest {
         groups: vec![asked].into(),
     };
-    let reply = node.ask(&request).await;
+    let reply = node.ask_at(To::Coordinator(group), 0..=i16::MAX, &request, |reply| {
+        let response: DescribeShareGroupOffsetsResponse<'_> = reply.read().unwrap();
+        response.groups.first().unwrap().error_code
+    });
+    let reply = reply.await;
     let response: DescribeShareGroupOffsetsResponse<'_> = reply.read().unwrap();
     let found = response.groups.first().unwrap();
     assert_eq!(found.error_code, ErrorCode::NONE, "{group}");

@@ -1,79 +1,164 @@
 //! A broker on a released data directory, and a client of it.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, PartitionIndex};
 use corelog_client::{
     AnyRequest, Client, ConfigEntry, ConfigResource, ConfigSource, Options, Reply, TopicFilter,
 };
+use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
+/// How long a leader or a coordinator may take to be there.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
+/// A running broker. Dropped, it is killed.
+pub(crate) struct Process(Child);
+
+/// A client of one broker, or of a cluster.
 pub(crate) struct Node {
-    process: Child,
     pub(crate) client: Client,
 }
 
-impl Node {
-    pub(crate) async fn start(dir: &Path, cores: &str) -> Self {
-        let port = corelog_faults::free_ports();
-        let address = format!("127.0.0.1:{port}");
-        let mut process = Command::new(BINARY)
-            .args(["serve", "--listen-kafka", &address, "--cores", cores])
-            .args(["--listen-native", "off", "--listen-http"])
-            .arg(format!("127.0.0.1:{}", port + 1))
-            .arg("--data")
-            .arg(dir)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let ready = corelog_faults::is_started(&mut process);
-        assert!(ready, "{} opens", dir.display());
-        let client = Client::connect(&[address], Options::default()).await;
-        Self {
-            process,
-            client: client.unwrap(),
-        }
+/// Who answers a request.
+#[derive(Clone, Copy)]
+pub(crate) enum To<'a> {
+    Leader(&'a str, i32),
+    Coordinator(&'a str),
+}
+
+impl Process {
+    /// Starts a broker with Kafka's protocol at `port` and HTTP at the next one, and does not wait for it.
+    pub(crate) fn start(dir: &Path, port: u16, more: &[&str]) -> Self {
+        let mut serve = Command::new(BINARY);
+        serve.args(["serve", "--listen-native", "off", "--data"]);
+        serve.arg(dir).args(more);
+        serve.args(["--listen-kafka", &format!("127.0.0.1:{port}")]);
+        serve.args(["--listen-http", &format!("127.0.0.1:{}", port + 1)]);
+        Self(serve.stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Waits until it serves. False if it ends before.
+    pub(crate) fn is_started(&mut self) -> bool {
+        corelog_faults::is_started(&mut self.0)
+    }
+
+    /// The exit code, once it has ended by itself.
+    pub(crate) fn code(&mut self) -> Option<i32> {
+        self.0
+            .try_wait()
+            .unwrap()
+            .map(|status| status.code().unwrap())
     }
 
     /// By SIGTERM, as a user does it.
     pub(crate) fn stop(mut self) {
-        let id = self.process.id().to_string();
+        let id = self.0.id().to_string();
         assert!(Command::new("kill").arg(id).status().unwrap().success());
-        assert!(self.process.wait().unwrap().success());
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+impl Node {
+    /// A single broker, at free ports.
+    pub(crate) async fn start(dir: &Path, cores: &str) -> (Process, Self) {
+        let port = corelog_faults::free_ports();
+        let mut process = Process::start(dir, port, &["--cores", cores]);
+        assert!(process.is_started(), "{} opens", dir.display());
+        (process, Self::connect(port).await)
+    }
+
+    pub(crate) async fn connect(port: u16) -> Self {
+        let options = Options {
+            retry_for: ANSWERED_WITHIN,
+            ..Options::default()
+        };
+        let client = Client::connect(&[format!("127.0.0.1:{port}")], options).await;
+        Self {
+            client: client.unwrap(),
+        }
     }
 
     /// Asks the only node.
     pub(crate) async fn ask(&self, request: &dyn AnyRequest) -> Reply {
-        self.ask_at(0..=i16::MAX, request).await
-    }
-
-    pub(crate) async fn ask_at(
-        &self,
-        versions: std::ops::RangeInclusive<i16>,
-        request: &dyn AnyRequest,
-    ) -> Reply {
-        let node = self.node();
+        let wait = Duration::from_secs(1);
         let asked = self
             .client
-            .call_node(node, versions, request, Duration::from_secs(1));
+            .call_node(self.node(), 0..=i16::MAX, request, wait);
         asked.await.unwrap()
+    }
+
+    /// Asks again while the code of the answer says that another node is in charge, or none is yet.
+    pub(crate) async fn ask_at(
+        &self,
+        to: To<'_>,
+        versions: RangeInclusive<i16>,
+        request: &dyn AnyRequest,
+        code_of: impl Fn(&Reply) -> ErrorCode,
+    ) -> Reply {
+        const LATER: [ErrorCode; 5] = [
+            ErrorCode::LEADER_NOT_AVAILABLE,
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::NOT_COORDINATOR,
+        ];
+        let (since, wait) = (Instant::now(), Duration::from_secs(30));
+        loop {
+            let node = self.find(to).await;
+            let asked = self.client.call_node(node, versions.clone(), request, wait);
+            let reply = asked.await.unwrap();
+            if !LATER.contains(&code_of(&reply)) || since.elapsed() > ANSWERED_WITHIN {
+                return reply;
+            }
+            corelog_faults::pause(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn find(&self, to: To<'_>) -> NodeId {
+        match to {
+            To::Coordinator(group) => self.client.group_coordinator(group).await.unwrap(),
+            To::Leader(topic, partition) => {
+                let topics = self.client.topics(TopicFilter::Named(&[topic])).await;
+                let partition = PartitionIndex(partition);
+                topics.unwrap()[topic].partitions[&partition]
+                    .leader
+                    .unwrap()
+            }
+        }
     }
 
     fn node(&self) -> NodeId {
         *self.client.known().brokers.keys().next().unwrap()
     }
 
-    /// Who the cluster is, which topics it has, and all settings that somebody made.
+    /// Who a single node is, and its settings.
     pub(crate) async fn check_identity(&self, name: &str, expected: &Value) {
-        let metadata = self.client.topics(TopicFilter::All).await.unwrap();
         let cluster = self.client.describe_cluster().await.unwrap();
         assert_eq!(expected["cluster_id"], json!(cluster.cluster_id), "{name}");
         assert_eq!(expected["node_id"], json!(self.node().0), "{name}");
+        let made = self.settings_of(self.node()).await;
+        assert_eq!(expected["broker_settings"], made, "{name}");
+    }
+
+    /// The settings that somebody made for this broker, or for all.
+    pub(crate) async fn settings_of(&self, node: NodeId) -> Value {
+        let resource = ConfigResource::Broker(node);
+        let configs = self.client.describe_configs(&resource).await.unwrap();
+        json!(made(
+            configs,
+            &[ConfigSource::Broker, ConfigSource::AllBrokers]
+        ))
+    }
+
+    /// Which topics there are, and all settings that somebody made for them.
+    pub(crate) async fn check_topics(&self, name: &str, expected: &Value) {
+        let metadata = self.client.metadata(TopicFilter::All).await.unwrap().topics;
         for absent in expected["absent"]["topics"].as_array().unwrap() {
             assert!(!metadata.contains_key(absent.as_str().unwrap()), "{absent}");
         }
@@ -90,18 +175,14 @@ impl Node {
                 assert_eq!(expected["settings"], json!(made), "{name} {topic}");
             }
         }
-        let resource = ConfigResource::Broker(self.node());
-        let configs = self.client.describe_configs(&resource).await.unwrap();
-        let made = made(configs, &[ConfigSource::Broker, ConfigSource::AllBrokers]);
-        assert_eq!(expected["broker_settings"], json!(made), "{name}");
     }
 }
 
-impl Drop for Node {
+impl Drop for Process {
     fn drop(&mut self) {
         // It has ended already if the test has stopped it.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

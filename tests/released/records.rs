@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_client::{
-    Assignment, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetAt, Start,
+    Assignment, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetAt, Reply, Start,
     TopicPartition,
 };
 use corelog_record::{BatchBuilder, Codec};
@@ -19,7 +19,7 @@ use corelog_wire::kafka::{
 };
 use serde_json::{Value, json};
 
-use crate::node::Node;
+use crate::node::{Node, To};
 
 /// A number of records, and one CRC-32 over all of them.
 #[derive(Default)]
@@ -146,6 +146,10 @@ async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, ex
         ("all records", &all, expected),
         ("committed records", &committed, &expected["committed"]),
     ] {
+        // Each replica of a cluster is compacted by itself: only the last values are the same in all.
+        if expected.get("crc32").is_none() {
+            continue;
+        }
         let mut sum = Sum::default();
         records.iter().for_each(|record| sum.add(record));
         let (count, crc) = sum.told();
@@ -191,17 +195,26 @@ async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expec
             topics: vec![topic].into(),
             ..Default::default()
         };
-        let reply = node.ask(&request).await;
-        let response: OffsetForLeaderEpochResponse<'_> = reply.read().unwrap();
-        let topic = response.topics.first().unwrap();
-        let found = topic.partitions.first().unwrap();
-        let found = (i64::from(found.leader_epoch), found.end_offset);
-        assert_eq!(found, (epoch, end), "epoch of {name}");
+        let answer = |reply: &Reply| {
+            let response: OffsetForLeaderEpochResponse<'_> = reply.read().unwrap();
+            let topic = response.topics.first().unwrap();
+            let found = topic.partitions.first().unwrap();
+            (
+                found.error_code,
+                i64::from(found.leader_epoch),
+                found.end_offset,
+            )
+        };
+        let to = To::Leader(&partition.topic, partition.partition.0);
+        let reply = node.ask_at(to, 0..=i16::MAX, &request, |reply| answer(reply).0);
+        let expected = (ErrorCode::NONE, epoch, end);
+        assert_eq!(answer(&reply.await), expected, "epoch of {name}");
     }
 }
 
 /// Writes one batch as it is: what the partition says, and where the batch is.
 async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (ErrorCode, i64) {
+    let to = To::Leader(topic, partition);
     let data = PartitionProduceData {
         index: partition,
         records: Records::Part(batch),
@@ -217,12 +230,15 @@ async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Error
         topic_data: vec![topic].into(),
         ..Default::default()
     };
+    let answer = |reply: &Reply| {
+        let response: ProduceResponse<'_> = reply.read().unwrap();
+        let topic = response.responses.first().unwrap();
+        let found = topic.partition_responses.first().unwrap();
+        (found.error_code, found.base_offset)
+    };
     // Later versions name topics by id only.
-    let reply = node.ask_at(3..=12, &request).await;
-    let response: ProduceResponse<'_> = reply.read().unwrap();
-    let topic = response.responses.first().unwrap();
-    let found = topic.partition_responses.first().unwrap();
-    (found.error_code, found.base_offset)
+    let reply = node.ask_at(to, 3..=12, &request, |reply| answer(reply).0);
+    answer(&reply.await)
 }
 
 /// Batches that come again are known, and are not written again.
@@ -271,6 +287,7 @@ pub(crate) async fn check_damage(node: &Node, expected: &Value) {
 }
 
 async fn fetch(node: &Node, topic: &str, offset: i64) -> ErrorCode {
+    let to = To::Leader(topic, 0);
     let partition = FetchPartition {
         fetch_offset: offset,
         partition_max_bytes: 1 << 20,
@@ -286,9 +303,11 @@ async fn fetch(node: &Node, topic: &str, offset: i64) -> ErrorCode {
         topics: vec![topic].into(),
         ..Default::default()
     };
+    let answer = |reply: &Reply| {
+        let response: FetchResponse<'_> = reply.read().unwrap();
+        let topic = response.responses.first().unwrap();
+        topic.partitions.first().unwrap().error_code
+    };
     // Later versions name topics by id only.
-    let reply = node.ask_at(4..=12, &request).await;
-    let response: FetchResponse<'_> = reply.read().unwrap();
-    let topic = response.responses.first().unwrap();
-    topic.partitions.first().unwrap().error_code
+    answer(&node.ask_at(to, 4..=12, &request, answer).await)
 }

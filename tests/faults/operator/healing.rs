@@ -9,8 +9,9 @@ use crate::metrics::is_ready;
 use crate::pause;
 
 const HEALED_WITHIN: Duration = Duration::from_secs(180);
-/// The operator runs a command only if health has named it for so long.
-const NAMED_FOR: Duration = Duration::from_secs(3);
+/// The operator recovers only if health has named the command for so long.
+const NAMED_FOR: Duration = Duration::from_secs(2);
+const RECOVER: &str = "cluster recover";
 
 /// Which partitions may wait for a person after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +27,7 @@ pub(crate) enum Commands {
 /// What is still wrong after three minutes, or a node has ended that had no reason to.
 pub(crate) async fn heal(site: &mut Site, commands: Commands) -> Result<u64, String> {
     let since = Instant::now();
-    let mut named: Option<(String, Instant)> = None;
+    let mut named: Option<Instant> = None;
     let (mut count, mut answer) = (0, String::new());
     loop {
         restart_refusing(site)?;
@@ -37,15 +38,16 @@ pub(crate) async fn heal(site: &mut Site, commands: Commands) -> Result<u64, Str
         if since.elapsed() > HEALED_WITHIN {
             return Err(format!("the cluster does not heal: {trouble} {answer}"));
         }
-        named = match (command_in(&trouble, commands), named) {
-            (Some(now), Some((before, since))) if now == before => Some((before, since)),
-            (now, _) => now.map(|line| (line, Instant::now())),
-        };
-        if let Some((line, _)) = named.take_if(|(_, since)| since.elapsed() > NAMED_FOR) {
-            answer = site.try_command(&line).unwrap_or_else(|refusal| refusal);
-            let note = format!("as health says, corelog {line}: {answer}");
-            site.notes().fault(note);
-            count += 1;
+        named = names_recover(&trouble).then(|| named.unwrap_or_else(Instant::now));
+        if named.take_if(|since| since.elapsed() > NAMED_FOR).is_some() {
+            answer = site.try_command(RECOVER).unwrap_or_else(|refusal| refusal);
+            if let Some(lost) = lost_in(&answer, commands) {
+                let line = format!("{RECOVER} --lost {lost}");
+                let ended = site.try_command(&line);
+                count += u64::from(ended.is_ok());
+                answer += &ended.unwrap_or_else(|refusal| refusal);
+                site.notes().fault(format!("corelog {line}: {answer}"));
+            }
         }
         pause(LOOK_EVERY).await;
     }
@@ -110,28 +112,29 @@ async fn look(site: &Site) -> Result<(), Value> {
     }
 }
 
-/// The arguments of the first command that health names for a problem, and that the step permits.
-fn command_in(health: &Value, commands: Commands) -> Option<String> {
-    let is_permitted = |problem: &&Value| {
-        let partitions = problem["partitions"].as_array();
-        let is_unchecked = |partition: &Value| partition.to_string().contains(UNCHECKED);
-        commands == Commands::ForAll
-            || partitions.is_some_and(|all| !all.is_empty() && all.iter().all(is_unchecked))
-    };
-    let problems = health["problems"].as_array()?.iter().filter(is_permitted);
-    let mut lines = problems.filter_map(|p| p["command"].as_str()?.strip_prefix("corelog "));
-    lines.next().map(str::to_owned)
+fn names_recover(health: &Value) -> bool {
+    let mut problems = health["problems"].as_array().into_iter().flatten();
+    problems.any(|problem| problem["command"] == format!("corelog {RECOVER}"))
+}
+
+/// The nodes that the listing of `cluster recover` advises to give up. None if the step doesn't permit that for
+/// all partitions that miss a node.
+fn lost_in(listing: &str, commands: Commands) -> Option<&str> {
+    let mut missing = listing.lines().filter(|line| line.contains("; lost: "));
+    let is_permitted = commands == Commands::ForAll || missing.all(|l| l.starts_with(UNCHECKED));
+    let (_, advice) = listing.rsplit_once("--lost ").filter(|_| is_permitted)?;
+    advice.split_whitespace().next()
 }
 
 #[test]
 fn only_a_step_that_destroys_a_quorum_permits_a_command_for_a_checked_topic() {
-    let problem = |partition: &str| {
-        let command = format!("corelog cluster recover {partition}");
-        serde_json::json!({"partitions": [partition], "command": command})
-    };
-    let health = serde_json::json!({"problems": [problem("faults-1-0"), problem("unchecked-2")]});
-    let found = |commands| command_in(&health, commands).unwrap();
-    assert_eq!(found(Commands::ForAll), "cluster recover faults-1-0");
-    assert_eq!(found(Commands::ForUnchecked), "cluster recover unchecked-2");
-    assert_eq!(command_in(&"not ready".into(), Commands::ForAll), None);
+    let unchecked = "unchecked:2  no copy is left; lost: 2\n\nIf it is lost for good: --lost 2,3\n";
+    let both = format!("faults-1:0  node 1 has offsets 0 to 9; lost: 2, 3\n{unchecked}");
+    assert_eq!(lost_in(unchecked, Commands::ForUnchecked), Some("2,3"));
+    assert_eq!(lost_in(&both, Commands::ForUnchecked), None);
+    assert_eq!(lost_in(&both, Commands::ForAll), Some("2,3"));
+    assert_eq!(
+        lost_in("all partitions have a leader", Commands::ForAll),
+        None
+    );
 }

@@ -140,7 +140,7 @@ impl Site {
         let (name, replicas) = (bench.topic.clone(), self.replicas);
         self.topics.push(bench);
         let create = format!("topic create {name} --partitions {PARTITIONS} --replicas {replicas}");
-        let create = format!("{create} --if-not-exists -s segment.ms=3000 {more}");
+        let create = format!("{create} --if-not-exists -c segment.ms=3000 {more}");
         self.command(&create).await.map(drop)
     }
 

@@ -260,7 +260,7 @@ async fn alter_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
 /// A new topic keeps records for a second. That is lifted before the first record, perhaps while one node is frozen.
 /// Then all nodes restart, and so read the old value again.
 async fn lift_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
-    site.create_checked(run, "-s retention.ms=1000").await?;
+    site.create_checked(run, "-c retention.ms=1000").await?;
     heal(site, Commands::ForUnchecked).await?;
     let (notes, topic) = (site.notes(), site.topics[site.topics.len() - 1].clone());
     let frozen = (site.nodes() > 2).then(|| run.index(site.nodes()));

@@ -1,0 +1,280 @@
+//! The data of a released cluster: with all nodes, without each one, and each node alone.
+//!
+//! Members store each other's names, so their ports are fixed. Each test runs in a network of its own. Where the system
+//! forbids that, the tests take turns.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use corelog_base::NodeId;
+use corelog_client::{NewRecord, Producer, ProducerOptions, TopicFilter};
+use corelog_faults::pause;
+use serde_json::{Value, json};
+
+use crate::node::{BINARY, Node, Process};
+use crate::{archives, compare, groups, unpack};
+
+const MEMBERS: [u16; 3] = [1, 2, 3];
+/// Tells a test that its network is its own.
+const ENTERED: &str = "RELEASED_NETWORK";
+const WITHIN: Duration = Duration::from_secs(180);
+
+#[test]
+fn a_stopped_cluster_opens_whole() {
+    check("cluster::a_stopped_cluster_opens_whole", "stopped");
+}
+
+#[test]
+fn a_killed_cluster_opens_whole() {
+    check("cluster::a_killed_cluster_opens_whole", "killed");
+}
+
+fn check(test: &str, variant: &str) {
+    let mut turn = None;
+    if std::env::var_os(ENTERED).is_none() {
+        if has_passed_in_own_network(test) {
+            return;
+        }
+        let lock = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released.lock");
+        turn.insert(File::create(lock).unwrap()).lock().unwrap();
+    }
+    let (clusters, _) = archives();
+    assert!(!clusters.is_empty());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for facts in &clusters {
+        runtime.block_on(together(facts, variant));
+        runtime.block_on(alone(facts, variant));
+    }
+}
+
+/// Runs the test again in a new network namespace. False if there is none to be had.
+fn has_passed_in_own_network(test: &str) -> bool {
+    let unshare = |flags: &str| {
+        let mut unshare = Command::new("unshare");
+        unshare.args([flags, "sh", "-c", "ip link set lo up && exec \"$@\"", "-"]);
+        unshare
+    };
+    let works = |flags: &&str| {
+        let probe = unshare(flags).arg("true").output();
+        probe.is_ok_and(|probe| probe.status.success())
+    };
+    // The second way needs no root.
+    let Some(flags) = ["-n", "-rn"].into_iter().find(works) else {
+        return false;
+    };
+    let mut again = unshare(flags);
+    again.arg(std::env::current_exe().unwrap());
+    let ended = again.args(["--exact", test]).env(ENTERED, "1").output();
+    let ended = ended.unwrap();
+    let said = [ended.stderr, ended.stdout].concat();
+    let said = String::from_utf8_lossy(&said);
+    assert!(ended.status.success(), "{said}");
+    assert!(said.contains("1 passed"), "there is no test {test}");
+    true
+}
+
+/// Kafka's. The next ones are HTTP's and those for other nodes.
+fn port(node: u16) -> u16 {
+    23_800 + 10 * node
+}
+
+fn start(facts: &Value, dir: &Path, node: u16) -> Process {
+    let of = |node: u16, key: &str| facts["nodes"][node.to_string()][key].as_str().unwrap();
+    let join = MEMBERS.map(|member| of(member, "name")).join(",");
+    let line = format!(
+        "--cores {} --rack {} --listen-peers {} --join {join} -s log.journal_file_bytes=2MiB",
+        // Not what the node has had.
+        2 - node % 2,
+        of(node, "rack"),
+        of(node, "name")
+    );
+    Process::start(dir, port(node), &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Repeats a command at a node until it succeeds, and gives what it has printed.
+async fn until(node: u16, line: &str) -> String {
+    let since = Instant::now();
+    loop {
+        let mut command = Command::new(BINARY);
+        let address = format!("127.0.0.1:{}", port(node));
+        command.args(line.split(' ')).args(["-b", &address]);
+        let ended = command.output().unwrap();
+        if ended.status.success() {
+            return String::from_utf8(ended.stdout).unwrap();
+        }
+        let said = [ended.stdout, ended.stderr].concat();
+        let said = String::from_utf8_lossy(&said);
+        assert!(since.elapsed() < WITHIN, "{line}: {said}");
+        pause(Duration::from_millis(200)).await;
+    }
+}
+
+/// Writes a number to the topic `later`.
+async fn write_later(node: u16, number: u16) {
+    let node = Node::connect(port(node)).await;
+    let producer = Producer::new(&node.client, ProducerOptions::default()).unwrap();
+    let record = NewRecord {
+        topic: "later".to_owned(),
+        value: Some(number.to_string().into()),
+        ..NewRecord::default()
+    };
+    producer.send(record).await.unwrap().await.unwrap();
+}
+
+async fn until_healthy() {
+    for node in MEMBERS {
+        until(node, "cluster health").await;
+    }
+}
+
+/// The exit code of a node that must not serve.
+async fn refusal(mut process: Process) -> i32 {
+    let since = Instant::now();
+    loop {
+        if let Some(code) = process.code() {
+            return code;
+        }
+        assert!(since.elapsed() < WITHIN, "the node does not end");
+        pause(Duration::from_millis(50)).await;
+    }
+}
+
+/// All three nodes, then without one after the other, and at last at the present level.
+async fn together(facts: &Value, variant: &str) {
+    let dir = unpack(facts, &[variant, "removed", "replaced"]);
+    let start_member = |n| start(facts, &dir.path().join(format!("{variant}/node{n}")), n);
+    let expected = &facts["variants"][variant];
+    let name = format!("{} {variant}", facts["name"]);
+    let mut running = BTreeMap::from(MEMBERS.map(|n| (n, start_member(n))));
+    assert!(running.values_mut().all(Process::is_started), "{name}");
+    until_healthy().await;
+    let node = Node::connect(port(1)).await;
+    check_cluster(&name, &node, expected).await;
+    compare(&name, &node, expected).await;
+    let removed = start(facts, &dir.path().join("removed"), 4);
+    assert_eq!(refusal(removed).await, 2, "{name}");
+    until(
+        1,
+        "topic create later --partitions 1 --replicas 3 --if-not-exists",
+    )
+    .await;
+    for away in MEMBERS {
+        let (name, other) = (format!("{name} without node {away}"), away % 3 + 1);
+        running.remove(&away).unwrap().stop();
+        let mut served = expected.clone();
+        keep_topics(&mut served, |nodes| {
+            nodes.len() == MEMBERS.len() || !nodes.contains(&json!(away))
+        });
+        compare(&name, &Node::connect(port(other)).await, &served).await;
+        write_later(other, away).await;
+        if away == 2 {
+            let replaced = start(facts, &dir.path().join("replaced"), away);
+            assert_ne!(refusal(replaced).await, 0, "{name}");
+        }
+        let back = running.entry(away).or_insert_with(|| start_member(away));
+        assert!(back.is_started(), "{name}");
+        until_healthy().await;
+    }
+    until(1, "cluster upgrade finalize").await;
+    until_healthy().await;
+    compare(
+        &format!("{name} finalized"),
+        &Node::connect(port(1)).await,
+        expected,
+    )
+    .await;
+    assert_eq!(until(1, "consume later -e").await, "1\n2\n3\n");
+    running.into_values().for_each(Process::stop);
+}
+
+/// Who the cluster is, its level, its nodes with their settings, and where the replicas are.
+async fn check_cluster(name: &str, node: &Node, expected: &Value) {
+    let upgrade = until(1, "cluster upgrade --format json").await;
+    let upgrade: Value = serde_json::from_str(&upgrade).unwrap();
+    assert_eq!(upgrade["level"], expected["level"], "{name}");
+    let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
+    assert_eq!(expected["cluster_id"], json!(metadata.cluster_id), "{name}");
+    for id in MEMBERS.map(|id| NodeId(id.into())) {
+        let (key, rack) = (id.to_string(), &metadata.brokers[&id].rack);
+        assert_eq!(expected["racks"][&key], json!(rack), "{name}");
+        let made = node.settings_of(id).await;
+        assert_eq!(expected["broker_settings"][&key], made, "{name} node {id}");
+    }
+    // A move that has waited for a node goes on now.
+    let moves = expected["moves"].as_array().cloned().unwrap_or_default();
+    for (topic, placed) in expected["copies"].as_object().unwrap() {
+        if moves.iter().any(|moving| moving[0] == *topic) {
+            continue;
+        }
+        let partitions = metadata.topics[topic].partitions.values();
+        for (found, placed) in partitions.zip(placed.as_array().unwrap()) {
+            let placed = placed.as_array().unwrap();
+            let is_placed = |node: &NodeId| placed.contains(&json!(node.0));
+            let is_same =
+                found.replicas.len() == placed.len() && found.replicas.iter().all(is_placed);
+            assert!(is_same, "{name} {topic}: {:?}", found.replicas);
+        }
+    }
+}
+
+/// Only this reads every replica: among several nodes, one that doesn't open would be fetched again from the others.
+async fn alone(facts: &Value, variant: &str) {
+    let dir = unpack(facts, &[variant]);
+    for id in MEMBERS {
+        let name = format!("{} {variant} node {id} alone", facts["name"]);
+        let data = dir.path().join(format!("{variant}/node{id}"));
+        if variant == "killed" {
+            // Under another boot, the start would take the kill for a power loss.
+            let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+            fs::write(data.join("boot"), boot.trim_end()).unwrap();
+        }
+        let lost = format!("{},{}", id % 3 + 1, (id + 1) % 3 + 1);
+        let mut recover = Command::new(BINARY);
+        recover.args(["log", "recover", "--lost", &lost]).arg(&data);
+        let ended = recover.output().unwrap();
+        assert!(ended.status.success(), "{name}: {ended:?}");
+        let mut process = start(facts, &data, id);
+        assert!(process.is_started(), "{name}");
+        let node = Node::connect(port(id)).await;
+        let expected = held_by(&facts["variants"][variant], id);
+        compare(&name, &node, &expected).await;
+        groups::check_share(&name, &node, &expected).await;
+        process.stop();
+    }
+}
+
+/// What one node has of the cluster's data.
+fn held_by(expected: &Value, node: u16) -> Value {
+    let mut held = expected.clone();
+    if expected["behind"]["node"] == node {
+        for (part, instead) in expected["behind"]["has"].as_object().unwrap() {
+            let part = held[part].as_object_mut().unwrap();
+            part.extend(instead.as_object().unwrap().clone());
+            part.retain(|_, value| !value.is_null());
+        }
+        let topics = held["topics"].clone();
+        let absent = held["absent"]["topics"].as_array_mut().unwrap();
+        absent.retain(|topic| topics.get(topic.as_str().unwrap()).is_none());
+    }
+    keep_topics(&mut held, |nodes| nodes.contains(&json!(node)));
+    // What was acknowledged under load is whole on two nodes, but perhaps not on this one.
+    let is_certain = |of: &Value| of["more"] != true && of["partitions"][0]["more"] != true;
+    for part in ["topics", "groups"] {
+        let part = held[part].as_object_mut().unwrap();
+        part.retain(|_, of| is_certain(of));
+    }
+    held
+}
+
+/// Keeps the topics of which each partition is on nodes that are accepted. Topics of the last load are on all nodes.
+fn keep_topics(expected: &mut Value, accepts: impl Fn(&[Value]) -> bool) {
+    let copies = expected["copies"].clone();
+    let topics = expected["topics"].as_object_mut().unwrap();
+    topics.retain(|topic, _| {
+        let mut placed = copies[topic].as_array().into_iter().flatten();
+        placed.all(|nodes| accepts(nodes.as_array().unwrap()))
+    });
+}
