@@ -101,6 +101,9 @@ async fn look(site: &Site) -> Result<(), Value> {
         if health["healthy"] != true {
             return Err(health);
         }
+        if health["nodes"].as_array().map(Vec::len) != Some(site.nodes()) {
+            return Err(format!("{} knows other members: {health}", setup.host).into());
+        }
     }
     if let Some(unready) = unready {
         return Err(unready.into());

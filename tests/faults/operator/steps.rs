@@ -163,7 +163,9 @@ async fn grow(run: &mut Run, site: &mut Site) -> Result<(), String> {
     let host = site.members[at].setup().host.clone();
     site.notes()
         .fault(format!("{host} joins {known}, {file:?}"));
-    site.members[at].node.setup.join = Some(known);
+    // All addresses are of this machine, so a node that didn't name itself would take the other name for its own.
+    let setup = &mut site.members[at].node.setup;
+    setup.join = Some(format!("{known},{}", setup.name()));
     site.start_all()?;
     disturb(run, site).await
 }
