@@ -1,8 +1,11 @@
 use std::path::PathBuf;
 
-use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Term, TimestampMs};
-use corelog_log::GroupConfig;
-use corelog_record::{BatchBuilder, Codec};
+use corelog_base::{
+    Entry, EntryKind, LeaderEpoch, LogIndex, ProducerEpoch, ProducerId, Term, TimestampMs,
+};
+use corelog_log::{AsideFile, GroupConfig};
+use corelog_partition::Aside;
+use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
 use corelog_sim::SimRuntime;
 
 use super::super::testing::{Bench, check};
@@ -55,17 +58,21 @@ async fn damaged(bench: &Bench) -> (GroupId, Bytes) {
     (group, Bytes::from(sound).slice(1 << 16..2 << 16))
 }
 
+fn follow_node_2(bench: &Bench, group: GroupId) {
+    let leadership = Leadership {
+        leader: Some(NodeId(2)),
+        epoch: LeaderEpoch(4),
+    };
+    let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
+    peers::peer_frame(&bench.here, NodeId(2), news.encode().concat().into());
+}
+
 /// Whether a copy gives its log up if the others say this.
 fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
     check(3, move |bench| async move {
         let (group, _) = damaged(&bench).await;
         let here = &bench.here;
-        let leadership = Leadership {
-            leader: Some(NodeId(2)),
-            epoch: LeaderEpoch(4),
-        };
-        let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        peers::peer_frame(here, NodeId(2), news.encode().concat().into());
+        follow_node_2(&bench, group);
         here.run(|shard, fx| begin(shard, group, Offset(3)..Offset(4), fx));
         for _ in 0..600 {
             here.rt.sleep(Duration::from_millis(100)).await;
@@ -89,6 +96,53 @@ fn a_copy_is_given_up_only_if_all_others_have_other_bytes() {
     check_answers(|_| Some(Answer::History(Err(Error::Stopping))), false);
     check_answers(|node| other_bytes().filter(|_| node == NodeId(2)), false);
     check_answers(|_| other_bytes(), true);
+}
+
+/// Tells a replica of a transaction at offsets 0 and 1, which was aborted and is listed in a file that is not there.
+fn lose_list(bench: &Bench, group: GroupId) {
+    let (id, epoch) = (ProducerId(5), ProducerEpoch(0));
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.transactional().producer(ProducerState {
+        id,
+        epoch,
+        base_sequence: 0,
+    });
+    builder.push(TimestampMs(1), None, None, &[]).unwrap();
+    let marker = EndMarker {
+        committed: false,
+        coordinator_epoch: 0,
+    };
+    let batches = [builder.finish(), marker.batch(id, epoch, TimestampMs(1))];
+    let entries = (1..).zip(batches).map(|(index, mut batch)| {
+        let plain = entry(index);
+        stamp(&mut batch, plain.base_offset, LeaderEpoch(1));
+        let data = batch.freeze();
+        Entry { data, ..plain }
+    });
+    let entries: Vec<Entry> = entries.collect();
+    let (first, last) = (Offset(0), Offset(1));
+    bench.here.run(|shard, fx| {
+        shard.with(group, fx, |replica, cx| {
+            replica.committed(&entries, false, cx);
+            replica.put_aside(Some(Aside { first, last }));
+            let checkpoint = replica.partition().producers().checkpoint();
+            assert_eq!(crate::aside_files(&checkpoint), [AsideFile { first, last }]);
+        })
+    });
+}
+
+/// Its segments are sound, and no other replica has the same file.
+#[test]
+fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
+    check(3, |bench| async move {
+        let (group, here) = (bench.raise("t").1.group, &bench.here);
+        lose_list(&bench, group);
+        follow_node_2(&bench, group);
+        here.run(|shard, fx| begin(shard, group, Offset(0)..Offset(2), fx));
+        here.rt.sleep(2 * TRIES_MAX * RETRY).await;
+        let condition = here.shard.with(|shard| shard.conditions.of(group));
+        assert!(condition.is_recovering(), "{condition:?}");
+    });
 }
 
 /// The drive takes the bytes and finds out at the flush that it cannot keep them there.

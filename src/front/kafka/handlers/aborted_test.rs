@@ -126,6 +126,9 @@ fn readers_are_refused_where_a_list_is_corrupt() {
         let refused = try_fetch(&node, topic, 0).await;
         assert!(matches!(&refused, Err(Error::Storage(why)) if why.contains(".aside")));
         assert!(count_named(&fetch(&node, topic, 46_000).await) > 100);
+        let findings = (0..2).flat_map(|core| node.broker(core).findings());
+        let kinds: Vec<String> = findings.map(|found| found.kind).collect();
+        assert_eq!(kinds, ["corrupt_only_replica"]);
     });
 }
 
