@@ -203,6 +203,8 @@ pub(crate) struct CoordinateVisit {
 
 pub(crate) struct ProduceVisit {
     pub(crate) acks: Acks,
+    /// From when until when the producer waits for the answer.
+    pub(crate) wait: std::ops::Range<Monotonic>,
     pub(crate) items: Vec<ProduceItem>,
 }
 

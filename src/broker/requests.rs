@@ -92,6 +92,7 @@ fn count<T>(items: &[T]) -> u32 {
 
 fn produce<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
     let id = shard.produces.open(to, count(&visit.items));
+    shard.produces.limit(id, visit.wait);
     for (index, item) in (0u32..).zip(visit.items) {
         let append = Append {
             appender: Appender::Item(ItemId::new(id, index)),

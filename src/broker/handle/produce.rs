@@ -43,7 +43,8 @@ impl<R: Runtime> Broker<R> {
     /// before it returns may have sent some of the batches.
     pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce<R> {
         let here = Rc::clone(&self.0);
-        let deadline = here.rt.now() + request.timeout;
+        let now = here.rt.now();
+        let deadline = now + request.timeout;
         let mut outcomes: Vec<Option<Result<Produced>>> = Vec::new();
         let mut planned: Vec<(Vec<usize>, Vec<ProduceItem>)> = Vec::new();
         planned.resize_with(usize::from(here.cores), Default::default);
@@ -75,6 +76,7 @@ impl<R: Runtime> Broker<R> {
             }
             let visit = ProduceVisit {
                 acks: request.acks,
+                wait: now..deadline,
                 items,
             };
             let core = corelog_base::CoreId(core);
