@@ -114,3 +114,48 @@ fn a_cluster_that_is_restored_as_a_whole_goes_on() {
     until_healthy(&brokers);
     assert_eq!(count(&brokers), 100);
 }
+
+/// The disk wasn't mounted at one start.
+#[test]
+fn a_directory_that_was_replaced_by_mistake_brings_its_only_replicas_back() {
+    let (mut nodes, join, brokers) = three();
+    ok(&brokers, "topic create lone -p 3 -r 1", "");
+    for partition in 0..3 {
+        ok(&brokers, &format!("produce lone -p {partition}"), "a\nb\n");
+    }
+    let identity = nodes[2].identity();
+    nodes[2].stop();
+    let real = nodes[2].lose_data();
+    nodes[2].join(&join);
+    nodes[2].is_ready();
+    produce(&brokers, 100);
+    nodes[2].stop();
+    let empty = nodes[2].put_data(real);
+    nodes[2].join(&join);
+    let why = nodes[2].says("has another data directory since");
+    assert_eq!(nodes[2].ends(), Some(1));
+    let reclaim = format!("log reclaim {}", nodes[2].data().display());
+    assert!(why.contains(&reclaim) && !why.contains("empty"), "{why}");
+    ok("", &reclaim, "");
+    nodes[2].join(&join);
+    nodes[2].is_ready();
+    assert_eq!(nodes[2].identity(), identity);
+    ok(
+        &brokers,
+        &format!("cluster recover --lost {}", identity.1),
+        "",
+    );
+    until_healthy(&brokers);
+    assert_eq!(ok(&brokers, "consume lone -e", "").lines().count(), 6);
+    assert_eq!(count(&brokers), 200);
+    // The directory in between is out, and the real one has its state again.
+    nodes[2].stop();
+    let real = nodes[2].put_data(empty);
+    nodes[2].join(&join);
+    nodes[2].says("has another data directory since");
+    assert_eq!(nodes[2].ends(), Some(1));
+    nodes[2].put_data(real);
+    nodes[2].join(&join);
+    nodes[2].is_ready();
+    until_healthy(&brokers);
+}
