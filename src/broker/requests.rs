@@ -328,7 +328,7 @@ fn copy_left<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<CopyLeft> {
         },
         last: shard.consensus.last(id)?,
         offsets: log.start..log.end,
-        is_whole: !shard.conditions.of(id).is_recovering() && !shard.consensus.is_contradicted(id),
+        is_whole: !shard.conditions.of(id).is_recovering() && shard.consensus.refused(id).is_none(),
         roster: shard.consensus.roster(id)?.clone(),
     })
 }
@@ -350,7 +350,7 @@ fn inspect<R: Runtime>(
         fx.jobs.push(Job::Read(id));
     }
     let condition = shard.conditions.of(id);
-    let has_state = is_here && !condition.has_lost_state() && !shard.consensus.is_contradicted(id);
+    let has_state = is_here && !condition.has_lost_state() && shard.consensus.refused(id).is_none();
     let is_unsound = matches!(
         read,
         Some(Read::Done {

@@ -224,6 +224,7 @@ impl Engine {
                 done.map_err(|error| error.to_string())?;
             }
             self.members.change(now, roster.clone());
+            self.contradiction.keep_only(&roster.members());
             if let Some(wish) = &self.wish {
                 self.members.prefer(&wish.voters);
             }

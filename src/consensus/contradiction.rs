@@ -2,11 +2,13 @@
 //!
 //! That never happens while all replicas keep their promises. Nobody here can know whose history is the true one, so
 //! a voter gives up nothing: it keeps its log, and drops all that this leader says, also its requests for votes.
-//! If a quorum shares the voter's history, it elects a leader of its own, and the contradiction is the other one's.
-//! Otherwise the voter waits until an operator takes it out of the group.
+//! If a quorum shares the voter's history, it elects a leader of its own. Either way the refusal lasts until an operator
+//! takes one of the two out of the group: their logs may agree by index and term, and still hold other records.
 //!
 //! A learner is different, because no acknowledgement rests on it. A leader without other voters may lose the end of
 //! its log with the durability *written*. So a learner is rebuilt from a snapshot, and the log sets its files aside.
+
+use corelog_base::Member;
 
 use crate::api::{Forgot, Out};
 use crate::engine::Engine;
@@ -18,8 +20,6 @@ const REFUSED_MAX: usize = 16;
 pub(crate) struct Contradiction {
     /// Their replica ids, the newest last.
     leaders: Vec<u64>,
-    /// The highest term of one of them.
-    term: u64,
 }
 
 impl Contradiction {
@@ -27,8 +27,15 @@ impl Contradiction {
         self.leaders.contains(&replica)
     }
 
-    pub(crate) fn lasts(&self) -> bool {
-        !self.leaders.is_empty()
+    /// The replica that was refused last.
+    pub(crate) fn last(&self) -> Option<u64> {
+        self.leaders.last().copied()
+    }
+
+    /// The group has these members from now on.
+    pub(crate) fn keep_only(&mut self, members: &[Member]) {
+        let is_member = |id: &u64| members.iter().any(|member| member.id == *id);
+        self.leaders.retain(is_member);
     }
 }
 
@@ -48,20 +55,9 @@ impl Engine {
             known.leaders.remove(0);
         }
         known.leaders.push(leader);
-        known.term = known.term.max(term);
         let raft = &mut self.node.raft;
-        // Only an entry of a later term can end this.
         raft.become_follower(raft.term.max(term), raft::INVALID_ID);
         let group = self.group;
         out.push(Out::Contradicted { group, why });
-    }
-
-    /// An entry of a later term has committed in this log: a quorum shares its history.
-    pub(crate) fn end_contradiction(&mut self) {
-        let log = &self.node.raft.raft_log;
-        let is_later = |term| term > self.contradiction.term;
-        if self.contradiction.lasts() && log.term(log.committed).is_ok_and(is_later) {
-            self.contradiction = Contradiction::default();
-        }
     }
 }

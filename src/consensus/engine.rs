@@ -164,7 +164,6 @@ impl Engine {
         if self.alone.is_some() {
             return;
         }
-        self.end_contradiction();
         let role = self.said_now();
         if role != self.timeout.0 {
             self.turn.is_changed = true;

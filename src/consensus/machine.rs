@@ -336,16 +336,15 @@ impl Consensus {
     }
 
     /// The groups in which this replica refuses a leader: see [`Out::Contradicted`].
-    pub fn contradicted(&self) -> impl Iterator<Item = GroupId> {
-        self.shared
-            .iter()
-            .copied()
-            .filter(|group| self.is_contradicted(*group))
+    /// With each comes the replica that was refused last.
+    pub fn contradicted(&self) -> impl Iterator<Item = (GroupId, Member)> {
+        let all = self.shared.iter();
+        all.filter_map(|group| Some((*group, self.refused(*group)?)))
     }
 
-    pub fn is_contradicted(&self, group: GroupId) -> bool {
-        let engine = self.groups.get(&group);
-        engine.is_some_and(|engine| engine.contradiction.lasts())
+    pub fn refused(&self, group: GroupId) -> Option<Member> {
+        let engine = self.groups.get(&group)?;
+        engine.members.member(engine.contradiction.last()?)
     }
 
     fn shared(&self) -> Vec<GroupId> {

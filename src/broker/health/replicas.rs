@@ -19,11 +19,19 @@ pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
             found.set(LOST_STATE, Subject::Group(group), finding);
         }
     }
-    for group in shard.consensus.contradicted() {
-        let why = "the leader has other records where the replica here has committed ones, so the replica keeps its \
-                   log and refuses the leader. Move the replica to another node: its files then stay for `corelog log \
-                   salvage`";
-        let finding = Finding::new(why).with_command("corelog cluster drain {node}");
+    for (group, refused) in shard.consensus.contradicted() {
+        // With a leader, a quorum shares the history of the replica here.
+        let leader = shard.leadership(group).leader;
+        let odd = match leader.is_some_and(|leader| leader != refused.node) {
+            true => refused.node,
+            false => shard.site.node,
+        };
+        let why = format!(
+            "node {} has led with other records than the replica here has committed, so this one keeps its log and \
+             refuses it. Move the replica of node {odd} away: its files then stay for `corelog log salvage`",
+            refused.node
+        );
+        let finding = Finding::new(why).with_command(format!("corelog cluster drain {odd}"));
         found.set(CONTRADICTED, Subject::Group(group), finding);
     }
 }
