@@ -51,7 +51,7 @@ pub(super) fn alone<R: Runtime>(shard: &mut Shard<R>) -> Option<Permit> {
 
 /// The start has replayed all metadata, and recorded what was edited in this node's file.
 fn is_current<R: Runtime>(shard: &Shard<R>) -> bool {
-    shard.boot.is_complete() && shard.image.knows_own_file()
+    shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
 }
 
 /// Gets a permit in the background, and lets these replicas delete. Called by the clock. A replica that gets no permit

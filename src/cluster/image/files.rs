@@ -29,10 +29,21 @@ impl Image {
         is_same || self.level() < LEVEL_OF_SAFETY_RULES
     }
 
+    /// Whether the settings of this image are the ones to delete by. Until the cluster has recorded its own, that needs
+    /// all reported files to be the same.
+    pub fn has_settings_to_delete_by(&self) -> bool {
+        self.knows_own_file() && !self.waits_for_files()
+    }
+
+    fn waits_for_files(&self) -> bool {
+        let differs = |file: &NodeFile| file.values != self.local.shared();
+        self.cluster_settings.is_none() && self.files().any(differs)
+    }
+
     /// Where this node's file, or a value for this broker alone, says something else than what holds: a sentence each.
     pub fn overruled(&self) -> Vec<String> {
         let Some(recorded) = self.cluster_settings() else {
-            return Vec::new();
+            return Vec::from_iter(self.waits_for_files().then(|| self.name_awaited()));
         };
         let (node, values) = (self.local.node(), self.local.shared());
         let mut all = Vec::new();
@@ -61,6 +72,16 @@ impl Image {
             }
         }
         all
+    }
+
+    fn name_awaited(&self) -> String {
+        let awaited = self.nodes().filter(|node| self.file(node.id).is_none());
+        let awaited: Vec<String> = awaited.map(|node| node.id.to_string()).collect();
+        format!(
+            "the nodes' configurations differ, so it deletes nothing until these nodes have started or are \
+             removed: {}",
+            awaited.join(", ")
+        )
     }
 
     /// Only these values of a file, and the defaults.

@@ -188,6 +188,21 @@ fn an_upgrade_keeps_what_a_value_for_one_broker_has_kept() {
 }
 
 #[test]
+fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
+    let mut image = cluster(3);
+    start(&mut image, 0, &[(MS, "9")]);
+    assert!(seen_by(&image, 0, &[(MS, "9")]).has_settings_to_delete_by());
+    start(&mut image, 1, &[(MS, "-1")]);
+    let seen = seen_by(&image, 0, &[(MS, "9")]);
+    assert!(!seen.has_settings_to_delete_by());
+    assert!(seen.overruled()[0].ends_with("removed: 2"));
+    let _ = image.apply(&Record::NodeRemoved(NodeId(2)));
+    start(&mut image, 0, &[(MS, "9")]);
+    assert!(seen_by(&image, 0, &[(MS, "9")]).has_settings_to_delete_by());
+    assert_eq!(retention(&image), None);
+}
+
+#[test]
 fn nothing_is_recorded_while_there_is_a_way_back() {
     let mut image = cluster(1);
     let (name, level) = (crate::LEVEL_FEATURE.into(), LEVEL_OF_SAFETY_RULES - 1);
