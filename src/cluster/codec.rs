@@ -267,13 +267,15 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::SNAPSHOT, 2) => snapshot(Snapshot::try_from(value!(SnapshotV2))?)?,
         (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
         (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
-        _ => {
-            return Err(malformed(format!(
-                "a newer version of corelog wrote a record that this one does not know (kind {kind}, \
-                 version {version}): start the newer one"
-            )));
-        }
+        _ => return Err(unknown(kind, version)),
     })
+}
+
+fn unknown(kind: u16, version: u16) -> Error {
+    malformed(format!(
+        "a newer version of corelog wrote a record that this one does not know (kind {kind}, \
+         version {version}): start the newer one"
+    ))
 }
 
 fn snapshot(image: Snapshot) -> Result<Record, Error> {

@@ -21,7 +21,7 @@ use crate::api::Quorum;
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::message::{METADATA_CORE, Reply, Request};
 use crate::remote::{Answer, Question};
-use crate::replica::{Deletion, Permit};
+use crate::replica::{Deletion, Permit, delete};
 use crate::shard::Shard;
 use crate::{Error, Result};
 
@@ -73,7 +73,7 @@ pub(super) fn renew<R: Runtime>(here: &Rc<Core<R>>, due: Vec<(GroupId, Deletion)
                 return;
             };
             for (id, noted) in due {
-                shard.with(id, fx, |replica, cx| replica.delete(noted, permit, cx));
+                shard.with(id, fx, |replica, cx| delete(replica, noted, permit, cx));
             }
         });
     });

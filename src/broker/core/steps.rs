@@ -17,7 +17,7 @@ use crate::condition::{self, Condition};
 use crate::effects::Effects;
 use crate::job::{BeginJob, CatchupJob, Job, OfferJob};
 use crate::metadata::config;
-use crate::replica::{Deletion, confirm, lose_end, overhear, settle};
+use crate::replica::{Deletion, confirm, delete, lose_end, overhear, settle};
 use crate::shard::Shard;
 
 /// Takes every output that consensus has, and those that follow from it.
@@ -385,7 +385,7 @@ pub(crate) fn upkeep<R: Runtime>(
     for id in shard.rounds.due(shard.replicas.keys().copied()) {
         shard.with(id, fx, |replica, cx| {
             match (replica.look_after(&round, cx), permit) {
-                (Some(noted), Some(permit)) => replica.delete(noted, permit, cx),
+                (Some(noted), Some(permit)) => delete(replica, noted, permit, cx),
                 (Some(noted), None) => waiting.push((id, noted)),
                 (None, _) => {}
             }

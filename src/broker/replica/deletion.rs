@@ -41,20 +41,18 @@ pub(crate) struct Deletion {
     compaction: Option<Offset>,
 }
 
-impl Replica {
-    /// Step 3. The permit must have been asked for after the deletion was noted.
-    pub(crate) fn delete(&mut self, noted: Deletion, permit: Permit, cx: &mut Cx<'_>) {
-        if let Some((bound, ages)) = noted.retention.filter(|_| may_propose(self)) {
-            let now = permit.time;
-            if let Some(start) = retention_start(self, &Ages { now, ..ages }, cx)
-                && bound > self.partition.log_start()
-            {
-                propose_start(self, start.min(bound), cx);
-            }
+/// Step 3. The permit must have been asked for after the deletion was noted.
+pub(crate) fn delete(replica: &mut Replica, noted: Deletion, permit: Permit, cx: &mut Cx<'_>) {
+    if let Some((bound, ages)) = noted.retention.filter(|_| may_propose(replica)) {
+        let now = permit.time;
+        if let Some(start) = retention_start(replica, &Ages { now, ..ages }, cx)
+            && bound > replica.partition.log_start()
+        {
+            propose_start(replica, start.min(bound), cx);
         }
-        if let Some(bound) = noted.compaction.filter(|_| may_compact(self)) {
-            compact(self, bound, permit, cx);
-        }
+    }
+    if let Some(bound) = noted.compaction.filter(|_| may_compact(replica)) {
+        compact(replica, bound, permit, cx);
     }
 }
 

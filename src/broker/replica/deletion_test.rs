@@ -35,7 +35,7 @@ fn noted(bench: &mut Bench) -> Deletion {
 }
 
 fn delete(bench: &mut Bench, noted: Deletion) {
-    bench.step(|replica, cx| replica.delete(noted, PERMIT, cx));
+    bench.step(|replica, cx| super::delete(replica, noted, PERMIT, cx));
     bench.commit();
 }
 

@@ -32,7 +32,7 @@ mod written;
 pub(crate) use append::{Append, Appender, heard_of_ids};
 pub(crate) use commit::{confirm, say_start, settle};
 pub(crate) use cx::{Cx, News, Outside, ReadRange};
-pub(crate) use deletion::{Deletion, Permit};
+pub(crate) use deletion::{Deletion, Permit, delete};
 pub(crate) use lead::rest;
 pub(crate) use offsets::judge_offsets;
 pub(crate) use pass::{begin_pass, end_pass, is_quiet};
