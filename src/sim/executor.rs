@@ -10,6 +10,7 @@ use corelog_rt::{Shared, oneshot};
 use crate::host::Host;
 use crate::links::Links;
 use crate::runtime::SimRuntime;
+use crate::watch::Whereabouts;
 use crate::world::{Event, Next, Options, World};
 
 /// One simulation. Clones share it.
@@ -34,6 +35,11 @@ impl Sim {
 
     pub fn now(&self) -> Monotonic {
         self.0.with(|world| world.now)
+    }
+
+    /// Tells when and on which host the present task runs.
+    pub fn whereabouts(&self) -> Whereabouts {
+        self.0.with(|world| world.whereabouts.clone())
     }
 
     /// A generator of its own, seeded from this simulation's.

@@ -1,6 +1,7 @@
 //! A machine: it starts, it is killed, its power fails.
 
 use std::future::Future;
+use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::CoreId;
@@ -9,6 +10,7 @@ use crate::disk::Disk;
 use crate::executor::Sim;
 use crate::request::End;
 use crate::runtime::SimRuntime;
+use crate::watch::Removal;
 
 /// A machine with cores, one disk, and an address. Clones are the same machine.
 #[derive(Clone)]
@@ -51,6 +53,14 @@ impl Host {
             .with(|world| change(&mut world.host(self.index).disk))
     }
 
+    /// Calls `watcher` after each operation of a process that may have unlinked, replaced or shortened a file.
+    /// No task runs meanwhile, and the watcher may look at all disks.
+    pub fn watch_removals(&self, watcher: impl Fn(&Removal) + 'static) {
+        self.sim
+            .0
+            .with(|world| world.host(self.index).watcher = Some(Rc::new(watcher)));
+    }
+
     /// The process dies at once (SIGKILL); the operating system lives on.
     pub fn kill(&self) {
         self.end(End::Kill);
@@ -62,6 +72,7 @@ impl Host {
     }
 
     fn end(&self, end: End) {
+        let mut removals = Vec::new();
         let gone = self.sim.0.with(|world| {
             let host = &mut world.hosts[self.index];
             host.life += 1;
@@ -70,6 +81,7 @@ impl Host {
             let listeners = std::mem::take(&mut host.listeners);
             let underway = std::mem::take(&mut host.underway);
             for operation in underway.values() {
+                removals.extend(operation.removals(host));
                 operation.interrupt(&mut host.disk, &mut world.random);
             }
             if end == End::PowerLoss {
@@ -80,6 +92,7 @@ impl Host {
         });
         // Outside: what is dropped may look at the world.
         drop(gone);
+        self.sim.tell_removals(self.index, &removals);
     }
 
     /// Ends one core in order: its tasks are dropped, and what they spawn meanwhile.

@@ -31,6 +31,9 @@
 //! not bring it back (the kernel has marked the pages clean). **Full disk**: a write or a resize that
 //! needs space fails and changes nothing. **Bit flips** change what is read and what is durable.
 //!
+//! **A person at the disk**: files are deleted ([`Disk::delete`]), the disk is replaced by an empty one,
+//! or a [`Snapshot`] is put back.
+//!
 //! **Network** ([`Links`]): messages between hosts are dropped, duplicated, delayed and thereby
 //! reordered; a pair of hosts may be cut in one direction or both. Streams are TCP: bytes arrive
 //! in order or not at all. While a link is cut, a kernel sends again ever more seldom, and connecting
@@ -54,6 +57,7 @@ mod request;
 mod runtime;
 mod stream;
 mod time;
+mod watch;
 mod world;
 
 #[cfg(test)]
@@ -61,7 +65,7 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
-pub use disk::{Disk, DiskFaults, Site};
+pub use disk::{Disk, DiskFaults, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use file::SimFile;
 pub use host::Host;
@@ -69,4 +73,5 @@ pub use links::{Links, Weather};
 pub use listener::SimListener;
 pub use runtime::SimRuntime;
 pub use stream::SimStream;
+pub use watch::{Removal, Whereabouts};
 pub use world::Options;

@@ -13,7 +13,8 @@ use corelog_rt::{DirEntry, OpenMode, Space, oneshot};
 use crate::disk::{Data, Disk, Inode, Site, broken};
 use crate::executor::Sim;
 use crate::runtime::SimRuntime;
-use crate::world::{Event, World};
+use crate::watch::Removal;
+use crate::world::{Event, HostState, World};
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -112,12 +113,30 @@ impl Reply {
 
 pub(crate) struct Underway {
     request: Request,
+    site: Site,
     /// It fails, whatever the rates say.
     breaks: bool,
     done: Sender<io::Result<Reply>>,
 }
 
 impl Underway {
+    /// The files that it is about to unlink, replace or shorten, if somebody watches for that.
+    pub(crate) fn removals(&self, host: &HostState) -> Vec<Removal> {
+        let disk = &host.disk;
+        let files = match &self.request {
+            _ if host.watcher.is_none() => Vec::new(),
+            Request::RemoveFile(path) | Request::Rename { to: path, .. } => {
+                Vec::from_iter(disk.stored(path))
+            }
+            Request::RemoveDirAll(path) => disk.stored_below(path),
+            Request::SetBytes { file, bytes } => Vec::from_iter(disk.longer_than(*file, *bytes)),
+            _ => Vec::new(),
+        };
+        let site = self.site;
+        let removal = |file| Removal { file, site };
+        files.into_iter().map(removal).collect()
+    }
+
     /// The process is gone: the operation happens, or not, or in part.
     pub(crate) fn interrupt(&self, disk: &mut Disk, random: &mut Random) {
         match &self.request {
@@ -311,6 +330,7 @@ impl SimRuntime {
                 let host = world.host(host);
                 let underway = Underway {
                     request,
+                    site,
                     breaks: host.disk.visit(site),
                     done: tx,
                 };
@@ -331,15 +351,17 @@ impl Sim {
         let completed = self.0.with(|world| {
             let host = &mut world.hosts[host];
             let underway = host.underway.remove(&operation)?;
+            let removals = underway.removals(host);
             let result = carry_out(
                 &underway.request,
                 underway.breaks,
                 &mut host.disk,
                 &mut world.random,
             );
-            Some((underway, result))
+            Some((underway, result, removals))
         });
-        if let Some((underway, result)) = completed {
+        if let Some((underway, result, removals)) = completed {
+            self.tell_removals(host, &removals);
             // Nobody may be left to hear it.
             let _ = underway.done.send(result);
         }

@@ -15,6 +15,7 @@ use crate::executor::Sim;
 use crate::links::Links;
 use crate::listener::Backlog;
 use crate::request::Underway;
+use crate::watch::{Watcher, Whereabouts};
 use corelog_rt::Shared;
 
 /// What a simulation is told beside its seed.
@@ -124,6 +125,7 @@ pub(crate) struct HostState {
     pub(crate) dark: bool,
     pub(crate) listeners: BTreeMap<u16, Vec<Shared<Backlog>>>,
     pub(crate) next_port: u16,
+    pub(crate) watcher: Option<Watcher>,
 }
 
 pub(crate) struct World {
@@ -142,6 +144,7 @@ pub(crate) struct World {
     pub(crate) hosts: Vec<HostState>,
     pub(crate) links: Links,
     pub(crate) next_operation: u64,
+    pub(crate) whereabouts: Whereabouts,
     woken: Woken,
 }
 
@@ -174,6 +177,7 @@ impl World {
             hosts: Vec::new(),
             links: Links::default(),
             next_operation: 0,
+            whereabouts: Whereabouts::default(),
             woken: Woken::default(),
         }
     }
@@ -194,6 +198,7 @@ impl World {
             dark: false,
             listeners: BTreeMap::new(),
             next_port: 40_000,
+            watcher: None,
         });
         self.hosts.len() - 1
     }
@@ -286,7 +291,11 @@ impl World {
         let events = std::mem::take(&mut self.events);
         let disks = self.hosts.iter_mut().map(|host| {
             let underway = std::mem::take(&mut host.underway);
-            (std::mem::take(&mut host.disk), underway)
+            (
+                std::mem::take(&mut host.disk),
+                underway,
+                host.watcher.take(),
+            )
         });
         (events, disks.collect::<Vec<_>>())
     }
@@ -363,6 +372,7 @@ impl World {
         let cell = self.tasks.get_mut(&task)?;
         let future = cell.future.take()?;
         let waker = Arc::clone(&cell.waker);
+        self.whereabouts.set(self.now, self.cores[at].host);
         self.trace(task ^ self.now.0.rotate_left(20));
         Some(Next::Poll {
             task,

@@ -104,6 +104,10 @@ impl Placement {
         }
     }
 
+    pub(crate) fn journals(&self) -> &[JournalId] {
+        &self.journals
+    }
+
     /// Each core's part of what the scan found.
     pub(crate) fn share_out(&self, scan: Scan) -> Vec<Share> {
         let cores = self.journals.len() as u16;
@@ -157,6 +161,12 @@ impl From<io::Error> for Failed {
 
 /// Makes the data directory, reads the placement that was committed, and scans its journals.
 pub(crate) async fn find(rt: &SimRuntime, cores: u16) -> Result<(Placement, Scan), Failed> {
+    let (old, found) = find_as_it_is(rt).await?;
+    Ok((old.for_cores(rt, cores), found))
+}
+
+/// The same for as many cores as the placement has.
+pub(crate) async fn find_as_it_is(rt: &SimRuntime) -> Result<(Placement, Scan), Failed> {
     let dir = Path::new(DIR);
     rt.create_dir_all(dir).await?;
     rt.sync_dir(Path::new("/")).await?;
@@ -165,5 +175,5 @@ pub(crate) async fn find(rt: &SimRuntime, cores: u16) -> Result<(Placement, Scan
     rt.sync_dir(dir).await?;
     retire(rt, dir, &old.journals).await?;
     let found = scan(rt, dir, &old.journals).await?;
-    Ok((old.for_cores(rt, cores), found))
+    Ok((old, found))
 }

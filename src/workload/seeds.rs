@@ -14,7 +14,7 @@ pub struct Failure {
     pub message: String,
 }
 
-fn text(panic: Box<dyn Any + Send>) -> String {
+pub(crate) fn text(panic: Box<dyn Any + Send>) -> String {
     let panic = match panic.downcast::<String>() {
         Ok(text) => return *text,
         Err(other) => other,

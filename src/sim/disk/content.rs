@@ -25,6 +25,15 @@ pub(crate) struct Content {
 }
 
 impl Content {
+    /// A file whose bytes are all durable.
+    pub(crate) fn flushed(image: Image) -> Self {
+        Self {
+            now: image.clone(),
+            durable: image,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn now(&self) -> &Image {
         &self.now
     }

@@ -57,9 +57,9 @@ impl Site {
 const CAPACITY_BYTES: u64 = 1 << 40;
 
 pub struct Disk {
-    tree: Tree,
+    pub(super) tree: Tree,
     /// By inode; folders have none. Kept until the power goes, for a name may come back with it.
-    files: BTreeMap<u64, Content>,
+    pub(super) files: BTreeMap<u64, Content>,
     pub faults: DiskFaults,
     /// What files that are opened from now on ask for, in bytes: a power of two, 4096 or more.
     pub alignment: u32,
@@ -254,6 +254,18 @@ impl Disk {
     /// An empty disk takes this one's place, while no process uses it.
     pub fn replace(&mut self) {
         (self.tree, self.files) = (Tree::default(), BTreeMap::new());
+    }
+
+    /// A person deletes a file, or a folder with all in it. No power loss brings it back.
+    ///
+    /// # Errors
+    /// If there is nothing of that name.
+    pub fn delete(&mut self, path: &Path) -> io::Result<()> {
+        match self.tree.is_dir(self.tree.find(path)?) {
+            true => self.tree.remove_dir_all(path, usize::MAX)?,
+            false => self.tree.remove_file(path)?,
+        }
+        self.tree.sync_dir(path.parent().unwrap_or(path))
     }
 
     /// Every file, with its length, sorted by path.

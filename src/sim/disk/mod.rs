@@ -4,6 +4,7 @@
 mod content;
 mod device;
 mod image;
+mod snapshot;
 mod tree;
 
 #[cfg(test)]
@@ -12,4 +13,5 @@ mod disk_test;
 pub(crate) use device::broken;
 pub use device::{Disk, DiskFaults, Site};
 pub(crate) use image::Data;
+pub use snapshot::{Snapshot, StoredFile};
 pub(crate) use tree::Inode;

@@ -264,8 +264,13 @@ impl Tree {
 
     /// The same with their paths, sorted by path.
     pub(crate) fn walk(&self) -> Vec<(std::path::PathBuf, Inode)> {
+        self.walk_below(Path::new("/"))
+    }
+
+    /// The same below one folder; nothing if there is no such folder.
+    pub(crate) fn walk_below(&self, top: &Path) -> Vec<(std::path::PathBuf, Inode)> {
         let mut found = Vec::new();
-        let mut folders = vec![(std::path::PathBuf::from("/"), ROOT)];
+        let mut folders = Vec::from_iter(self.find_dir(top).map(|at| (top.to_owned(), at)));
         while let Some((path, folder)) = folders.pop() {
             for (name, inode) in &self.now[&folder] {
                 let path = path.join(name);

@@ -21,6 +21,7 @@ mod repair;
 mod steady;
 mod stop;
 mod topics;
+mod unguarded;
 mod way;
 
 pub use absence::absence;
@@ -32,3 +33,4 @@ pub use pause::{Loss, pause};
 pub use permits::{Cleanup, Delusion, WaitEnds, compaction_without_a_replica, permits};
 pub use repair::{Repair, Repaired, repair};
 pub use steady::Felt;
+pub use unguarded::{Ending, Survived, unguarded};

@@ -9,8 +9,18 @@ use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
 /// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 10] = [
-    "log", "moved", "compact", "one", "three", "five", "written", "rotten", "members", "absence",
+const CHECKED: [&str; 11] = [
+    "log",
+    "moved",
+    "compact",
+    "one",
+    "three",
+    "five",
+    "written",
+    "rotten",
+    "members",
+    "absence",
+    "unguarded",
 ];
 /// They give figures, of which the tests say how large they may be.
 const MEASURED: [&str; 8] = [
@@ -23,6 +33,7 @@ struct Arguments {
     workload: String,
     seeds: u64,
     first: u64,
+    failures_max: usize,
 }
 
 /// What all seeds went through so far; said every ten seconds.
@@ -77,6 +88,7 @@ fn arguments() -> Option<Arguments> {
         workload: "log".into(),
         seeds: 200,
         first: 0,
+        failures_max: 10,
     };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
@@ -85,6 +97,7 @@ fn arguments() -> Option<Arguments> {
             "--workload" => found.workload = value,
             "--seeds" => found.seeds = value.parse().ok()?,
             "--seed" => found.first = value.parse().ok()?,
+            "--failures" => found.failures_max = value.parse().ok()?,
             _ => return None,
         }
     }
@@ -111,7 +124,7 @@ fn measure(name: &str, seed: u64) -> String {
 fn main() -> ExitCode {
     let Some(arguments) = arguments() else {
         let names = [&CHECKED[..], &MEASURED].concat().join("|");
-        eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST]");
+        eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST] [--failures MAX]");
         return ExitCode::from(2);
     };
     let name = arguments.workload.as_str();
@@ -128,7 +141,7 @@ fn main() -> ExitCode {
             totals.add(faults, arguments.seeds);
         }
     };
-    let (reports, failures) = seeds(name, range, 10, |seed| match name {
+    let (reports, failures) = seeds(name, range, arguments.failures_max, |seed| match name {
         _ if MEASURED.contains(&name) => measure(name, seed),
         "log" | "moved" => {
             let setting = log::Setting {
@@ -142,6 +155,11 @@ fn main() -> ExitCode {
         "compact" => {
             let report = compact::run(seed, &compact::Setting::default());
             add((report.power_losses, report.kills, report.acknowledged));
+            format!("{report:?}")
+        }
+        "unguarded" => {
+            let report = cluster::unguarded(seed);
+            add((0, 0, report.acknowledged));
             format!("{report:?}")
         }
         "absence" => format!("whole after {:?}", cluster::absence(seed)),

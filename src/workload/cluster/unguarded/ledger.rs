@@ -1,0 +1,258 @@
+//! What corelog owes: which records must be served, which must at least stay on some disk, and which groups may wait
+//! for a person. This is bookkeeping only; it sees no disk and no broker.
+
+use std::collections::BTreeSet;
+
+use corelog_base::{Monotonic, NodeId, Offset};
+use corelog_broker::PartitionKey;
+
+use super::marks::RecordId;
+use super::topics::Topic;
+
+pub(super) type Nodes = BTreeSet<NodeId>;
+
+/// What may be asked for a record. After the acknowledgement, a claim only gets weaker.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Claim {
+    /// The nemesis has destroyed it, or an operator has given it up.
+    Nothing,
+    /// Its producer has no answer.
+    Unanswered,
+    /// Only corrupt replicas, old directories or logs that were set aside have it. It stays on some disk.
+    Kept,
+    /// Only replicas that the partition moves away from have it. It is served, unless that move ends.
+    UntilMoved,
+    /// Each replica serves it.
+    Served,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Record {
+    pub topic: Topic,
+    pub sent: Monotonic,
+    /// Later records have its key, so compaction may remove it.
+    pub is_superseded: bool,
+    /// None until it is acknowledged.
+    pub offset: Option<Offset>,
+    pub claim: Claim,
+}
+
+/// A setting that lets records go. It covers all that was sent before the operator heard that it was taken back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Permit {
+    #[default]
+    Never,
+    Open,
+    Until(Monotonic),
+}
+
+impl Permit {
+    pub(super) fn close(&mut self, at: Monotonic) {
+        if *self == Self::Open {
+            *self = Self::Until(at);
+        }
+    }
+
+    fn covers(self, record: &Record) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Open => true,
+            Self::Until(end) => record.sent <= end,
+        }
+    }
+}
+
+/// The disks that a Raft group depends on.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Quorum {
+    /// Each set of voters that the group may have had since all was well.
+    pub configurations: BTreeSet<Nodes>,
+    /// Files of their replicas were deleted. Nobody knows when that is noticed, so it counts until the disk is replaced.
+    pub corrupt: Nodes,
+    /// At some moment no majority of a configuration was intact.
+    pub may_wait: bool,
+}
+
+impl Quorum {
+    fn judge(&mut self, wounded: &Nodes) {
+        let is_intact = |node: &&NodeId| !wounded.contains(node) && !self.corrupt.contains(node);
+        let has_majority =
+            |voters: &Nodes| 2 * voters.iter().filter(is_intact).count() > voters.len();
+        self.may_wait |= !self.configurations.iter().all(has_majority);
+    }
+}
+
+/// Where a partition is, by the latest metadata.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Assignment {
+    pub replicas: Nodes,
+    pub target: Nodes,
+    /// All that may have a replica.
+    pub members: Nodes,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Partition {
+    pub key: PartitionKey,
+    pub assignment: Assignment,
+    pub quorum: Quorum,
+    pub retention: Permit,
+    pub compaction: Permit,
+    /// DeleteRecords was asked for the offsets below.
+    pub trimmed: Offset,
+    /// An operator has named these nodes as lost. They may be alive, and what they acknowledge counts for nothing.
+    pub given_up: Nodes,
+    /// The file of their newest segment was deleted while they ran. They may go on writing to it, and nobody can read that.
+    pub unlinked: Nodes,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    pub records: Vec<Record>,
+    /// In the order of [`Topic::ALL`]; empty until the topics are made.
+    pub partitions: Vec<Partition>,
+    pub metadata: Quorum,
+    pub members: Nodes,
+    /// They have lost their state since all was well.
+    pub wounded: Nodes,
+}
+
+impl Ledger {
+    pub(super) fn add(&mut self, topic: Topic, key: PartitionKey) {
+        self.partitions.push(Partition {
+            key,
+            assignment: Assignment::default(),
+            quorum: Quorum::default(),
+            retention: Permit::Never,
+            compaction: match topic {
+                Topic::Compacted => Permit::Open,
+                _ => Permit::Never,
+            },
+            trimmed: Offset(0),
+            given_up: Nodes::new(),
+            unlinked: Nodes::new(),
+        });
+    }
+
+    pub(super) fn of(&mut self, topic: Topic) -> &mut Partition {
+        &mut self.partitions[topic as usize]
+    }
+
+    pub(super) fn send(&mut self, record: Record) -> RecordId {
+        self.records.push(record);
+        (self.records.len() - 1) as RecordId
+    }
+
+    pub(super) fn acknowledge(&mut self, id: RecordId, offset: Offset, by: NodeId) {
+        let record = &mut self.records[id as usize];
+        record.offset = Some(offset);
+        let partition = &self.partitions[record.topic as usize];
+        let replicas = &partition.assignment.replicas;
+        let is_in_vain = 2 * replicas.intersection(&partition.unlinked).count() > replicas.len();
+        if record.claim == Claim::Unanswered && !partition.given_up.contains(&by) && !is_in_vain {
+            record.claim = Claim::Served;
+        }
+    }
+
+    /// The claim that is left after all permits.
+    pub(super) fn claim(&self, id: RecordId) -> Claim {
+        let record = &self.records[id as usize];
+        let partition = &self.partitions[record.topic as usize];
+        let may_go = partition.retention.covers(record)
+            || record.is_superseded && partition.compaction.covers(record)
+            || record
+                .offset
+                .is_none_or(|offset| offset < partition.trimmed);
+        if may_go { Claim::Nothing } else { record.claim }
+    }
+
+    /// The records of a topic that have at least this claim.
+    pub(super) fn owed(&self, topic: Topic, least: Claim) -> Vec<RecordId> {
+        let all = (0..).zip(&self.records);
+        let owed = all.filter(|(id, record)| record.topic == topic && self.claim(*id) >= least);
+        owed.map(|(id, _)| id).collect()
+    }
+
+    pub(super) fn weaken(&mut self, id: RecordId, claim: Claim) {
+        let record = &mut self.records[id as usize];
+        record.claim = record.claim.min(claim);
+    }
+
+    /// Nothing is owed for the records that match.
+    pub(super) fn release(&mut self, matches: impl Fn(&Record) -> bool) {
+        let records = self.records.iter_mut().filter(|record| matches(record));
+        records.for_each(|record| record.claim = Claim::Nothing);
+    }
+
+    pub(super) fn assign(&mut self, topic: Topic, assignment: Assignment) {
+        if self.of(topic).assignment.replicas != assignment.replicas {
+            self.release(|record| record.topic == topic && record.claim == Claim::UntilMoved);
+        }
+        let partition = self.of(topic);
+        let voters = [&assignment.replicas, &assignment.target];
+        let configurations = &mut partition.quorum.configurations;
+        configurations.extend(voters.into_iter().cloned());
+        partition.assignment = assignment;
+    }
+
+    fn quorums(&mut self) -> impl Iterator<Item = &mut Quorum> {
+        let partitions = self.partitions.iter_mut();
+        let quorums = partitions.map(|partition| &mut partition.quorum);
+        quorums.chain([&mut self.metadata])
+    }
+
+    pub(super) fn judge_quorums(&mut self) {
+        let wounded = self.wounded.clone();
+        self.quorums().for_each(|quorum| quorum.judge(&wounded));
+    }
+
+    /// A node has lost its state.
+    pub(super) fn wound(&mut self, node: NodeId) {
+        self.wounded.insert(node);
+        self.judge_quorums();
+    }
+
+    /// A node has none of its former files.
+    pub(super) fn forget_disk(&mut self, node: NodeId) {
+        for quorum in self.quorums() {
+            quorum.corrupt.remove(&node);
+        }
+    }
+
+    /// Each replica is in sync and nothing moves, so earlier losses don't count any more.
+    pub(super) fn all_is_well(&mut self) {
+        self.wounded.clear();
+        for quorum in self.quorums() {
+            quorum.configurations.clear();
+            quorum.may_wait = false;
+        }
+        for partition in &mut self.partitions {
+            partition.given_up.clear();
+        }
+    }
+
+    /// The metadata may have gone back to an earlier state, and with it to any setting that it ever had.
+    pub(super) fn reopen_permits(&mut self) {
+        let altered = self.of(Topic::Altered);
+        for permit in [&mut altered.retention, &mut altered.compaction] {
+            if *permit != Permit::Never {
+                *permit = Permit::Open;
+            }
+        }
+    }
+
+    /// "3 records of kept at offsets 7 to 12".
+    pub(super) fn describe(&self, ids: &[RecordId]) -> String {
+        let records = || ids.iter().map(|id| &self.records[*id as usize]);
+        let offsets = || records().filter_map(|record| Some(record.offset?.0));
+        let topic = records().next().map(|record| record.topic.name());
+        let (first, last) = (offsets().min(), offsets().max());
+        format!(
+            "{} records of {} at offsets {} to {}",
+            ids.len(),
+            topic.unwrap_or_default(),
+            first.unwrap_or(0),
+            last.unwrap_or(0)
+        )
+    }
+}

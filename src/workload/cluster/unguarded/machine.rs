@@ -1,0 +1,374 @@
+//! One machine: its disk, its configuration, and the process that runs the broker's own code on them.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::{CoreId, NodeId, Random, successor};
+use corelog_broker::{AdminRequest, Broker, Lanes, Opened, Setup, lanes};
+use corelog_cluster::ClusterId;
+use corelog_log::{JournalOptions, Options, ScrubOptions, Share};
+use corelog_rt::{Runtime, Shared, timeout};
+use corelog_sim::{Host, SimRuntime};
+
+use super::entry::{Papers, enter};
+use super::topics::File;
+use crate::cluster::node::{Directory, Handle, on};
+use crate::cluster::way::{Way, incarnation, name};
+use crate::placement::{find, small_options};
+
+/// A recovered cluster keeps it too, because all other disks are emptied first.
+pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
+/// An answer that takes longer is not waited for.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+/// A stop that takes longer ends with a kill, as under systemd.
+const STOP_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    Down,
+    /// The process runs, and `/ready` says no.
+    Starting,
+    /// It takes requests.
+    Serving,
+    Stopping,
+    /// The start has ended with this error.
+    Refused(String),
+}
+
+pub(super) struct State {
+    pub stage: Stage,
+    /// How often the process was started.
+    pub life: u64,
+    /// How often the machine was switched on.
+    pub boot: u64,
+    /// Of the present disk.
+    pub incarnation: u64,
+    /// None while the data directory is blank.
+    pub papers: Option<Papers>,
+    /// Read at each start.
+    pub file: File,
+    pub cores: u16,
+    pub skew_ms: i64,
+    ways: Vec<Way>,
+}
+
+/// Clones are the same machine.
+#[derive(Clone)]
+pub(super) struct Machine {
+    pub id: NodeId,
+    pub host: Host,
+    pub state: Shared<State>,
+    directory: Directory,
+}
+
+pub(super) fn log_options(random: &mut Random) -> Options {
+    let small = small_options();
+    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
+    Options {
+        journal: JournalOptions {
+            files_max: 2,
+            prewrite_bytes: 128 << 10,
+            ..small.journal
+        },
+        tail_cache_bytes_max: pick(&[0, 128 << 10]),
+        settle_bytes: pick(&[512, 512, 2 << 10, 32 << 10]),
+        compaction_bytes_max: 1 << 20,
+        scrub: ScrubOptions {
+            every: Duration::from_secs(8),
+            ..small.scrub
+        },
+        ..small
+    }
+}
+
+impl Machine {
+    /// The first hosts of a simulation are its machines: their indexes are the nodes' ids.
+    pub(super) fn new(host: Host, directory: Directory, cores: u16) -> Self {
+        let id = NodeId(host.index() as i32);
+        let state = State {
+            stage: Stage::Down,
+            life: 0,
+            boot: 0,
+            incarnation: incarnation(id),
+            papers: None,
+            file: File::Keeps,
+            cores,
+            skew_ms: 0,
+            ways: Vec::new(),
+        };
+        Self {
+            id,
+            host,
+            state: Shared::new(state),
+            directory,
+        }
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.state.with(|state| state.stage.clone())
+    }
+
+    pub(super) fn life(&self) -> u64 {
+        self.state.with(|state| state.life)
+    }
+
+    pub(super) fn papers(&self) -> Option<Papers> {
+        self.state.with(|state| state.papers.clone())
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !matches!(self.stage(), Stage::Down | Stage::Refused(_))
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.stage() == Stage::Serving
+    }
+
+    /// What `/ready` says.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_serving()
+    }
+
+    /// Some of its replicas have lost their state, and don't have it again yet.
+    pub(super) fn lacks_state(&self) -> bool {
+        let lacks = |broker: &Handle| broker.stats().forgetful > 0;
+        self.brokers().iter().any(lacks)
+    }
+
+    /// By core, from the moment that other nodes are heard.
+    pub(super) fn brokers(&self) -> Vec<Handle> {
+        let index = self.host.index();
+        self.directory.with(|nodes| nodes[index].clone())
+    }
+
+    /// That of the first core, if clients are let in.
+    pub(super) fn broker(&self) -> Option<Handle> {
+        let first = self.brokers().into_iter().next();
+        first.filter(|_| self.is_serving())
+    }
+
+    /// A client's call. None if the node doesn't serve, or doesn't answer within the limit.
+    pub(super) async fn call<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        client: &SimRuntime,
+        limit: Duration,
+        ask: impl FnOnce(Handle) -> F,
+    ) -> Option<T> {
+        let broker = self.broker()?;
+        let answer = on(&broker.runtime().clone(), ask(broker));
+        timeout(client, limit, answer).await.ok().flatten()
+    }
+
+    /// Takes the node off the map, before its process ends.
+    pub(super) fn mark_down(&self) {
+        let ways = self.state.with(|state| {
+            state.stage = Stage::Down;
+            std::mem::take(&mut state.ways)
+        });
+        let index = self.host.index();
+        let brokers = self
+            .directory
+            .with(|nodes| std::mem::take(&mut nodes[index]));
+        drop((ways, brokers));
+    }
+
+    pub(super) fn kill(&self) {
+        self.mark_down();
+        self.host.kill();
+    }
+
+    pub(super) fn lose_power(&self) {
+        self.mark_down();
+        self.host.power_loss();
+        self.state.with(|state| state.boot += 1);
+    }
+
+    /// Its process ends, and the next one finds an empty disk.
+    pub(super) fn wipe(&self) {
+        self.kill();
+        self.host.disk(|disk| disk.replace());
+        self.state.with(|state| {
+            state.papers = None;
+            state.incarnation = successor(state.incarnation, 0);
+        });
+    }
+
+    /// As by SIGTERM.
+    pub(super) async fn stop(&self, driver: &SimRuntime) {
+        if !self.is_serving() {
+            return self.kill();
+        }
+        let life = self.life();
+        let stopping = timeout(driver, STOP_WITHIN, self.close());
+        let is_closed = stopping.await == Ok(Some(()));
+        if self.life() == life {
+            self.kill();
+            self.change_papers(|papers| {
+                if is_closed {
+                    papers.stop();
+                }
+            });
+        }
+    }
+
+    async fn close(&self) -> Option<()> {
+        let hand_over = |broker: Handle| {
+            let rt = broker.runtime().clone();
+            on(&rt, async move { broker.hand_over().await })
+        };
+        let brokers = self.brokers();
+        for core in Vec::from_iter(brokers.iter().cloned().map(hand_over)) {
+            core.await?;
+        }
+        let ways = self.state.with(|state| {
+            state.stage = Stage::Stopping;
+            state.ways.clone()
+        });
+        let close = |(broker, way): (Handle, Way)| {
+            on(&broker.runtime().clone(), async move {
+                broker.drain().await;
+                way.close().await;
+                broker.close().await.ok()
+            })
+        };
+        for core in Vec::from_iter(brokers.into_iter().zip(ways).map(close)) {
+            core.await??;
+        }
+        Some(())
+    }
+
+    pub(super) fn change_papers(&self, change: impl FnOnce(&mut Papers)) {
+        self.state.with(|state| state.papers.as_mut().map(change));
+    }
+
+    /// Starts the process unless it runs. A blank machine looks for its cluster among `all`.
+    pub(super) fn start(&self, all: &Rc<[Machine]>) {
+        if self.is_running() {
+            return;
+        }
+        self.state.with(|state| {
+            state.stage = Stage::Starting;
+            state.life += 1;
+        });
+        let (machine, all) = (self.clone(), Rc::clone(all));
+        let rt = self.host.runtime(CoreId(0));
+        rt.clone().spawn(async move {
+            if machine.papers().is_none() {
+                let papers = enter(&rt, &machine, &all).await;
+                machine.state.with(|state| state.papers = Some(papers));
+            }
+            if let Err(why) = machine.boot(&rt, all.len()).await {
+                tracing::error!("the start is refused: {why}");
+                machine.kill();
+                machine
+                    .state
+                    .with(|state| state.stage = Stage::Refused(why));
+            }
+        });
+    }
+
+    /// The steps of `corelog_node`, in their order.
+    async fn boot(&self, rt: &SimRuntime, machines: usize) -> Result<(), String> {
+        let (cores, boot) = self.state.with(|state| (state.cores, state.boot));
+        self.change_papers(|papers| papers.start(boot));
+        let (placement, found) = find(rt, cores).await.map_err(|e| e.to_string())?;
+        let is_incomplete = found.is_incomplete();
+        let log = log_options(&mut Random::new(rt.random()));
+        let [a, b, c, ..] = rt.random().to_le_bytes();
+        let mut opening = Vec::new();
+        let shares = placement.share_out(found);
+        for ((core, share), mesh) in (0..).map(CoreId).zip(shares).zip(lanes(cores, 1)) {
+            let (machine, rt, log) = (self.clone(), self.host.runtime(core), log.clone());
+            opening.push(on(&rt.clone(), async move {
+                let directory = machine.directory.clone();
+                let way = Way::open(&rt, cores, [a, b, c], machines, directory).await;
+                let way = way.expect("nobody else listens there");
+                let setup = Setup {
+                    log,
+                    scan_incomplete: is_incomplete,
+                    ..machine.setup(&rt, share, mesh, way.clone())
+                };
+                Broker::open(rt, setup).await.map(|opened| (opened, way))
+            }));
+        }
+        let mut opened = Vec::new();
+        for core in opening {
+            let core = core.await.expect("the task of a core lives");
+            opened.push(core.map_err(|error| error.to_string())?);
+        }
+        placement.commit(rt).await.map_err(|e| e.to_string())?;
+        let (opened, ways): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
+        let start = |(core, opened)| on(&self.host.runtime(CoreId(core)), Opened::start(opened));
+        let mut brokers = Vec::new();
+        for core in Vec::from_iter((0..).zip(opened).map(start)) {
+            brokers.push(core.await.expect("the task of a core lives")?);
+        }
+        let index = self.host.index();
+        self.directory
+            .with(|nodes| nodes[index].clone_from(&brokers));
+        self.state.with(|state| state.ways.clone_from(&ways));
+        for (broker, way) in brokers.iter().zip(ways) {
+            broker.runtime().spawn(async move { way.attach() });
+        }
+        self.get_ready(rt, brokers).await
+    }
+
+    async fn get_ready(&self, rt: &SimRuntime, brokers: Vec<Handle>) -> Result<(), String> {
+        let is_first = self.papers().is_some_and(|papers| papers.is_replaced());
+        for broker in &brokers {
+            let core = broker.clone();
+            let ready = on(broker.runtime(), async move {
+                core.ready().await;
+                !is_first || core.flush().await
+            });
+            if ready.await != Some(true) {
+                return Err("the log could not be flushed".into());
+            }
+        }
+        let register = || brokers[0].admin(self.registration(), PATIENCE);
+        while register().await.is_err() {
+            rt.sleep(Duration::from_millis(200)).await;
+        }
+        self.change_papers(|papers| papers.is_finished = true);
+        self.state.with(|state| state.stage = Stage::Serving);
+        Ok(())
+    }
+
+    fn registration(&self) -> AdminRequest {
+        let (cores, incarnation) = self.state.with(|state| (state.cores, state.incarnation));
+        AdminRequest::RegisterNode {
+            cluster: CLUSTER,
+            node: corelog_cluster::Node {
+                id: self.id,
+                host: format!("machine{}", self.id),
+                port: 9092,
+                cores,
+                peers: name(self.id).parse().ok(),
+                incarnation,
+                ..corelog_cluster::Node::default()
+            },
+        }
+    }
+
+    fn setup(&self, rt: &SimRuntime, share: Share, mesh: Lanes, way: Way) -> Setup {
+        let papers = self.papers().expect("a blank machine opens no log");
+        let (cores, file, boot) = self.state.with(|s| (s.cores, s.file, s.boot));
+        Setup {
+            node: self.id,
+            cores,
+            seed: rt.random(),
+            log: small_options(),
+            share,
+            mesh,
+            peers: Box::new(way),
+            local: Arc::new(file.local(self.id)),
+            scan_incomplete: false,
+            metadata_expected: papers.is_finished,
+            is_replaced: papers.is_replaced(),
+            lost_power: papers.has_lost_power(boot),
+            metadata_voters: papers.roll.voters,
+            metadata_learners: papers.roll.learners,
+        }
+    }
+}

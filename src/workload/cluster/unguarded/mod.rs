@@ -1,0 +1,28 @@
+//! A cluster under a nemesis and an operator who may do anything, also destroy a majority of the disks.
+//!
+//! Properties:
+//! 1. corelog never destroys an acknowledged record that some disk still holds, unless a committed setting or an
+//!    operator's command permits it. This is checked at each unlink and truncation, and before each fault that
+//!    destroys something ([`audit`]).
+//! 2. In the end each replica serves all that is owed, and each partition takes records ([`verdict`]).
+//! 3. That needs no command while a quorum's disks were intact. Otherwise a partition may wait if health says so, and
+//!    goes on after the command.
+//!
+//! The nemesis never asks the [`ledger`] what it may do. It only tells what it has done.
+
+mod audit;
+mod client;
+mod entry;
+mod harm;
+mod ledger;
+mod machine;
+mod marks;
+mod operator;
+mod recovery;
+mod run;
+mod scene;
+mod steps;
+mod topics;
+mod verdict;
+
+pub use run::{Ending, Survived, unguarded};
