@@ -44,11 +44,7 @@ impl Way {
         };
         let mut listen = place(node, cores).address;
         listen.set_port(listen.port() + core.0);
-        let ear = Ear {
-            directory,
-            host,
-            core,
-        };
+        let ear = Ear::of(rt, directory);
         let peers = Peers::open(rt.clone(), me, listen, Options::default()).await?;
         let others = (0..nodes as i32).map(NodeId).filter(|other| *other != node);
         others.for_each(|other| peers.know(other, place(other, CORES_MAX)));
@@ -102,13 +98,21 @@ impl corelog_broker::Peers for Way {
 /// Hears for one core. It finds the broker where all others find it: a node that is killed closes
 /// nothing, so a transport that owned its broker would stay for ever.
 #[derive(Clone)]
-struct Ear {
+pub(super) struct Ear {
     directory: Directory,
     host: usize,
     core: CoreId,
 }
 
 impl Ear {
+    pub(super) fn of(rt: &SimRuntime, directory: Directory) -> Self {
+        Self {
+            directory,
+            host: rt.host().index(),
+            core: rt.core(),
+        }
+    }
+
     fn broker(&self) -> Option<Handle> {
         let (host, core) = (self.host, usize::from(self.core.0));
         self.directory.with(|nodes| nodes[host].get(core).cloned())

@@ -159,7 +159,7 @@ fn main() -> ExitCode {
         }
         "unguarded" => {
             let report = cluster::unguarded(seed);
-            add((0, 0, report.acknowledged));
+            add((report.power_losses, report.kills, report.acknowledged));
             format!("{report:?}")
         }
         "absence" => format!("whole after {:?}", cluster::absence(seed)),

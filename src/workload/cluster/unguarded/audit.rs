@@ -129,13 +129,14 @@ pub(super) fn destroy(scene: &Scene, machine: &Machine, harm: impl FnOnce()) {
     weaken(scene, &Topic::ALL, &disks);
 }
 
-/// An operator names nodes as lost: what only they have of a partition is not owed any more.
-pub(super) fn give_up(scene: &Scene, topic: Topic, lost: &Nodes) {
+/// An operator names nodes as lost: what only they have of a partition is not owed any more. Those that are `away` may
+/// go on with the partition until they hear of that.
+pub(super) fn give_up(scene: &Scene, topic: Topic, lost: &Nodes, away: &Nodes) {
     let mut disks = check_disks(scene);
     disks.retain(|node, _| !lost.contains(node));
     scene.ledger.with(|ledger| {
         let partition = ledger.of(topic);
-        partition.given_up.extend(lost);
+        partition.given_up.extend(away);
         partition.quorum.may_wait = true;
     });
     weaken(scene, &[topic], &disks);

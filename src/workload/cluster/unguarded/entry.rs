@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use corelog_base::{Member, NodeId};
 use corelog_broker::{AdminReply, AdminRequest};
-use corelog_cluster::{Admission, Image};
+use corelog_cluster::{Admission, ClusterId, Image};
+use corelog_peers::{Founded, Introduced};
 use corelog_rt::Runtime;
 use corelog_sim::SimRuntime;
 
@@ -14,8 +15,9 @@ use crate::cluster::node::Handle;
 use crate::cluster::way::name;
 
 /// The members of the cluster, as one node knows them.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Roll {
+    pub cluster: ClusterId,
     pub voters: Vec<Member>,
     pub learners: Vec<Member>,
     /// They are admitted, and have not registered yet.
@@ -27,15 +29,22 @@ pub(super) struct Roll {
 }
 
 impl Roll {
-    pub(super) fn of_voters(voters: Vec<Member>) -> Self {
+    pub(super) fn of_voters(cluster: ClusterId, voters: Vec<Member>) -> Self {
         Self {
+            cluster,
             voters,
-            ..Self::default()
+            learners: Vec::new(),
+            new: Vec::new(),
+            next_replica: 0,
+            epoch: 0,
         }
     }
 
     fn of(image: &Image) -> Self {
         Self {
+            cluster: image
+                .cluster_id()
+                .expect("a node that serves has registered"),
             voters: image.voters().to_vec(),
             learners: image.learners().to_vec(),
             new: image.admitted().map(|admitted| admitted.node).collect(),
@@ -50,6 +59,23 @@ impl Roll {
 
     pub(super) fn replica(&self, node: NodeId) -> Option<Member> {
         self.members().find(|member| member.node == node)
+    }
+
+    /// As far as the count of voters goes.
+    fn founded(&self) -> Founded {
+        let introduce = |member: Member| Introduced {
+            node: member.node.0,
+            name: name(member.node),
+            incarnation: 0,
+            replica: member.id,
+            is_learner: self.learners.contains(&member),
+            is_new: self.new.contains(&member.node),
+        };
+        Founded {
+            cluster: self.cluster.0,
+            members: self.members().map(introduce).collect(),
+            next_replica: self.next_replica,
+        }
     }
 
     /// A roll from before this replica was given out says nothing about it.
@@ -165,16 +191,36 @@ async fn call(rt: &SimRuntime, me: &Machine, member: &Machine) -> Option<Roll> {
     (roll.replica(me.id) == Some(replica)).then_some(roll)
 }
 
+/// Tells the transport of the members, and of those that answer with a data directory of this cluster.
+pub(super) fn meet(rt: &SimRuntime, me: &Machine, all: &[Machine]) {
+    let (Some(papers), answering) = (me.papers(), answering(rt, me, all)) else {
+        return;
+    };
+    let transports = me.state.with(|state| state.transports.clone());
+    for other in all {
+        let answers = other.papers().is_some() && answering.iter().any(|one| one.id == other.id);
+        if answers || papers.roll.replica(other.id).is_some() {
+            let incarnation = other.state.with(|state| state.incarnation);
+            transports
+                .iter()
+                .for_each(|transport| transport.meet(other.id, incarnation));
+        }
+    }
+}
+
 /// A running member writes down what has changed. False if it hears that it was removed.
 pub(super) fn keep_up(rt: &SimRuntime, me: &Machine, all: &[Machine]) -> bool {
     let Some(replica) = me.papers().and_then(|papers| papers.roll.replica(me.id)) else {
         return true;
     };
+    meet(rt, me, all);
     if let Some(broker) = me.broker() {
         let roll = broker.image(Roll::of);
         if roll.has_removed(replica) {
             return false;
         }
+        me.state
+            .with(|state| state.directories.found(roll.founded()));
         let (boot, is_complete) = (me.state.with(|state| state.boot), !me.lacks_state());
         me.change_papers(|papers| {
             if roll.replica(me.id).is_some() {

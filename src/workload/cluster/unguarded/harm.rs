@@ -79,6 +79,7 @@ pub(super) async fn end(scene: &Scene, machine: &Machine) {
     match scene.below(4) {
         0 => {
             scene.tell(format!("power loss of {node}"));
+            scene.notes.with(|notes| notes.power_losses += 1);
             // After other losses, the only copy of a record may be one that is not flushed yet.
             match scene.ledger.with(|ledger| ledger.wounded.is_empty()) {
                 true => machine.lose_power(),
@@ -95,6 +96,7 @@ pub(super) async fn end(scene: &Scene, machine: &Machine) {
 
 pub(super) fn kill(scene: &Scene, machine: &Machine) {
     scene.tell(format!("kill {}", machine.id));
+    scene.notes.with(|notes| notes.kills += 1);
     machine.kill();
 }
 

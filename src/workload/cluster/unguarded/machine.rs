@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Random, successor};
 use corelog_broker::{AdminRequest, Broker, Lanes, Opened, Setup, lanes};
-use corelog_cluster::ClusterId;
 use corelog_log::{JournalOptions, Options, ScrubOptions, Share};
+use corelog_peers::{Directories, Quorum};
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::{Host, SimRuntime};
 
-use super::entry::{Papers, enter};
+use super::entry::{Papers, enter, meet};
 use super::topics::File;
+use super::transport::{Process, Transport};
 use crate::cluster::node::{Directory, Handle, on};
-use crate::cluster::way::{Way, incarnation, name};
+use crate::cluster::way::{incarnation, name};
 use crate::placement::{find, small_options};
 
-/// A recovered cluster keeps it too, because all other disks are emptied first.
-pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// An answer that takes longer is not waited for.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// A stop that takes longer ends with a kill, as under systemd.
@@ -50,7 +49,10 @@ pub(super) struct State {
     pub file: File,
     pub cores: u16,
     pub skew_ms: i64,
-    ways: Vec<Way>,
+    /// By core, from the moment that they listen.
+    pub transports: Vec<Transport>,
+    /// Of the running process.
+    pub directories: Directories,
 }
 
 /// Clones are the same machine.
@@ -95,7 +97,8 @@ impl Machine {
             file: File::Keeps,
             cores,
             skew_ms: 0,
-            ways: Vec::new(),
+            transports: Vec::new(),
+            directories: Directories::default(),
         };
         Self {
             id,
@@ -126,8 +129,17 @@ impl Machine {
     }
 
     /// What `/ready` says.
-    pub(super) fn is_ready(&self) -> bool {
-        self.is_serving()
+    pub(super) async fn is_ready(&self) -> bool {
+        let life = self.life();
+        for broker in self.brokers() {
+            let awaits = on(&broker.runtime().clone(), async move {
+                broker.awaits_repair().await
+            });
+            if !self.is_serving() || awaits.await != Some(false) {
+                return false;
+            }
+        }
+        self.is_serving() && self.life() == life
     }
 
     /// Some of its replicas have lost their state, and don't have it again yet.
@@ -162,15 +174,15 @@ impl Machine {
 
     /// Takes the node off the map, before its process ends.
     pub(super) fn mark_down(&self) {
-        let ways = self.state.with(|state| {
+        let transports = self.state.with(|state| {
             state.stage = Stage::Down;
-            std::mem::take(&mut state.ways)
+            std::mem::take(&mut state.transports)
         });
         let index = self.host.index();
         let brokers = self
             .directory
             .with(|nodes| std::mem::take(&mut nodes[index]));
-        drop((ways, brokers));
+        drop((transports, brokers));
     }
 
     pub(super) fn kill(&self) {
@@ -221,18 +233,18 @@ impl Machine {
         for core in Vec::from_iter(brokers.iter().cloned().map(hand_over)) {
             core.await?;
         }
-        let ways = self.state.with(|state| {
+        let transports = self.state.with(|state| {
             state.stage = Stage::Stopping;
-            state.ways.clone()
+            state.transports.clone()
         });
-        let close = |(broker, way): (Handle, Way)| {
+        let close = |(broker, transport): (Handle, Transport)| {
             on(&broker.runtime().clone(), async move {
                 broker.drain().await;
-                way.close().await;
+                transport.close().await;
                 broker.close().await.ok()
             })
         };
-        for core in Vec::from_iter(brokers.into_iter().zip(ways).map(close)) {
+        for core in Vec::from_iter(brokers.into_iter().zip(transports).map(close)) {
             core.await??;
         }
         Some(())
@@ -258,7 +270,7 @@ impl Machine {
                 let papers = enter(&rt, &machine, &all).await;
                 machine.state.with(|state| state.papers = Some(papers));
             }
-            if let Err(why) = machine.boot(&rt, all.len()).await {
+            if let Err(why) = machine.boot(&rt, &all).await {
                 tracing::error!("the start is refused: {why}");
                 machine.kill();
                 machine
@@ -269,36 +281,31 @@ impl Machine {
     }
 
     /// The steps of `corelog_node`, in their order.
-    async fn boot(&self, rt: &SimRuntime, machines: usize) -> Result<(), String> {
-        let (cores, boot) = self.state.with(|state| (state.cores, state.boot));
+    async fn boot(&self, rt: &SimRuntime, all: &Rc<[Machine]>) -> Result<(), String> {
+        let boot = self.state.with(|state| state.boot);
         self.change_papers(|papers| papers.start(boot));
-        let (placement, found) = find(rt, cores).await.map_err(|e| e.to_string())?;
-        let is_incomplete = found.is_incomplete();
-        let log = log_options(&mut Random::new(rt.random()));
-        let [a, b, c, ..] = rt.random().to_le_bytes();
-        let mut opening = Vec::new();
-        let shares = placement.share_out(found);
-        for ((core, share), mesh) in (0..).map(CoreId).zip(shares).zip(lanes(cores, 1)) {
-            let (machine, rt, log) = (self.clone(), self.host.runtime(core), log.clone());
-            opening.push(on(&rt.clone(), async move {
-                let directory = machine.directory.clone();
-                let way = Way::open(&rt, cores, [a, b, c], machines, directory).await;
-                let way = way.expect("nobody else listens there");
-                let setup = Setup {
-                    log,
-                    scan_incomplete: is_incomplete,
-                    ..machine.setup(&rt, share, mesh, way.clone())
-                };
-                Broker::open(rt, setup).await.map(|opened| (opened, way))
-            }));
+        let (opened, transports): (Vec<_>, Vec<_>) = self.open(rt).await?.into_iter().unzip();
+        self.state
+            .with(|state| state.transports.clone_from(&transports));
+        meet(rt, self, all);
+        let voters = self.papers().expect("it has entered").roll.voters;
+        let quorum = Quorum {
+            voters: voters.len(),
+            is_voter: voters.iter().any(|voter| voter.node == self.id),
+        };
+        let keeper = transports[0].prove_age(quorum).await;
+        if keeper.was_outdated() {
+            tracing::warn!("the data directory is outdated");
+            opened.iter().for_each(Opened::lose_state);
         }
-        let mut opened = Vec::new();
-        for core in opening {
-            let core = core.await.expect("the task of a core lives");
-            opened.push(core.map_err(|error| error.to_string())?);
-        }
-        placement.commit(rt).await.map_err(|e| e.to_string())?;
-        let (opened, ways): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
+        let (counting, machine, all) = (keeper.clone(), self.clone(), Rc::clone(all));
+        rt.spawn(async move {
+            if counting.run().await {
+                tracing::warn!("the data directory is outdated after all");
+                machine.kill();
+                machine.start(&all);
+            }
+        });
         let start = |(core, opened)| on(&self.host.runtime(CoreId(core)), Opened::start(opened));
         let mut brokers = Vec::new();
         for core in Vec::from_iter((0..).zip(opened).map(start)) {
@@ -307,38 +314,71 @@ impl Machine {
         let index = self.host.index();
         self.directory
             .with(|nodes| nodes[index].clone_from(&brokers));
-        self.state.with(|state| state.ways.clone_from(&ways));
-        for (broker, way) in brokers.iter().zip(ways) {
-            broker.runtime().spawn(async move { way.attach() });
+        for (broker, transport) in brokers.iter().zip(transports) {
+            broker.runtime().spawn(async move { transport.attach() });
         }
-        self.get_ready(rt, brokers).await
-    }
-
-    async fn get_ready(&self, rt: &SimRuntime, brokers: Vec<Handle>) -> Result<(), String> {
         let is_first = self.papers().is_some_and(|papers| papers.is_replaced());
-        for broker in &brokers {
-            let core = broker.clone();
-            let ready = on(broker.runtime(), async move {
-                core.ready().await;
-                !is_first || core.flush().await
-            });
-            if ready.await != Some(true) {
-                return Err("the log could not be flushed".into());
-            }
-        }
-        let register = || brokers[0].admin(self.registration(), PATIENCE);
-        while register().await.is_err() {
+        get_ready(&brokers, is_first || keeper.was_outdated()).await?;
+        while brokers[0]
+            .admin(self.registration(), PATIENCE)
+            .await
+            .is_err()
+        {
             rt.sleep(Duration::from_millis(200)).await;
         }
         self.change_papers(|papers| papers.is_finished = true);
+        keeper.hand_to_logs().await;
         self.state.with(|state| state.stage = Stage::Serving);
         Ok(())
+    }
+
+    /// Scans the journals, and opens the log and the transport of each core.
+    async fn open(&self, rt: &SimRuntime) -> Result<Vec<(Opened<SimRuntime>, Transport)>, String> {
+        let [a, b, c, ..] = rt.random().to_le_bytes();
+        let cluster = self.papers().expect("it has entered").roll.cluster;
+        let process = self.state.with(|state| {
+            state.directories = Directories::default();
+            Process {
+                cluster: cluster.0,
+                incarnation: state.incarnation,
+                cores: state.cores,
+                id: [a, b, c],
+                directories: state.directories.clone(),
+            }
+        });
+        let (placement, found) = find(rt, process.cores).await.map_err(|e| e.to_string())?;
+        let is_incomplete = found.is_incomplete();
+        let log = log_options(&mut Random::new(rt.random()));
+        let shares = placement.share_out(found).into_iter();
+        let mut opening = Vec::new();
+        for (core, (share, mesh)) in (0..).map(CoreId).zip(shares.zip(lanes(process.cores, 1))) {
+            let (machine, rt) = (self.clone(), self.host.runtime(core));
+            let (log, process) = (log.clone(), process.clone());
+            opening.push(on(&rt.clone(), async move {
+                let transport = Transport::open(&rt, &process, machine.directory.clone()).await;
+                let setup = Setup {
+                    log,
+                    scan_incomplete: is_incomplete,
+                    ..machine.setup(&rt, share, mesh, transport.clone())
+                };
+                Broker::open(rt, setup)
+                    .await
+                    .map(|opened| (opened, transport))
+            }));
+        }
+        let mut opened = Vec::new();
+        for core in opening {
+            let core = core.await.expect("the task of a core lives");
+            opened.push(core.map_err(|error| error.to_string())?);
+        }
+        placement.commit(rt).await.map_err(|e| e.to_string())?;
+        Ok(opened)
     }
 
     fn registration(&self) -> AdminRequest {
         let (cores, incarnation) = self.state.with(|state| (state.cores, state.incarnation));
         AdminRequest::RegisterNode {
-            cluster: CLUSTER,
+            cluster: self.papers().expect("it has entered").roll.cluster,
             node: corelog_cluster::Node {
                 id: self.id,
                 host: format!("machine{}", self.id),
@@ -351,7 +391,7 @@ impl Machine {
         }
     }
 
-    fn setup(&self, rt: &SimRuntime, share: Share, mesh: Lanes, way: Way) -> Setup {
+    fn setup(&self, rt: &SimRuntime, share: Share, mesh: Lanes, transport: Transport) -> Setup {
         let papers = self.papers().expect("a blank machine opens no log");
         let (cores, file, boot) = self.state.with(|s| (s.cores, s.file, s.boot));
         Setup {
@@ -361,7 +401,7 @@ impl Machine {
             log: small_options(),
             share,
             mesh,
-            peers: Box::new(way),
+            peers: Box::new(transport),
             local: Arc::new(file.local(self.id)),
             scan_incomplete: false,
             metadata_expected: papers.is_finished,
@@ -371,4 +411,19 @@ impl Machine {
             metadata_learners: papers.roll.learners,
         }
     }
+}
+
+/// Waits for each core. `flushes`: only the logs know from now on that their replicas have lost their state.
+async fn get_ready(brokers: &[Handle], flushes: bool) -> Result<(), String> {
+    for broker in brokers {
+        let core = broker.clone();
+        let ready = on(broker.runtime(), async move {
+            core.ready().await;
+            !flushes || core.flush().await
+        });
+        if ready.await != Some(true) {
+            return Err("the log could not be flushed".into());
+        }
+    }
+    Ok(())
 }

@@ -23,6 +23,7 @@ mod run;
 mod scene;
 mod steps;
 mod topics;
+mod transport;
 mod verdict;
 
 pub use run::{Ending, Survived, unguarded};

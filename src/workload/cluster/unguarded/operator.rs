@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, PartitionIndex};
-use corelog_broker::{AdminRequest, TrimPart};
+use corelog_broker::{AdminReply, AdminRequest, TrimPart};
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, NodeState, Reassignment};
 use corelog_rt::Runtime;
 
@@ -36,22 +36,22 @@ pub(super) async fn add_node(scene: &Scene, file: File) {
     scene.look();
 }
 
-/// Writes 1.5 MB of settings that change nothing, so that a replica of the metadata needs many appends to catch up.
+/// Writes 1.5 MB of settings for a group that nobody uses, so that a replica of the metadata needs many appends to catch up.
 async fn fill_metadata(scene: &Scene) {
-    for round in 0..15 {
-        let replicas = (0..10_000).map(|node| format!("{}:{node}", 1000 + round));
+    for round in 0..50 {
         let change = ConfigChange {
-            name: "leader.replication.throttled.replicas".into(),
+            name: "consumer.session.timeout.ms".into(),
             operation: ConfigOperation::Set,
-            value: Some(Vec::from_iter(replicas).join(",")),
+            value: Some((50_000 + round).to_string()),
         };
         let request = AdminRequest::AlterConfigs {
-            resources: vec![(ConfigResource::Topic(Topic::Aged.name()), vec![change])],
+            resources: vec![(ConfigResource::Group("g".repeat(30_000)), vec![change])],
             replace: false,
             validate_only: false,
         };
-        if scene.ask(request).await.is_none() {
-            return;
+        match scene.ask(request).await {
+            Some(reply) => assert_eq!(reply, AdminReply::Done(vec![Ok(())])),
+            None => return,
         }
     }
 }
@@ -74,6 +74,12 @@ pub(super) async fn set_state(scene: &Scene, node: NodeId, state: NodeState) -> 
 
 /// The documented steps that make a cluster smaller.
 pub(super) async fn remove_node(scene: &Scene, node: NodeId) {
+    drain(scene, node).await;
+    set_state(scene, node, NodeState::Leaving).await;
+}
+
+/// Topics with a replica on each node get one less.
+pub(super) async fn drain(scene: &Scene, node: NodeId) {
     let left = scene.members().len().saturating_sub(1);
     set_state(scene, node, NodeState::Draining).await;
     let mut larger = Topic::ALL.to_vec();
@@ -83,7 +89,6 @@ pub(super) async fn remove_node(scene: &Scene, node: NodeId) {
     if !larger.is_empty() && left > 0 {
         set_replicas(scene, &larger, left).await;
     }
-    set_state(scene, node, NodeState::Leaving).await;
 }
 
 /// Names nodes for a partition, or cancels its move.

@@ -1,45 +1,67 @@
 //! The commands that give up lost nodes: `cluster recover` for one partition, and `log recover` for a whole cluster.
 
-use corelog_base::{CoreId, Random};
-use corelog_broker::Remains;
+use std::time::Duration;
+
+use corelog_base::{CoreId, NodeId, Random};
+use corelog_broker::{Leaderless, PartitionKey, Remains};
+use corelog_cluster::ClusterId;
 use corelog_log::Options;
+use corelog_rt::Runtime;
 use corelog_sim::SimRuntime;
 
 use super::entry::{Papers, Roll};
 use super::ledger::{Ledger, Nodes};
-use super::machine::{CLUSTER, Machine, PATIENCE, log_options};
+use super::machine::{Machine, PATIENCE, log_options};
 use super::scene::Scene;
 use super::topics::Topic;
 use super::{audit, harm};
 use crate::cluster::node::{Handle, on};
 use crate::placement::find_as_it_is;
 
-/// `cluster recover`, naming the nodes that the command lists and that can't be reached. The operator may be wrong
-/// about them: they may only be down or cut off.
+/// `cluster recover`, naming the nodes that the command lists. The operator may be wrong about them: they may only be
+/// down or cut off.
 pub(super) async fn recover_partition(scene: &Scene, topic: Topic) {
     let (key, Some(machine)) = (scene.key(topic), scene.any_serving()) else {
         return;
     };
-    let look = |broker: Handle| async move {
-        let left = broker.leaderless(key).await.ok()?;
-        let survivor = left.survivor().filter(|_| broker.led_by(key).is_none())?;
-        let lost = left.lost.iter().copied();
-        let lost: Nodes = lost.filter(|node| !broker.can_reach(*node)).collect();
-        Some((survivor.clone(), lost))
-    };
-    let Some(Some((survivor, lost))) = machine.call(&scene.rt, 3 * PATIENCE, look).await else {
+    let look = |broker: Handle| what_is_left(broker, key);
+    let Some(Some(left)) = machine.call(&scene.rt, 4 * PATIENCE, look).await else {
         return;
     };
-    let (node, offsets) = (survivor.replica.node, &survivor.offsets);
-    scene.tell(format!(
-        "recover {topic:?} with {offsets:?} of node {node}; lost: {lost:?}"
-    ));
-    audit::give_up(scene, topic, &lost);
-    let survive = |broker: Handle| async move { broker.survive(key, &survivor, PATIENCE).await };
+    let survivor = left.survivor().cloned();
+    let with = survivor
+        .as_ref()
+        .map(|one| (one.replica.node, &one.offsets));
+    let lost: Nodes = left.lost.iter().copied().collect();
+    scene.tell(format!("recover {topic:?} with {with:?}; lost: {lost:?}"));
+    let is_away = |node: &NodeId| machine.broker().is_none_or(|b| !b.can_reach(*node));
+    let away: Nodes = lost.iter().copied().filter(is_away).collect();
+    audit::give_up(scene, topic, &lost, &away);
+    let survive =
+        |broker: Handle| async move { broker.survive(key, survivor.as_ref(), PATIENCE).await };
     let done = machine.call(&scene.rt, PATIENCE, survive).await;
     if done != Some(Ok(())) {
         scene.tell(format!("  not done: {done:?}"));
     }
+}
+
+/// The steps of the unclean election in `corelog_front`. None if it is refused.
+async fn what_is_left(broker: Handle, key: PartitionKey) -> Option<Leaderless> {
+    let rt = broker.runtime();
+    let left = broker.leaderless(key).await.ok()?;
+    if broker.led_by(key).is_some() || left.survivor().is_none() && !left.is_empty() {
+        return None;
+    }
+    if let Some(survivor) = left.survivor() {
+        while !broker.has_read(key, survivor).await {
+            rt.sleep(Duration::from_millis(20)).await;
+        }
+    }
+    let now = broker.leaderless(key).await.ok()?;
+    let chosen = |left: &Leaderless| left.survivor().map(|one| one.replica);
+    let is_same = chosen(&now) == chosen(&left) && now.lost == left.lost;
+    let is_led = broker.stays_led(key, rt.now() + PATIENCE).await;
+    (is_same && !is_led).then_some(left)
 }
 
 /// `log recover --lost` on the first machine that has the metadata. All other disks are emptied, and those machines
@@ -98,17 +120,18 @@ async fn go_on_alone(scene: &Scene, machine: &Machine, remains: Remains) {
         .papers()
         .and_then(|papers| papers.roll.replica(machine.id));
     let me = me.expect("a data directory names its own node");
+    let cluster = ClusterId::from_random(u128::from(scene.rt.random()).to_le_bytes());
     let rt = machine.host.runtime(CoreId(0));
     let writing = on(&rt.clone(), async move {
         let (placement, scan) = find_as_it_is(&rt).await.map_err(|e| e.to_string())?;
         let shares = placement.share_out(scan);
         remains
-            .go_on_alone(&rt, (CLUSTER, me), options(), shares)
+            .go_on_alone(&rt, (cluster, me), options(), shares)
             .await
     });
     let written = writing.await.expect("nobody ends the command");
     assert_eq!(written, Ok(()), "log recover fails on node {}", machine.id);
-    let mut papers = Papers::new(Roll::of_voters(vec![me]));
+    let mut papers = Papers::new(Roll::of_voters(cluster, vec![me]));
     papers.is_finished = true;
     machine.kill();
     machine.state.with(|state| state.papers = Some(papers));

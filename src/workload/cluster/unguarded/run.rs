@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Member, NodeId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
+use corelog_cluster::ClusterId;
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::{Host, Sim, Whereabouts};
 use tracing_subscriber::fmt::format::Writer;
@@ -42,6 +43,8 @@ pub enum Ending {
 pub struct Survived {
     pub trace_hash: u64,
     pub ending: Ending,
+    pub kills: u32,
+    pub power_losses: u32,
     pub acknowledged: u64,
     /// Of those, the records that were owed to the end.
     pub owed: u64,
@@ -70,12 +73,15 @@ pub fn unguarded(seed: u64) -> Survived {
     });
     scene.machines.iter().for_each(Machine::mark_down);
     sim.shut_down();
+    let (kills, power_losses) = scene.notes.with(|notes| (notes.kills, notes.power_losses));
     scene.ledger.with(|ledger| {
         let acknowledged = ledger.records.iter().filter(|r| r.offset.is_some());
         let owed = Topic::ALL.map(|topic| ledger.owed(topic, Claim::Kept).len() as u64);
         Survived {
             trace_hash: sim.trace_hash(),
             ending,
+            kills,
+            power_losses,
             acknowledged: acknowledged.count() as u64,
             owed: owed.iter().sum(),
         }
@@ -173,7 +179,7 @@ async fn form(scene: &Scene, founders: usize) {
         node: NodeId(node as i32),
         id: node as u64 + 1,
     };
-    let roll = Roll::of_voters((0..founders).map(voter).collect());
+    let roll = Roll::of_voters(ClusterId([7; 16]), (0..founders).map(voter).collect());
     let founders = &scene.machines[..founders];
     for machine in founders {
         let papers = Papers::new(roll.clone());

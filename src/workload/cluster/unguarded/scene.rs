@@ -29,6 +29,8 @@ type Recency = (u32, Reverse<usize>);
 #[derive(Default)]
 pub(super) struct Notes {
     pub story: Vec<String>,
+    pub kills: u32,
+    pub power_losses: u32,
     /// Of the image that the ledger goes by.
     pub recency: Recency,
     /// A member was restarted with a changed file.

@@ -242,8 +242,12 @@ impl Steps {
             }
             let sent = scene.ledger.with(|ledger| ledger.records.len() as RecordId);
             harm::start(scene, &machine);
-            if !scene.wait_until(WAIT_MAX, || machine.is_ready()).await {
-                return;
+            let end = scene.rt.now() + WAIT_MAX;
+            while !machine.is_ready().await {
+                if scene.rt.now() >= end {
+                    return;
+                }
+                scene.sleep_ms(10).await;
             }
             audit::check_ready(scene, &machine, sent);
         }

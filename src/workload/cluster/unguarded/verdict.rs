@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::AdminRequest;
+use corelog_broker::{AdminRequest, Lacking, Reported, Scope, Severity};
 use corelog_rt::Runtime;
 
 use super::harm::{self, FAULT_MS_MAX};
@@ -11,7 +11,7 @@ use super::machine::{Machine, Stage};
 use super::run::Ending;
 use super::scene::Scene;
 use super::topics::Topic;
-use super::{audit, client, recovery};
+use super::{audit, client, operator, recovery};
 
 /// A cluster that needs no person has healed within this.
 const HEALED_WITHIN: Duration = Duration::from_secs(90);
@@ -60,6 +60,7 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
         }
         for (topic, why) in unserved {
             assert!(is_named(scene, topic), "silent: health is good, and {why}");
+            drain_contradicted(scene, topic).await;
             recovery::recover_partition(scene, topic).await;
             if round > 1 && is_beyond_repair(scene, topic) {
                 topics.retain(|other| *other != topic);
@@ -98,13 +99,33 @@ async fn decides(scene: &Scene) -> bool {
 /// Whether health tells of the partition, or of a node that is away.
 fn is_named(scene: &Scene, topic: Topic) -> bool {
     let mut brokers = scene.machines.iter().filter_map(Machine::broker);
-    brokers.any(|broker| {
-        let health = broker.health();
-        health
-            .lacking
-            .iter()
-            .any(|lacking| lacking.topic == topic.name())
-    })
+    let lacks = |lacking: &Lacking| lacking.topic == topic.name();
+    brokers.any(|broker| broker.health().lacking.iter().any(lacks))
+        || !problems(scene, topic).is_empty()
+}
+
+/// What the nodes report about a partition.
+fn problems(scene: &Scene, topic: Topic) -> Vec<Reported> {
+    let serving = scene.machines_that(Machine::is_serving);
+    let brokers = serving.iter().flat_map(Machine::brokers);
+    let is_about = |found: &Reported| {
+        let is_named =
+            matches!(&found.scope, Scope::Partition { topic: name, .. } if *name == topic.name());
+        is_named && found.severity == Severity::Problem
+    };
+    brokers
+        .flat_map(|broker| broker.findings())
+        .filter(is_about)
+        .collect()
+}
+
+/// Moves a replica away that refuses its leader, as health advises.
+async fn drain_contradicted(scene: &Scene, topic: Topic) {
+    for found in problems(scene, topic) {
+        if found.kind == "contradicted" {
+            operator::drain(scene, found.node).await;
+        }
+    }
 }
 
 /// Starts all members, and gives the partitions that are not served when the time is over.
@@ -117,7 +138,11 @@ async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserve
         let mut unserved = Vec::new();
         for topic in left {
             if let Err(why) = serves(scene, topic).await {
-                unserved.push((topic, format!("{}: {why}", topic.name())));
+                let problems = problems(scene, topic)
+                    .into_iter()
+                    .map(|found| (found.node.0, found.kind));
+                let (name, problems) = (topic.name(), Vec::from_iter(problems));
+                unserved.push((topic, format!("{name}: {why}; health: {problems:?}")));
             }
         }
         left = unserved.iter().map(|(topic, _)| *topic).collect();
