@@ -226,10 +226,19 @@ pub(crate) fn newest_members<'a>(
 
 /// The highest log start that entries tell of; 0 if none does.
 pub(crate) fn newest_start<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
+    Offset(start_numbers(entries).fold(0, i64::max))
+}
+
+/// The highest bound of compaction that entries tell of; 0 if none does. It is written as a negative log start.
+pub(crate) fn newest_bound<'a>(entries: impl Iterator<Item = &'a Entry>) -> Offset {
+    let bounds = start_numbers(entries).filter_map(i64::checked_neg);
+    Offset(bounds.fold(0, i64::max))
+}
+
+fn start_numbers<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = i64> {
     let starts = entries.filter(|entry| entry.kind == EntryKind::LogStart);
-    let offset = |entry: &Entry| entry.data.as_ref().try_into().ok();
-    let offsets = starts.filter_map(offset).map(i64::from_le_bytes);
-    offsets.max().map_or(Offset(0), Offset)
+    let number = |entry: &Entry| entry.data.as_ref().try_into().ok();
+    starts.filter_map(number).map(i64::from_le_bytes)
 }
 
 pub(crate) fn memory_of(entry: &Entry) -> u64 {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term};
 
 use crate::frame::{EntryHead, MetadataBefore, Payload, Row};
-use crate::group::{newest_members, newest_start};
+use crate::group::{newest_bound, newest_members, newest_start};
 use crate::map::term_at;
 use crate::record::{DAMAGE_MAX, GroupRecord};
 use crate::reference::Place;
@@ -316,7 +316,8 @@ impl Replay {
             entries: Vec::new(),
             damage: Vec::new(),
             members: newest_members(known.clone()),
-            start: newest_start(known),
+            start: newest_start(known.clone()),
+            bound: newest_bound(known),
         };
         let mut before = settled;
         for (at, (sequence, slot)) in group.slots.range(settled.index.next()..) {
@@ -371,6 +372,8 @@ pub(crate) struct Finished {
     pub members: Option<(LogIndex, Bytes)>,
     /// The same.
     pub start: Offset,
+    /// The same, of compaction.
+    pub bound: Offset,
 }
 
 impl Finished {

@@ -9,7 +9,7 @@ use corelog_rt::Runtime;
 
 use crate::anew::beside;
 use crate::frame::{EntryHead, Payload};
-use crate::group::{SegmentMeta, folder, newest_members, newest_start};
+use crate::group::{SegmentMeta, folder, newest_bound, newest_members, newest_start};
 use crate::leftovers::needless;
 use crate::map::SegmentMap;
 use crate::record::GroupRecord;
@@ -264,6 +264,7 @@ impl Scan {
         let start = record.possible_start(last, &damage);
         let terms = newest.map(|map| map.terms.clone()).unwrap_or_default();
         let bare = || newest.into_iter().flat_map(|map| &map.bare);
+        let members = record.members.max(finished.members);
         let mut restored = RestoredGroup {
             group: id,
             topic: record.topic,
@@ -281,11 +282,9 @@ impl Scan {
             damage: Vec::new(),
             is_forgetful: record.forgetful,
             replica: record.replica,
-            members: record
-                .members
-                .max(finished.members)
-                .max(newest_members(bare())),
+            members: members.max(newest_members(bare())),
             start_said: finished.start.max(newest_start(bare())),
+            bound_said: finished.bound.max(newest_bound(bare())),
         };
         let lost_end = lost_commit(&restored, &damage);
         damage.extend(lost_end);
@@ -344,6 +343,7 @@ impl Scan {
             replica: 0,
             members: newest_members(map.bare.iter()),
             start_said: newest_start(map.bare.iter()),
+            bound_said: newest_bound(map.bare.iter()),
         });
         self.kept.push(Kept {
             segments: found.list,

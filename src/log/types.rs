@@ -185,6 +185,8 @@ pub struct RestoredGroup {
     /// The highest log start that settled entries tell of, as far as they are known; 0 if none does. The process may
     /// have ended before [`crate::Log::set_start`] was told, and no replica is given these entries again.
     pub start_said: Offset,
+    /// The same for the offset below which a leader has permitted to compact.
+    pub bound_said: Offset,
 }
 
 impl RestoredGroup {

@@ -30,6 +30,34 @@ fn a_start_finds_the_log_start_that_is_settled() {
     });
 }
 
+/// Without it, a follower that restarts keeps replaced values until its leader compacts again.
+#[test]
+fn a_start_finds_the_bound_of_compaction_that_is_settled() {
+    in_folder(|rt, path| async move {
+        let log = first(&rt, &path).await;
+        write(&log, 1..=29, SIZE).await;
+        let bound = Entry {
+            kind: EntryKind::LogStart,
+            data: Bytes::copy_from_slice(&(-20i64).to_le_bytes()),
+            ..entry(30, SIZE)
+        };
+        log.append(GROUP, vec![bound], None).unwrap();
+        write(&log, 31..=200, SIZE).await;
+        while log.settled_upto(GROUP) < entry(31, SIZE).next_offset {
+            rt.yield_now().await;
+        }
+        log.close().await.unwrap();
+        drop(log);
+        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
+        let group = &found.groups()[0];
+        assert!(group.settled.index > LogIndex(30));
+        assert_eq!(
+            (group.start_said, group.bound_said),
+            (Offset(0), Offset(20))
+        );
+    });
+}
+
 /// Nobody knows what it has promised, however often a start is killed.
 #[test]
 fn a_journal_that_is_gone_is_not_a_new_one() {

@@ -251,5 +251,6 @@ fn restored<R: Runtime>(shard: &Shard<R>, job: &BeginJob, key: PartitionKey) -> 
         replica: 0,
         members: job.beginning.members.clone(),
         start_said: Offset(0),
+        bound_said: Offset(0),
     }
 }

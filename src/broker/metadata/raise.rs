@@ -205,6 +205,7 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
         replica: 0,
         members: None,
         start_said: Offset(0),
+        bound_said: Offset(0),
     }
 }
 

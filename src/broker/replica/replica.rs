@@ -83,6 +83,7 @@ impl Replica {
     pub(crate) fn new(assigned: Assignment, known: Restored, log: Key) -> Self {
         let mut upkeep = Upkeep::new(known.unended);
         upkeep.start_held = known.start_held;
+        upkeep.compaction_bound = known.compaction_bound;
         Self {
             assigned,
             log,

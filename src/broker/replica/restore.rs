@@ -88,6 +88,8 @@ pub(crate) struct Restored {
     pub(super) unended: Vec<Aborted>,
     /// Its log does not know yet where it starts.
     pub(super) start_held: bool,
+    /// A leader has permitted to compact records below.
+    pub(super) compaction_bound: Offset,
     /// Why it cannot go on.
     pub(super) failure: Option<String>,
 }
@@ -105,6 +107,7 @@ impl Restored {
     pub(crate) fn of(found: &RestoredGroup, kept: Kept, now: TimestampMs) -> Self {
         let mut restored = Self {
             applied: found.settled.index,
+            compaction_bound: found.bound_said,
             ..Self::default()
         };
         let mut producers = Producers::default();

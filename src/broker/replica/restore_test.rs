@@ -98,6 +98,7 @@ fn found(all: &[Entry], settled: usize, left: usize, checkpointed: usize) -> Res
         replica: 0,
         members: None,
         start_said: Offset(0),
+        bound_said: Offset(0),
     }
 }
 

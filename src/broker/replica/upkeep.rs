@@ -31,7 +31,7 @@ pub(crate) struct Upkeep {
     damage_told: BTreeMap<Offset, Offset>,
     /// When the log was asked last whether to compact it.
     pub(super) compaction_asked: Monotonic,
-    /// A leader has permitted to compact records below. A start forgets it until a leader names the next bound.
+    /// A leader has permitted to compact records below. A start finds it in the journal or the newest segment.
     pub(super) compaction_bound: Offset,
     /// For retention by age.
     pub(super) written: Written,
