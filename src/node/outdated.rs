@@ -64,7 +64,9 @@ pub(crate) async fn compare<R: Runtime>(rt: &R, way: &Way<R>, plan: &Arc<Plan>) 
     if keeper.was_outdated() {
         tracing::warn!(
             "the data directory is older than what the other nodes have heard from this node, as a backup or a \
-             snapshot is: its replicas have lost their state, and are repaired from the others"
+             snapshot is: its replicas have lost their state, and are repaired from the others. If half of the \
+             controllers or more say this, all nodes wait: start these from their latest directories, or let the \
+             node with the newest one go on alone with `corelog log recover`"
         );
         plan.outdated.set();
     }

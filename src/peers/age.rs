@@ -135,9 +135,18 @@ impl Age {
     /// What this node tells the one that has said `hello`.
     pub(crate) fn claim(&self, hello: &Hello) -> Claim {
         Claim {
-            counter: self.stored.counter,
+            counter: self.told(),
             heard: self.heard_of(hello).unwrap_or_default(),
             voters: u8::try_from(self.quorum.voters.max(1)).unwrap_or(u8::MAX),
+        }
+    }
+
+    /// An outdated directory tells no counter until its replicas have started. If it was started by mistake and found
+    /// no quorum, the real directory can still come back.
+    fn told(&self) -> u64 {
+        match self.stored.is_outdated {
+            true => 0,
+            false => self.stored.counter,
         }
     }
 
@@ -208,7 +217,7 @@ impl Age {
 
     /// What a beat tells this peer. None if it could not read that.
     pub(crate) fn counter_for(&self, node: NodeId) -> Option<u64> {
-        (self.compared.get(&node) == Some(&true)).then_some(self.stored.counter)
+        (self.compared.get(&node) == Some(&true)).then_some(self.told())
     }
 
     pub(crate) fn has_compared(&self, node: NodeId) -> bool {

@@ -196,6 +196,20 @@ fn a_peer_that_returns_late_still_shows_a_backup_outdated() {
 }
 
 #[test]
+fn backups_that_never_served_leave_the_real_directories_current() {
+    let mut three = Three::new(6);
+    let backups = [0, 1].map(|node| three.backup(node));
+    three.check([CURRENT; 3]);
+    (0..2).for_each(|node| three.kill(node));
+    let real = [0, 1].map(|node| three.backup(node));
+    (0..2).for_each(|node| three.restore(node, &backups[node]));
+    three.check([OUTDATED, OUTDATED, CURRENT]);
+    (0..2).for_each(|node| three.kill(node));
+    (0..2).for_each(|node| three.restore(node, &real[node]));
+    three.check([CURRENT; 3]);
+}
+
+#[test]
 fn a_stop_outdates_the_copies_from_before_it() {
     let mut three = Three::new(3);
     let (backup, keeper) = (three.backup(0), three.keeper(0));
