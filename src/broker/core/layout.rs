@@ -2,6 +2,7 @@
 //! is asked makes them alone.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use corelog_base::NodeId;
@@ -13,6 +14,7 @@ use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
 
 const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
+const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 
@@ -26,7 +28,9 @@ pub(super) fn find<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
     found.put(QUORUM_LOST, Subject::Cluster, lost);
     let reported = here.shard.with(|shard| {
         let image = &shard.image;
-        found.put(SHARED_ADDRESS, Subject::Cluster, shared_addresses(image));
+        for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
+            found.put(kind, Subject::Cluster, shared_addresses(image, kind));
+        }
         let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
         found.put(NOT_FINALIZED, Subject::Cluster, level);
         two_replicas(image, &mut found);
@@ -96,12 +100,25 @@ fn not_finalized(image: &Image) -> Option<String> {
     ))
 }
 
+/// One of several listeners may be meant for the tools on the node's own machine.
+fn kind_if_shared(host: &str, listeners: usize) -> FindingKind {
+    let is_loopback =
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    match is_loopback && listeners > 1 {
+        true => SHARED_LOOPBACK,
+        false => SHARED_ADDRESS,
+    }
+}
+
 /// Clients that are sent to one of these nodes reach another one.
-fn shared_addresses(image: &Image) -> Option<Finding> {
+fn shared_addresses(image: &Image, kind: FindingKind) -> Option<Finding> {
     let mut users: BTreeMap<(&str, u16), Vec<NodeId>> = BTreeMap::new();
     for node in image.nodes() {
         let named = node.listeners.iter().map(|at| (at.host.as_str(), at.port));
         for address in named.chain([(node.host.as_str(), node.port)]) {
+            if kind_if_shared(address.0, node.listeners.len()) != kind {
+                continue;
+            }
             let nodes = users.entry(address).or_default();
             if !nodes.contains(&node.id) {
                 nodes.push(node.id);
@@ -133,4 +150,17 @@ fn two_replicas(image: &Image, found: &mut Findings) {
 fn listed(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     nodes.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_loopback_listener_beside_others_is_only_a_warning() {
+        assert_eq!(kind_if_shared("localhost", 2), SHARED_LOOPBACK);
+        assert_eq!(kind_if_shared("127.0.0.1", 2), SHARED_LOOPBACK);
+        assert_eq!(kind_if_shared("127.0.0.1", 0), SHARED_ADDRESS);
+        assert_eq!(kind_if_shared("broker", 2), SHARED_ADDRESS);
+    }
 }
