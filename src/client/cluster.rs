@@ -79,15 +79,20 @@ impl Client {
         }
     }
 
-    /// Says that the controller quorum is lost and what to do, if that is why no broker is the controller.
+    /// Says that the controller quorum is lost and what to do, if that is why a change found no controller or timed out.
     pub(crate) async fn explained(&self, error: Error) -> Error {
-        if error.code() != Some(ErrorCode::NOT_CONTROLLER) {
+        let Some(code @ (ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT)) = error.code()
+        else {
             return error;
-        }
+        };
         let health = self.cluster_once(true).await.ok().and_then(|told| told.1);
         let mut problems = health.into_iter().flat_map(|health| health.problems);
         match problems.find(|problem| problem.kind == QUORUM_LOST) {
-            Some(lost) => Error::broker(ErrorCode::NOT_CONTROLLER, None, &lost.message),
+            Some(lost) if code == ErrorCode::NOT_CONTROLLER => {
+                Error::broker(code, None, &lost.message)
+            }
+            // That it may still happen stays true.
+            Some(lost) => error.of(lost.message),
             None => error,
         }
     }

@@ -75,7 +75,8 @@ impl Client {
             };
             (topic.name.to_string(), checked.map(|()| created))
         };
-        Ok(response.topics.iter().map(outcome).collect())
+        let outcomes = response.topics.iter().map(outcome).collect();
+        Ok(self.each_explained(outcomes).await)
     }
 
     /// Deletes topics by name. Each topic has its own outcome.
@@ -108,7 +109,7 @@ impl Client {
         };
         let response: DeleteTopicsResponse<'_> = reply.read()?;
         let results = response.responses.iter();
-        Ok(results
+        let outcomes = results
             .map(|topic| {
                 let name = topic.name.unwrap_or_default();
                 let checked = check(topic.error_code, topic.error_message, || {
@@ -116,7 +117,22 @@ impl Client {
                 });
                 (name.to_string(), checked)
             })
-            .collect())
+            .collect();
+        Ok(self.each_explained(outcomes).await)
+    }
+
+    async fn each_explained<T>(
+        &self,
+        outcomes: Vec<(String, Result<T, Error>)>,
+    ) -> Vec<(String, Result<T, Error>)> {
+        let mut explained = Vec::new();
+        for (name, outcome) in outcomes {
+            explained.push(match outcome {
+                Err(error) => (name, Err(self.explained(error).await)),
+                done => (name, done),
+            });
+        }
+        explained
     }
 
     /// Grows a topic to `count` partitions in all.
@@ -142,7 +158,10 @@ impl Client {
                 Ok(reply) => {
                     let response: CreatePartitionsResponse<'_> = reply.read()?;
                     match moved(response.results.iter().map(|topic| topic.error_code)) {
-                        None => return partitions_created(&response, topic),
+                        None => match partitions_created(&response, topic) {
+                            Ok(()) => return Ok(()),
+                            Err(error) => return Err(self.explained(error).await),
+                        },
                         Some(error) => error,
                     }
                 }

@@ -44,15 +44,15 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
         .build();
     let refused = runtime.unwrap().block_on(async {
         let client = corelog_client::Client::connect(&[left], options).await;
-        let client = client.unwrap();
-        let until = Instant::now() + Duration::from_secs(60);
-        // It takes a moment until this node knows that it is no controller.
-        loop {
-            let error = client.create_partitions("pairs", 6).await.unwrap_err();
-            if error.to_string().contains(message) || Instant::now() > until {
-                return error.to_string();
-            }
-        }
+        let topic = corelog_client::NewTopic {
+            name: "late".into(),
+            partitions: None,
+            replicas: None,
+            configs: Vec::new(),
+        };
+        let created = client.unwrap().create_topics(&[topic], false).await;
+        let created = created.and_then(|mut outcomes| outcomes.remove(0).1);
+        created.unwrap_err().to_string()
     });
     assert!(refused.contains(message), "{refused}");
 }
