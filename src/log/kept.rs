@@ -65,10 +65,11 @@ impl Group {
 }
 
 impl<R: Runtime> Log<R> {
-    /// The last record of a group, committed or not. None if the group is unknown.
+    /// The last record of a group, committed or not. None if the group is unknown, or corrupt: its files may go on
+    /// behind the last record that the start has found.
     pub fn end(&self, group: GroupId) -> Option<LogEnd> {
         self.with(|c| {
-            let state = c.groups.get(&group)?;
+            let state = c.groups.get(&group).filter(|g| g.damage.is_empty())?;
             Some(LogEnd::at(state.last().next_offset, &state.terms))
         })
     }
@@ -86,6 +87,8 @@ impl<R: Runtime> Log<R> {
     /// As [`Log::remove_group`], but the group's records stay on the disk, in kept logs. Killed meanwhile, the next
     /// start finds the group, whole or corrupt, and it can be done again.
     ///
+    /// The present log is deleted instead, if its [end](Log::end) is `confirmed`. That says nothing of the former one.
+    ///
     /// # Errors
     /// `Io` or `DiskFull`: the group stays. `Fenced`.
     pub async fn set_group_aside(
@@ -93,10 +96,11 @@ impl<R: Runtime> Log<R> {
         group: GroupId,
         topic: TopicId,
         partition: PartitionIndex,
+        confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
         let hold = self.hold(group).await;
         let folder = self.with(|c| folder(&c.options.dir, topic, partition));
-        let done = match self.set_held_aside(group, &folder).await {
+        let done = match self.set_held_aside(group, &folder, confirmed).await {
             Ok(()) => self.remove_held(&hold, topic, partition).await,
             failed => failed,
         };
@@ -106,16 +110,24 @@ impl<R: Runtime> Log<R> {
         done
     }
 
-    async fn set_held_aside(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
+    async fn set_held_aside(
+        &self,
+        group: GroupId,
+        folder: &Path,
+        confirmed: Option<LogEnd>,
+    ) -> Result<(), Error> {
         if self.with(|c| c.disk.fenced.is_some()) {
             return Err(Error::new(Kind::Fenced, "set log aside").group(group));
+        }
+        set_aside(&self.rt, &former(folder), folder).await?;
+        if confirmed.is_some() && confirmed == self.end(group) {
+            return Ok(());
         }
         // It writes to the segment by its name.
         if let Some(ended) = self.with(|c| c.end_bulk(group)) {
             ended.await;
         }
         self.keep_unsettled(group, folder, Offset(0)).await?;
-        set_aside(&self.rt, &former(folder), folder).await?;
         set_aside(&self.rt, folder, folder).await
     }
 

@@ -283,6 +283,31 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
     });
 }
 
+/// The replica leaves its node before its leader has sent it anything.
+#[test]
+fn a_confirmed_end_says_nothing_of_the_former_log() {
+    in_folder(|rt, path| async move {
+        let log = log(&rt, &path).await;
+        log.commit(GROUP, LogIndex(ENTRIES));
+        let before = log.end(GROUP);
+        log.set_forgetful(GROUP, true);
+        let start = LogStart::default();
+        let begun = log.begin_at(GROUP, start, Offset(0), HardState::default(), None);
+        begun.await.unwrap();
+        let end = log.end(GROUP);
+        assert_eq!(end.unwrap().offset, Offset(0));
+        let removed = log.set_group_aside(GROUP, TOPIC, PARTITION, end);
+        removed.await.unwrap();
+        let kept = log.kept_logs(Some(TOPIC)).await.unwrap();
+        assert_eq!(kept.len(), 1);
+        assert_eq!(log.kept_end(&kept[0]).await.unwrap(), before);
+        // Nobody can confirm a log whose end is unknown.
+        log.create_damaged_group(GROUP, TOPIC, PARTITION).unwrap();
+        assert_eq!(log.end(GROUP), None);
+        log.close().await.unwrap();
+    });
+}
+
 /// A chunk's sum goes on from the bytes that it should have.
 #[test]
 fn nothing_is_added_to_a_damaged_chunk() {

@@ -36,14 +36,16 @@ pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
     loop {
         let is_deleted = here.shard.with(|shard| shard.image.topic(topic).is_none());
         // Asking first needs no room on a disk that somebody is emptying.
-        let may_go = match log.end(group) {
-            _ if is_deleted => true,
-            Some(end) => is_confirmed(here, key, end).await,
-            None => false,
+        let confirmed = match log.end(group) {
+            Some(end) if !is_deleted && is_confirmed(here, key, end).await => Some(end),
+            _ => None,
         };
-        let removed = match may_go {
+        let removed = match is_deleted {
             true => log.remove_group(group, topic, partition).await,
-            false => log.set_group_aside(group, topic, partition).await,
+            false => {
+                log.set_group_aside(group, topic, partition, confirmed)
+                    .await
+            }
         };
         let Err(error) = removed else {
             break;
