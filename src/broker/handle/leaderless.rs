@@ -20,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// What is left of a partition that nobody leads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Leaderless {
-    /// Those of nodes that answer: first the sound ones, and of them the one with most.
+    /// Those of nodes that answer: first the sound ones, and of them the one with most. Empty ones come last.
     pub copies: Vec<CopyLeft>,
     /// The nodes whose records are given up if the partition goes on with the first replica: they can't be reached, or
     /// their replicas are corrupt or have lost their state.
@@ -63,7 +63,12 @@ impl Leaderless {
 
     /// Takes the replicas that have answered.
     fn weigh(&mut self, mut found: Vec<(CopyLeft, Inspected)>) {
-        found.sort_by_key(|(copy, told)| (told.is_corrupt, Reverse((copy.last, told.has_state))));
+        found.sort_by_key(|(copy, told)| {
+            // A new disk is sound only because it has nothing.
+            let is_empty = copy.last.1.0 == 0;
+            let most = Reverse((copy.last, told.has_state));
+            (is_empty, told.is_corrupt, most)
+        });
         for (place, (copy, told)) in found.into_iter().enumerate() {
             if !told.has_state || told.is_corrupt && place > 0 {
                 self.lost.push(copy.replica.node);
@@ -256,6 +261,7 @@ mod tests {
         check_choice(&[(1, 9, 'l'), (2, 5, 'w')], Some(1), &[1]);
         check_choice(&[(1, 9, 'c'), (2, 5, 'u')], Some(2), &[1]);
         check_choice(&[(1, 9, 'c')], Some(1), &[]);
+        check_choice(&[(1, 9, 'c'), (2, 0, 'l')], Some(1), &[2]);
         // These elect a leader.
         check_choice(&[(1, 9, 'u'), (2, 5, 'u'), (3, 0, 'l')], None, &[3]);
     }
