@@ -86,16 +86,10 @@ impl Recover {
 
     async fn go_on(&self, client: &Client, one: &LostMajority) -> Result<(), String> {
         let partition = &one.partition;
-        if let Some(node) = missed(one).find(|node| !self.lost.contains(node)) {
-            let all: BTreeSet<i32> = missed(one).chain(self.lost.iter().copied()).collect();
-            return Err(format!(
-                "{partition} stays as it is: the replica on node {node} is corrupt or has lost its state, and may have \
-                 records that no other has. To go on without them, say --lost {}",
-                list(all)
-            ));
-        }
+        let mut one = one.clone();
         loop {
-            let done = match Need::of(one) {
+            check_named(&self.lost, &one)?;
+            let done = match Need::of(&one) {
                 Need::Replica => client.start_empty(partition).await,
                 _ => client.elect_unclean(partition).await,
             };
@@ -104,8 +98,29 @@ impl Recover {
                 Err(why) if why.contains("still reads its replica") => {}
                 done => return done,
             }
+            // The next request chooses anew, and the read may have found this replica corrupt.
+            let left = client.lost_majorities().await;
+            let mut left = left.map_err(|error| error.to_string())?.into_iter();
+            match left.find(|now| now.partition == *partition) {
+                Some(now) => one = now,
+                None => return Ok(()),
+            }
         }
     }
+}
+
+/// A partition gives up the records of no node but those in `lost`.
+fn check_named(lost: &[i32], one: &LostMajority) -> Result<(), String> {
+    let Some(node) = missed(one).find(|node| !lost.contains(node)) else {
+        return Ok(());
+    };
+    let all: BTreeSet<i32> = missed(one).chain(lost.iter().copied()).collect();
+    Err(format!(
+        "{} stays as it is: the replica on node {node} is corrupt or has lost its state, and may have records that \
+         no other has. To go on without them, say --lost {}",
+        one.partition,
+        list(all)
+    ))
 }
 
 /// The nodes whose records a partition would give up. Brokers say it in words only.
