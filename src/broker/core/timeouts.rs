@@ -3,6 +3,7 @@
 use corelog_rt::Runtime;
 
 use crate::effects::Effects;
+use crate::replica;
 use crate::replica::COMMIT_WAIT_MAX;
 use crate::shard::Shard;
 use crate::visits::ItemId;
@@ -15,9 +16,9 @@ pub(super) fn end_waits<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     if timed_out.is_empty() && oldest.is_none_or(|at| now.since(at) < COMMIT_WAIT_MAX) {
         return;
     }
-    let waiting = shard.replicas.iter().filter(|(_, r)| r.has_waits());
+    let waiting = shard.replicas.iter().filter(|(_, r)| replica::has_waits(r));
     let is_over = |item: ItemId| timed_out.contains(&item.visit());
     for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
-        shard.with(id, fx, |replica, cx| replica.end_waits(&is_over, cx));
+        shard.with(id, fx, |one, cx| replica::end_waits(one, &is_over, cx));
     }
 }

@@ -179,9 +179,20 @@ pub(crate) fn raise<R: Runtime>(
     replica
 }
 
-/// Above any term that a group has reached, whatever is left of it: minutes are more than there are elections.
+/// Above any term that a group has reached, whatever is left of it: a group has fewer elections than there are seconds,
+/// also since its last recovery. Seconds count from 2024, so that they fit a leader epoch. Version 0.1.0 counted the
+/// minutes since 1970, which are fewer by now.
 pub(crate) fn term_by_clock(now: TimestampMs) -> Term {
-    Term(u64::try_from(now.0 / 60_000).unwrap_or(0))
+    const SECONDS_UNTIL_2024: i64 = 1_704_067_200;
+    /// A clock that is decades ahead leaves terms for later elections.
+    const TERM_MAX: i64 = i32::MAX as i64 - (1 << 24);
+    let seconds = now.0 / 1_000 - SECONDS_UNTIL_2024;
+    Term(
+        seconds
+            .max(now.0 / 60_000)
+            .clamp(0, TERM_MAX)
+            .unsigned_abs(),
+    )
 }
 
 /// The log of a group that has nothing but a term.

@@ -222,31 +222,22 @@ impl Frame {
         let (low, high) = (bytes.get_u16_le(), bytes.get_u32_le());
         let (core, clock) = (CoreId(low), i64::from(high) << 16 | i64::from(low));
         let slot = bytes.get_u64_le();
+        let asks = |question| {
+            Ok(Frame::Question {
+                core,
+                slot,
+                question,
+            })
+        };
         match kind {
             RAFT => {
                 let message = PeerMessage::decode(bytes).map_err(|_| FrameError)?;
                 Ok(Frame::Raft(message))
             }
-            QUESTION => Ok(Frame::Question {
-                core,
-                slot,
-                question: Question::try_from(read::<QuestionV1>(&bytes)?)?,
-            }),
-            QUESTION_2 => Ok(Frame::Question {
-                core,
-                slot,
-                question: read::<QuestionV2>(&bytes)?.try_into()?,
-            }),
-            QUESTION_3 => Ok(Frame::Question {
-                core,
-                slot,
-                question: read::<QuestionV3>(&bytes)?.into(),
-            }),
-            FILE_REPORT => Ok(Frame::Question {
-                core,
-                slot,
-                question: read::<FileReportV1>(&bytes)?.into(),
-            }),
+            QUESTION => asks(Question::try_from(read::<QuestionV1>(&bytes)?)?),
+            QUESTION_2 => asks(read::<QuestionV2>(&bytes)?.try_into()?),
+            QUESTION_3 => asks(read::<QuestionV3>(&bytes)?.into()),
+            FILE_REPORT => asks(read::<FileReportV1>(&bytes)?.into()),
             ANSWER_3 => Ok(Frame::Answer {
                 slot,
                 answer: read::<AnswerV3>(&bytes)?.try_into()?,
@@ -268,11 +259,7 @@ impl Frame {
                 let found = found.into_iter().map(Into::into).collect();
                 Ok(Frame::Findings { slot, found })
             }
-            INSPECT => Ok(Frame::Question {
-                core,
-                slot,
-                question: read::<InspectV1>(&bytes)?.into(),
-            }),
+            INSPECT => asks(read::<InspectV1>(&bytes)?.into()),
             INSPECTED => Ok(Frame::Answer {
                 slot,
                 answer: read::<InspectedV1>(&bytes)?.into(),

@@ -131,6 +131,33 @@ impl Batches {
     }
 }
 
+/// Whether a batch is held here, or waits for its commit.
+pub(crate) fn has_waits(replica: &Replica) -> bool {
+    replica.batches.are_held() || !replica.batches.proposed.is_empty()
+}
+
+/// Answers the producers whose requests have timed out. A batch that is held leaves with its request, or each
+/// retry would add one more to the memory. One that was proposed may still commit, but gives back its request's
+/// place between two cores.
+pub(crate) fn end_waits(replica: &mut Replica, is_over: &dyn Fn(ItemId) -> bool, cx: &mut Cx<'_>) {
+    let is_over = |appender| matches!(appender, Appender::Item(item) if is_over(item));
+    for wait in replica
+        .batches
+        .proposed
+        .take_if(|wait| is_over(wait.appender))
+    {
+        cx.refuse(wait.appender, Error::TimedOut);
+    }
+    for held in replica
+        .batches
+        .held
+        .extract_if(.., |held| is_over(held.appender))
+    {
+        cx.refuse(held.appender, Error::TimedOut);
+    }
+    uncommitted::refuse_if_overdue(replica, cx);
+}
+
 impl Replica {
     /// Proposes a batch, joins the wait of the batch that it repeats, holds it behind those that
     /// are held already, or refuses it.
@@ -155,29 +182,6 @@ impl Replica {
                 uncommitted::refuse_if_overdue(self, cx);
             }
         }
-    }
-
-    /// Whether a batch is held here, or waits for its commit.
-    pub(crate) fn has_waits(&self) -> bool {
-        self.batches.are_held() || !self.batches.proposed.is_empty()
-    }
-
-    /// Answers the producers whose requests have timed out. A batch that is held leaves with its request, or each
-    /// retry would add one more to the memory. One that was proposed may still commit, but gives back its request's
-    /// place between two cores.
-    pub(crate) fn end_waits(&mut self, is_over: &dyn Fn(ItemId) -> bool, cx: &mut Cx<'_>) {
-        let is_over = |appender| matches!(appender, Appender::Item(item) if is_over(item));
-        for wait in self.batches.proposed.take_if(|wait| is_over(wait.appender)) {
-            cx.refuse(wait.appender, Error::TimedOut);
-        }
-        for held in self
-            .batches
-            .held
-            .extract_if(.., |held| is_over(held.appender))
-        {
-            cx.refuse(held.appender, Error::TimedOut);
-        }
-        uncommitted::refuse_if_overdue(self, cx);
     }
 
     /// Ends a producer's transaction here, by a marker.

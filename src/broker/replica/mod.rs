@@ -29,7 +29,7 @@ mod uncommitted;
 mod upkeep;
 mod written;
 
-pub(crate) use append::{Append, Appender, heard_of_ids};
+pub(crate) use append::{Append, Appender, end_waits, has_waits, heard_of_ids};
 pub(crate) use commit::{confirm, say_start, settle};
 pub(crate) use cx::{Cx, News, Outside, ReadRange};
 pub(crate) use deletion::{Deletion, Permit, delete};

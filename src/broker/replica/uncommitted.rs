@@ -32,13 +32,11 @@ pub(super) struct Uncommitted {
     is_told: bool,
 }
 
-impl Replica {
-    /// Whether this leader refuses batches, because those before them don't commit.
-    pub(crate) fn is_commit_overdue(&self, now: Monotonic) -> bool {
-        let since = self.batches.uncommitted.since;
-        let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
-        is_overdue && self.partition.is_ready()
-    }
+/// Whether this leader refuses batches, because those before them don't commit.
+fn is_commit_overdue(replica: &Replica, now: Monotonic) -> bool {
+    let since = replica.batches.uncommitted.since;
+    let is_overdue = since.is_some_and(|since| now.since(since) >= COMMIT_WAIT_MAX);
+    is_overdue && replica.partition.is_ready()
 }
 
 /// Whether a batch of so many bytes may follow those that are not committed. One batch always may.
@@ -50,7 +48,7 @@ pub(super) fn room(replica: &Replica, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
     if taken == 0 {
         return Ok(Room::Some);
     }
-    if replica.is_commit_overdue(cx.outside.now()) {
+    if is_commit_overdue(replica, cx.outside.now()) {
         return Err(Error::NotEnoughReplicas);
     }
     match FREE_PARTS * taken + bytes <= cx.outside.unsettled_bytes_free() {
@@ -93,7 +91,7 @@ pub(super) fn committed(replica: &mut Replica, bytes: u64, cx: &mut Cx<'_>) {
 
 /// If the next commit is overdue: logs that once, and refuses the batches that wait for it.
 pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
-    if !replica.is_commit_overdue(cx.outside.now()) {
+    if !is_commit_overdue(replica, cx.outside.now()) {
         return;
     }
     let uncommitted = &mut replica.batches.uncommitted;

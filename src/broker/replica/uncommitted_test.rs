@@ -57,7 +57,7 @@ fn a_partition_refuses_batches_while_its_commit_is_overdue() {
     let mut bench = given_four(3);
     bench.core.elapsed.set(COMMIT_WAIT_MAX);
     let refused = |place| [(item(place), Err(Error::NotEnoughReplicas))];
-    let news = bench.step(|replica, cx| replica.end_waits(&|_| false, cx));
+    let news = bench.step(|replica, cx| crate::replica::end_waits(replica, &|_| false, cx));
     assert_eq!(told(news), refused(3));
     assert_eq!(told(bench.append(batch(4, 5, 3))), refused(4));
     assert_eq!(told(bench.commit()).len(), 3);
@@ -69,7 +69,7 @@ fn a_partition_refuses_batches_while_its_commit_is_overdue() {
 fn a_batch_that_was_not_proposed_leaves_with_its_request() {
     let mut bench = given_four(3);
     let is_over = |id| [ItemId::new(1, 0), ItemId::new(1, 3)].contains(&id);
-    let answers = told(bench.step(|replica, cx| replica.end_waits(&is_over, cx)));
+    let answers = told(bench.step(|replica, cx| crate::replica::end_waits(replica, &is_over, cx)));
     let timed_out = |place| (item(place), Err(Error::TimedOut));
     assert_eq!(answers, [timed_out(0), timed_out(3)]);
     let answers = [(item(1), Ok(Offset(1))), (item(2), Ok(Offset(2)))];

@@ -6,7 +6,7 @@ use super::cluster::check_level;
 use super::hosts::Hosts;
 use super::moves::record;
 use super::steps::Silence;
-use crate::record::{LEVEL_OF_SURVIVORS, MoveReason, Moving, Node, NodeState, Record};
+use crate::record::{LEVEL_OF_SURVIVORS, MoveReason, Moving, Node, NodeState, Partition, Record};
 use crate::{Error, Image, Kind};
 
 /// The copy that a partition goes on with.
@@ -65,22 +65,7 @@ pub fn plan_survive(
         let why = "the copies of this partition are there: it gets a leader by itself";
         return Err(Error::new(Kind::InvalidRequest, why));
     }
-    let hosts = Hosts::new(image, &silence.now);
-    let before = partition.wished().iter().map(|member| member.node);
-    let copies = before.len();
-    let mut nodes = vec![replica.node];
-    while nodes.len() < copies
-        && let Some(node) = hosts.best(partition, &nodes, false)
-    {
-        nodes.push(node);
-    }
-    for node in before {
-        let known = image.node(node);
-        let stays = known.is_some_and(|node| node.state != NodeState::Leaving);
-        if nodes.len() < copies && stays && !nodes.contains(&node) {
-            nodes.push(node);
-        }
-    }
+    let nodes = nodes_after(image, silence, partition, replica.node);
     // An empty replica goes the same way, so that its term is above those of the lost ones.
     let mut ids = image.next_replica()..;
     let replica = match is_empty {
@@ -103,6 +88,32 @@ pub fn plan_survive(
         replicas: vec![replica],
     };
     Ok(vec![alone, record(topic, partition, moving)])
+}
+
+/// The nodes that a partition has its replicas on after a recovery, the survivor's first.
+fn nodes_after(
+    image: &Image,
+    silence: &Silence,
+    partition: &Partition,
+    first: NodeId,
+) -> Vec<NodeId> {
+    let hosts = Hosts::new(image, &silence.now);
+    let before = partition.wished().iter().map(|member| member.node);
+    let copies = before.len();
+    let mut nodes = vec![first];
+    while nodes.len() < copies
+        && let Some(node) = hosts.best(partition, &nodes, false)
+    {
+        nodes.push(node);
+    }
+    for node in before {
+        let known = image.node(node);
+        let stays = known.is_some_and(|node| node.state != NodeState::Leaving);
+        if nodes.len() < copies && stays && !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+    nodes
 }
 
 #[cfg(test)]
