@@ -130,23 +130,24 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
     }
 }
 
-/// What a reader of committed records gets from the replica of one node, from its log start to its end.
+/// What a reader gets from the replica of one node, from its log start to its end.
 ///
 /// # Errors
 /// Why the node doesn't give it, in words.
 ///
 /// # Panics
-/// If the reader gets a record of an aborted transaction.
+/// If a reader of committed records gets one of an aborted transaction.
 pub(super) async fn read(
     scene: &Scene,
     machine: &Machine,
     topic: Topic,
+    isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
     let (mut found, mut next) = (BTreeMap::new(), Offset(0));
     loop {
         let request = FetchRequest {
             source: Source::AnyCopy,
-            isolation: Isolation::Committed,
+            isolation,
             wait_max: Duration::ZERO,
             bytes_min: 0,
             bytes_max: 1 << 20,
@@ -172,10 +173,12 @@ pub(super) async fn read(
         };
         for (offset, id) in visible(&fetched) {
             let (node, topic) = (machine.id, topic.name());
-            let id = id.unwrap_or_else(|| {
-                panic!("aborted: node {node} serves offset {offset} of {topic}")
-            });
-            found.insert(offset, id);
+            let may_see = id.is_some() || isolation == Isolation::Uncommitted;
+            assert!(
+                may_see,
+                "aborted: node {node} serves offset {offset} of {topic}"
+            );
+            found.extend(id.map(|id| (offset, id)));
         }
         next = end;
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Random};
-use corelog_broker::{Leaderless, PartitionKey, Remains};
+use corelog_broker::{AdminRequest, Leaderless, PartitionKey, Remains};
 use corelog_cluster::ClusterId;
 use corelog_log::Options;
 use corelog_rt::Runtime;
@@ -146,4 +146,15 @@ async fn go_on_alone(scene: &Scene, machine: &Machine, remains: Remains) {
 pub(super) fn metadata_went_back(scene: &Scene) {
     scene.ledger.with(Ledger::reopen_permits);
     scene.notes.with(|notes| notes.recency = Default::default());
+}
+
+/// Whether the metadata has a leader. Without one, `cluster recover` refuses.
+pub(super) async fn has_controller(scene: &Scene) -> bool {
+    for _ in 0..5 {
+        if scene.ask(AdminRequest::ReserveProducerIds).await.is_some() {
+            return true;
+        }
+        scene.sleep_ms(500).await;
+    }
+    false
 }

@@ -370,8 +370,10 @@ async fn recover(scene: &Scene, first: &Machine) {
     }
     lagging.inspect(|lagging| harm::start(scene, lagging));
     scene.sleep_ms(2000 + scene.below(2000)).await;
-    for topic in Topic::ALL {
-        recovery::recover_partition(scene, topic).await;
+    if recovery::has_controller(scene).await {
+        for topic in Topic::ALL {
+            recovery::recover_partition(scene, topic).await;
+        }
     }
     for machine in &lost {
         if scene.chance(300) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminRequest, Lacking, Reported, Scope, Severity};
+use corelog_broker::{Isolation, Lacking, Reported, Scope, Severity};
 use corelog_rt::Runtime;
 
 use super::harm::{self, FAULT_MS_MAX};
@@ -47,7 +47,7 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
             scene.tell(format!("waits: {why}"));
         }
         ending = ending.max(Ending::Recovered);
-        if !decides(scene).await {
+        if !recovery::has_controller(scene).await {
             let may_wait = scene.ledger.with(|ledger| ledger.metadata.may_wait);
             assert!(
                 may_wait,
@@ -83,17 +83,6 @@ fn is_beyond_repair(scene: &Scene, topic: Topic) -> bool {
         .ledger
         .with(|ledger| !ledger.of(topic).quorum.corrupt.is_empty());
     is_corrupt && may_wait(scene, topic)
-}
-
-/// Whether the metadata has a leader.
-async fn decides(scene: &Scene) -> bool {
-    for _ in 0..5 {
-        if scene.ask(AdminRequest::ReserveProducerIds).await.is_some() {
-            return true;
-        }
-        scene.sleep_ms(500).await;
-    }
-    false
 }
 
 /// Whether health tells of the partition, or of a node that is away.
@@ -192,8 +181,14 @@ async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
     // Followers hear of the commit with the next heartbeat.
     scene.sleep_ms(150).await;
     for node in assignment.replicas {
-        let read = client::read(scene, &scene.machine(node), topic).await;
-        let read = read.map_err(|why| format!("node {node} {why}"))?;
+        let machine = scene.machine(node);
+        let read = async |isolation| {
+            let read = client::read(scene, &machine, topic, isolation).await;
+            read.map_err(|why| format!("node {node} {why}"))
+        };
+        // This reader may stop early: a recovery can leave transactions open, until somebody aborts them.
+        read(Isolation::Committed).await?;
+        let read = read(Isolation::Uncommitted).await?;
         scene.ledger.with(|ledger| {
             let is_missing = |id: &&u32| {
                 let offset = ledger.records[**id as usize].offset;
