@@ -347,7 +347,8 @@ enum Fate {
 
 impl Fate {
     fn of(old: &Group, start: Offset) -> Self {
-        match old.damage.is_empty() && old.last().next_offset <= start {
+        // What lies below the start may share a chunk with records that another replica needs.
+        match !old.is_forgetful && old.damage.is_empty() && old.last().next_offset <= start {
             true => Self::Deleted,
             false => Self::unless_deleted(old.is_forgetful),
         }

@@ -44,6 +44,7 @@ fn a_log_start_behind_the_end_is_cut() {
             placement_epoch: 1,
             members: None,
             start: Offset(0),
+            bound: Offset(0),
             entries: vec![(1, entry.clone(), None)],
             damage: Vec::new(),
         };

@@ -253,8 +253,10 @@ fn a_replica_that_has_moved_leaves_nothing_behind() {
     let topics = nodes[at].data().join("topics");
     let folders = || {
         let topics = fs::read_dir(&topics)
-            .unwrap()
-            .map(|topic| topic.unwrap().path());
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|topic| topic.path());
         let users = topics.filter(|topic| !topic.to_str().unwrap().ends_with("000000000001"));
         users
             .flat_map(|topic| fs::read_dir(topic).into_iter().flatten())
