@@ -242,9 +242,12 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
                 rt.yield_now().await;
             }
             let found = log.kept_logs(Some(TOPIC)).await.unwrap().remove(0);
-            let end = log.kept_end(&found).await.unwrap().unwrap();
-            assert_eq!(log.has_committed(GROUP, end), is_whole, "{end:?}");
-            if is_whole {
+            // Without its map, a segment may end within a batch's header.
+            let end = log.kept_end(&found).await.unwrap();
+            assert!(end.is_some() || !has_map);
+            let confirmed = end.filter(|end| log.has_committed(GROUP, *end));
+            assert_eq!(confirmed.is_some(), is_whole, "{end:?}");
+            if let Some(end) = confirmed {
                 let other = corelog_log::LogEnd {
                     term: corelog_base::Term(end.term.0 + 1),
                     ..end

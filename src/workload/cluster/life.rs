@@ -115,6 +115,7 @@ pub(super) const HEALED_WITHIN: Duration = Duration::from_secs(120);
 /// If the property does not hold.
 pub fn run(seed: u64, setting: &Setting) -> Report {
     let sim = Sim::new(seed, corelog_sim::Options::default());
+    let _logging = super::logging::if_asked(&sim);
     let (cluster, driver) = Cluster::new(&sim, setting);
     let directory = cluster.directory.clone();
     let mut report = sim.block_on(&driver, cluster.live(setting.clone()));

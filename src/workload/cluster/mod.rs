@@ -10,6 +10,7 @@ mod cut;
 mod hang;
 mod judgement;
 mod life;
+mod logging;
 mod members;
 mod nemesis;
 mod node;

@@ -1,6 +1,5 @@
 //! One seed, from the forming of the cluster to the verdict.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
@@ -8,9 +7,7 @@ use corelog_base::{CoreId, Member, NodeId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::ClusterId;
 use corelog_rt::{Runtime, Shared};
-use corelog_sim::{Host, Sim, Whereabouts};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::FormatTime;
+use corelog_sim::{Host, Sim};
 
 use super::entry::{Papers, Roll};
 use super::ledger::{Claim, Ledger};
@@ -19,6 +16,7 @@ use super::scene::{Notes, Scene};
 use super::steps::{Kind, Steps};
 use super::topics::Topic;
 use super::{audit, client, verdict};
+use crate::cluster::logging;
 use crate::cluster::node::Directory;
 use crate::seeds::text;
 
@@ -50,17 +48,13 @@ pub struct Survived {
     pub owed: u64,
 }
 
-/// Runs one seed. With `CORELOG_SIM_LOG` set, the log lines of all nodes go to standard error.
+/// Runs one seed.
 ///
 /// # Panics
 /// If a property does not hold, with all steps that were taken.
 pub fn unguarded(seed: u64) -> Survived {
     let sim = Sim::new(seed, corelog_sim::Options::default());
-    let _logging = std::env::var_os("CORELOG_SIM_LOG").map(|_| {
-        let lines = tracing_subscriber::fmt().with_writer(std::io::stderr);
-        let lines = lines.with_timer(Stamp(sim.whereabouts())).finish();
-        tracing::subscriber::set_default(lines)
-    });
+    let _logging = logging::if_asked(&sim);
     let (scene, driver, founders) = set_up(&sim);
     let living = || sim.block_on(&driver, live(scene.clone(), founders));
     let ending = catch_unwind(AssertUnwindSafe(living)).unwrap_or_else(|panic| {
@@ -86,16 +80,6 @@ pub fn unguarded(seed: u64) -> Survived {
             owed: owed.iter().sum(),
         }
     })
-}
-
-/// Begins each log line with the simulated time and the machine.
-struct Stamp(Whereabouts);
-
-impl FormatTime for Stamp {
-    fn format_time(&self, line: &mut Writer<'_>) -> fmt::Result {
-        let (now, host) = self.0.get();
-        write!(line, "{:8.3} [{host}]", now.0 as f64 / 1e9)
-    }
 }
 
 /// Gives the machine of the clients too, and the number of founders.
