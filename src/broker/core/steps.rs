@@ -392,6 +392,12 @@ pub(crate) fn upkeep<R: Runtime>(
         });
     }
     if let Some(controller) = &mut shard.controller {
+        let (now, node) = (shard.site.rt.now(), shard.site.node);
+        let voters = shard
+            .consensus
+            .standings(GroupId::METADATA, now, Duration::ZERO);
+        let mut others = voters.iter().filter(|voter| voter.member.node != node);
+        controller.share_damage(others.any(|voter| voter.is_damaged && !voter.is_away), fx);
         controller.shorten_log(fx);
         shorten_metadata(shard, fx);
     }

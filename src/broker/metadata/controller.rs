@@ -50,6 +50,8 @@ pub(crate) struct Controller {
     snapshot_proposed: bool,
     /// Damage was found in the log since its latest snapshot.
     is_damaged: bool,
+    /// What consensus was told of that.
+    damage_said: bool,
     /// The log starts there once no member needs what lies before.
     start_due: Option<LogStart>,
     start_waits: Patience,
@@ -105,6 +107,7 @@ impl Controller {
             start: start.unwrap_or(LogIndex(1)),
             snapshot_proposed: false,
             is_damaged: false,
+            damage_said: false,
             start_due: None,
             start_waits: Patience::default(),
             proposed: VecDeque::new(),
@@ -438,11 +441,29 @@ impl Controller {
         }
     }
 
+    /// Only a leader writes a snapshot, and that is what repairs any replica's log. So a follower tells its leader of
+    /// corruption. Called by the clock.
+    pub(crate) fn share_damage(&mut self, is_damaged_elsewhere: bool, fx: &mut Effects) {
+        let (group, is_damaged) = (GroupId::METADATA, self.is_damaged);
+        if std::mem::replace(&mut self.damage_said, is_damaged) != is_damaged {
+            fx.inputs.push(In::Damaged { group, is_damaged });
+        }
+        if is_damaged_elsewhere {
+            self.write_snapshot(fx);
+        }
+    }
+
     /// Writes the image as one record when the log of changes has grown long, or is damaged.
     pub(crate) fn shorten_log(&mut self, fx: &mut Effects) {
         let long = self.applied.0.saturating_sub(self.start.0) > ENTRIES_MAX;
-        let is_due = (long || self.is_damaged) && self.start_due.is_none();
-        if is_due && self.ready && !self.snapshot_proposed {
+        if long || self.is_damaged {
+            self.write_snapshot(fx);
+        }
+    }
+
+    /// Unless the last one is still on its way to some member.
+    fn write_snapshot(&mut self, fx: &mut Effects) {
+        if self.start_due.is_none() && self.ready && !self.snapshot_proposed {
             self.snapshot_proposed = true;
             let records = [self.planned.snapshot()];
             self.propose(&records, fx);
