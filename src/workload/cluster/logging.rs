@@ -1,0 +1,27 @@
+//! The log lines of simulated nodes.
+
+use std::fmt;
+
+use corelog_sim::{Sim, Whereabouts};
+use tracing::subscriber::DefaultGuard;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
+
+/// With `CORELOG_SIM_LOG` set, the lines of all nodes go to standard error, until the guard is dropped.
+pub(super) fn if_asked(sim: &Sim) -> Option<DefaultGuard> {
+    std::env::var_os("CORELOG_SIM_LOG").map(|_| {
+        let lines = tracing_subscriber::fmt().with_writer(std::io::stderr);
+        let lines = lines.with_timer(Stamp(sim.whereabouts())).finish();
+        tracing::subscriber::set_default(lines)
+    })
+}
+
+/// Begins each log line with the simulated time and the machine.
+struct Stamp(Whereabouts);
+
+impl FormatTime for Stamp {
+    fn format_time(&self, line: &mut Writer<'_>) -> fmt::Result {
+        let (now, host) = self.0.get();
+        write!(line, "{:8.3} [{host}]", now.0 as f64 / 1e9)
+    }
+}
