@@ -2,7 +2,6 @@
 //! is asked makes them alone.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use corelog_base::NodeId;
@@ -102,8 +101,7 @@ fn not_finalized(image: &Image) -> Option<String> {
 
 /// One of several listeners may be meant for the tools on the node's own machine.
 fn kind_if_shared(host: &str, listeners: usize) -> FindingKind {
-    let is_loopback =
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_loopback = matches!(host, "localhost" | "::1") || host.starts_with("127.");
     match is_loopback && listeners > 1 {
         true => SHARED_LOOPBACK,
         false => SHARED_ADDRESS,
