@@ -40,11 +40,16 @@ def report(error):
     print("error", error.name(), error.str(), file=sys.stderr, flush=True)
 
 
+def name_of(line):
+    """franz-go keeps only the text of a failed dial when it commits a transaction's offsets."""
+    return "net.OpError" if "unable to dial: dial tcp" in line else line.split()[1]
+
+
 def check(context, members, allowed):
     """Prints how often each error came. Fails if one is not allowed, and other nodes were there."""
     lines = [line for member in members for line in list(member.said) if line.startswith("error ")]
-    counts = collections.Counter(line.split()[1] for line in lines)
-    examples = {line.split()[1]: line for line in lines}
+    counts = collections.Counter(name_of(line) for line in lines)
+    examples = {name_of(line): line for line in lines}
     for name, count in sorted(counts.items()):
         print(f"     {count} times: {examples[name][:200]}", flush=True)
     if context.options.nodes == 1:
