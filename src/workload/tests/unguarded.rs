@@ -1,4 +1,4 @@
-//! A few seeds of the workload without guards. The gate runs many more through the example `sim`.
+//! A few seeds of the workload without guards. The example `sim` runs many more.
 
 use corelog_workload::cluster::{Ending, unguarded};
 use corelog_workload::seeds;
