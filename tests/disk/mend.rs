@@ -248,10 +248,8 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             let confirmed = end.filter(|end| log.has_committed(GROUP, *end));
             assert_eq!(confirmed.is_some(), is_whole, "{end:?}");
             if let Some(end) = confirmed {
-                let other = corelog_log::LogEnd {
-                    term: corelog_base::Term(end.term.0 + 1),
-                    ..end
-                };
+                let mut other = end;
+                other.term.0 += 1;
                 assert!(!log.has_committed(GROUP, other));
                 log.delete_kept(&found, Some((GROUP, other))).await.unwrap();
                 assert!(kept.exists(), "it is not the log that was confirmed");
