@@ -28,11 +28,6 @@ const EXEMPT: &[(&str, &str, &str)] = &[
         "a slow disk is slow because its thread sleeps",
     ),
     (
-        "types with many methods stand in one file",
-        "src/broker/handle/broker.rs",
-        "what doors call: each operation is a method in its own file, and owns nothing",
-    ),
-    (
         "no dead code",
         "src/record/tests/common/mod.rs",
         "several test binaries share it, and none uses all of it",

@@ -6,6 +6,7 @@ mod manifest;
 mod modules;
 mod shape;
 mod source;
+mod vocabulary;
 mod words;
 
 use source::Source;

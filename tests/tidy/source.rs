@@ -114,6 +114,22 @@ pub(crate) fn blank(text: &str) -> String {
     out
 }
 
+/// Every string literal with its quotes, and the line on which it starts.
+pub(crate) fn strings(text: &str) -> Vec<(usize, &str)> {
+    let mut found = Vec::new();
+    let (mut rest, mut line, mut before) = (text, 1, None);
+    while let Some(first) = rest.chars().next() {
+        let (length, is_code) = token(rest, before);
+        let (token, after) = rest.split_at(length.max(first.len_utf8()));
+        if !is_code && !['/', '\''].contains(&first) {
+            found.push((line, token));
+        }
+        line += token.matches('\n').count();
+        (rest, before) = (after, token.chars().last());
+    }
+    found
+}
+
 /// The bytes of the token at the start of `rest`, and whether it is code.
 fn token(rest: &str, before: Option<char>) -> (usize, bool) {
     if rest.starts_with("//") {

@@ -1,0 +1,203 @@
+//! Users read the words that they know from Kafka and Raft.
+//!
+//! Users' text is: string literals of product code, the comments that clap prints as help, the
+//! README and the docs. What programs read is not text and keeps its released spelling: a literal of
+//! one word (a JSON key or value), a word in capitals (a table column), and anything in backticks.
+
+use crate::source::{self, Source};
+use crate::{Finding, check};
+
+/// Crates that only developers run.
+const NOT_FOR_USERS: [&str; 3] = ["src/sim/", "src/workload/", "src/fuzz/"];
+
+/// (what is refused, what to say instead). In a pattern, `|` separates the choices for one word, `.` is
+/// the end of a clause, and `#` is a number or a placeholder.
+const RETIRED: &[(&str, &str)] = &[
+    (
+        "a|the|this|that|its|their|no|each|every|one|only|last|another|other|own|new|whose copy",
+        "replica",
+    ),
+    ("copies", "replicas"),
+    ("is|are|was|were|stays behind .", "out of sync"),
+    ("is|are|was|were|be|made|becomes whole", "in sync, repaired"),
+    ("has|have no leader", "offline"),
+    ("fewer acknowledge", "below min.insync.replicas"),
+    ("damage|damaged|damages|undamaged", "corrupt, corruption"),
+    ("mend|mends|mended|mending", "repair"),
+    ("anew", "rebuilt from the leader, snapshot, again"),
+    ("found a|the|its cluster", "form"),
+    ("found a new cluster", "form"),
+    ("founds|founded|founding|founder|founders", "form"),
+    (
+        "decide|decides|deciding on the metadata",
+        "controller quorum",
+    ),
+    ("level #", "feature level"),
+    ("cluster's|node's level", "feature level"),
+    ("rights", "ACLs, permissions"),
+    ("has|have|had forgotten", "has lost its state"),
+    ("forgetful", "has lost its state"),
+    ("roster|rosters", "configuration"),
+    ("door|doors", "listener"),
+    ("rooms", "crates"),
+    ("a|this|each|one room", "crate"),
+    ("floor|floors", "layer"),
+];
+
+/// Honest uses. A retired phrase passes if it overlaps one of these.
+const HONEST: &[&str] = &[
+    // The verb.
+    "copies a|an|the|it|them|its|their|each|every|all|what|no|nothing|bytes|records|files|data",
+    // A copy of something that is no partition.
+    "copy|copies of a|an|the|its|this|each|every|that file|files|directory|disk|map|header|bytes|buffer",
+    "copy|copies of a|an|the|its|this|each|every|that data|node's directory",
+    "backup|memory|extra copy|copies",
+    "copy|copies in memory",
+    "feature|isolation|compression|log level",
+    "quorum|metadata has no leader",
+    "offline . it|they has|have no leader",
+];
+
+#[test]
+fn no_retired_words_in_users_text() {
+    let mut findings = Vec::new();
+    for source in source::rust() {
+        if !NOT_FOR_USERS.iter().any(|at| source.path.starts_with(at)) {
+            let texts = literals(&source).into_iter().chain(help(&source));
+            findings.extend(texts.flat_map(|(line, text)| refused(&source.path, line, &text)));
+        }
+    }
+    for (path, text) in source::files(&[".md"]) {
+        if path == "README.md" || path.starts_with("docs/") {
+            findings.extend(refused(&path, 1, &text));
+        }
+    }
+    check("users read the field's words", findings);
+}
+
+/// The string literals of product code that have several words, each with its first line.
+fn literals(source: &Source) -> Vec<(usize, String)> {
+    let lines = source.product_lines().count();
+    let all = source::strings(&source.text).into_iter();
+    all.filter(|(line, text)| *line <= lines && text.contains(' '))
+        .map(|(line, text)| (line, text.replace("\\\n", "\n").replace("\\n", ";")))
+        .collect()
+}
+
+/// The doc comments in and above the types that derive from clap, each with its first line.
+fn help(source: &Source) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    let mut comment: Option<(usize, String)> = None;
+    let mut in_clap = false;
+    for ((number, code), line) in source.product_lines().zip(source.text.lines()) {
+        if let Some(text) = line.trim_start().strip_prefix("///") {
+            let (_, all) = comment.get_or_insert((number, String::new()));
+            all.extend([text, "\n"]);
+            continue;
+        }
+        let derives = ["Parser", "Args", "Subcommand", "ValueEnum"];
+        in_clap |=
+            code.starts_with("#[derive") && derives.iter().any(|d| source::has_word(code, d));
+        found.extend(comment.take().filter(|_| in_clap));
+        in_clap &= !code.starts_with('}');
+    }
+    found
+}
+
+fn refused(path: &str, first_line: usize, text: &str) -> Vec<Finding> {
+    let words = words(text);
+    let honest: Vec<_> = HONEST.iter().flat_map(|p| places(&words, p)).collect();
+    let mut findings = Vec::new();
+    for (pattern, instead) in RETIRED {
+        for place in places(&words, pattern) {
+            if !honest
+                .iter()
+                .any(|h| h.start < place.end && place.start < h.end)
+            {
+                let said: Vec<&str> = words[place.clone()].iter().map(|w| &*w.1).collect();
+                let what = format!("\"{}\": say {instead}", said.join(" "));
+                findings.push(Finding::new(path, first_line + words[place.start].0, what));
+            }
+        }
+    }
+    findings.sort_by_key(|finding| finding.line);
+    findings
+}
+
+/// Where `pattern` stands among the words.
+fn places(words: &[(usize, String)], pattern: &str) -> Vec<std::ops::Range<usize>> {
+    let pattern: Vec<Vec<&str>> = pattern.split(' ').map(|w| w.split('|').collect()).collect();
+    let windows = words.windows(pattern.len()).enumerate();
+    windows
+        .filter(|(_, window)| window.iter().zip(&pattern).all(|(w, p)| p.contains(&&*w.1)))
+        .map(|(at, _)| at..at + pattern.len())
+        .collect()
+}
+
+/// The words of a text in lower case, each with its line from 0. A number or a placeholder is `#`, the end
+/// of a clause is `.`, and what programs read is `_`.
+fn words(text: &str) -> Vec<(usize, String)> {
+    let in_word = |c: char| c.is_alphanumeric() || "_-'/=".contains(c);
+    let (mut words, mut line, mut rest) = (Vec::new(), 0, text);
+    while let Some(first) = rest.chars().next() {
+        let run = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
+        let closed = |by: char, inside: &dyn Fn(char) -> bool| {
+            let end = rest[1..].find(|c| c == by || !inside(c))? + 1;
+            (end > 1 && rest[end..].starts_with(by)).then_some(end + 1)
+        };
+        let (length, word) = match first {
+            '`' => (closed('`', &|c| c != '\n').unwrap_or(1), "_".to_owned()),
+            '{' => (closed('}', &|c| c != ' ').unwrap_or(1), "#".to_owned()),
+            '"' if rest.len() < text.len() => (closed('"', &in_word).unwrap_or(1), ".".to_owned()),
+            '.' | ',' | ';' | ':' | '(' | ')' | '|' => (1, ".".to_owned()),
+            _ if run == 0 => (first.len_utf8(), String::new()),
+            _ if first.is_ascii_digit() => (run, "#".to_owned()),
+            _ if run > 1 && !rest[..run].contains(char::is_lowercase) => (run, "_".to_owned()),
+            _ => (run, rest[..run].to_lowercase()),
+        };
+        if !word.is_empty() {
+            words.push((line, word));
+        }
+        line += rest[..length].matches('\n').count();
+        rest = &rest[length..];
+    }
+    words.push((line, ".".to_owned()));
+    words
+}
+
+#[test]
+fn old_words_are_refused_and_honest_uses_pass() {
+    for text in [
+        "this copy begins here",
+        "{count} copies are missing",
+        "Damaged at {offset}",
+        "node 3 is behind",
+        "it has\n    forgotten",
+        "needs level {level}",
+    ] {
+        assert_eq!(refused("a", 1, text).len(), 1, "{text}");
+    }
+    for text in [
+        "copy a file",
+        "it copies the segments",
+        "restore a copy of the data directory",
+        "the reason `copies`, or {\"reason\": \"copies\"}",
+        "TOPIC  COPIES  DAMAGED",
+        "{damaged} ranges in corelog_damaged_total",
+        "the node is behind a load balancer",
+        "needs feature level 5",
+        "no room on the disk",
+    ] {
+        assert_eq!(refused("a", 1, text).len(), 0, "{text}");
+    }
+}
+
+#[test]
+fn users_text_is_found_in_code() {
+    let text = "/// Help.\n#[derive(Args)]\nstruct A {\n    /// More.\n    a: u8,\n}\n/// Not help.\n\
+                fn f() { g(\"key\", \"two words\") }\n#[cfg(test)]\nmod tests {\n\"a test\" }\n";
+    let source = Source::new("src/a.rs".into(), text.into());
+    let expected = [(1, " Help.\n".to_owned()), (4, " More.\n".to_owned())];
+    assert_eq!(help(&source), expected);
+    assert_eq!(literals(&source), [(8, "\"two words\"".to_owned())]);
+}
