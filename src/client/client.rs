@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::backoff::Backoff;
 use crate::error::check;
 use crate::metadata::{Broker, Metadata, TopicFilter, TopicMetadata};
+use crate::network::{Network, Tcp};
 use crate::pool::Pool;
 use crate::{AnyRequest, Connection, Error, Kind, Options, Reply, TopicPartition, Trouble};
 
@@ -35,6 +36,7 @@ pub struct Client {
 struct Shared {
     bootstrap: Vec<String>,
     options: Options,
+    network: Box<dyn Network>,
     pool: Pool,
     /// The connection by which metadata is asked for: to a bootstrap address, then to any broker.
     front: AsyncMutex<Front>,
@@ -58,10 +60,23 @@ impl Client {
     /// # Errors
     /// `Invalid` without an address; else the last address's error.
     pub async fn connect<S: AsRef<str>>(bootstrap: &[S], options: Options) -> Result<Self, Error> {
+        Self::connect_on(Box::new(Tcp), bootstrap, options).await
+    }
+
+    /// As [`Client::connect`], over another network than TCP.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn connect_on<S: AsRef<str>>(
+        network: Box<dyn Network>,
+        bootstrap: &[S],
+        options: Options,
+    ) -> Result<Self, Error> {
         let client = Self {
             shared: Arc::new(Shared {
                 bootstrap: bootstrap.iter().map(|s| s.as_ref().to_string()).collect(),
                 options,
+                network,
                 pool: Pool::default(),
                 front: AsyncMutex::default(),
                 known: RwLock::default(),
@@ -247,7 +262,8 @@ impl Client {
         loop {
             if let Some(address) = addresses.next() {
                 tries.push(Box::pin(async move {
-                    let connection = Connection::open(&address, self.options()).await?;
+                    let network = &*self.shared.network;
+                    let connection = Connection::open_on(network, &address, self.options()).await?;
                     let metadata = ask(&connection, filter).await?;
                     Ok((connection, metadata))
                 }));
@@ -274,7 +290,8 @@ impl Client {
                 &format!("broker {node} is not known"),
             ));
         };
-        pool.get(broker, self.options()).await
+        pool.get(&*self.shared.network, broker, self.options())
+            .await
     }
 
     /// Asks one broker by its id.

@@ -16,13 +16,12 @@ use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, Message, Request,
     ResponseHeader, frame_bytes,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use crate::network::{Network, Socket, Tcp};
 use crate::{Error, Kind, Options, Reply, Versions};
 
 /// How much room is made for an answer at a time: its claimed length is not believed.
@@ -146,14 +145,21 @@ impl Connection {
     /// # Errors
     /// `Connect`, or what ends the first call.
     pub async fn open(address: &str, options: &Options) -> Result<Self, Error> {
+        Self::open_on(&Tcp, address, options).await
+    }
+
+    pub(crate) async fn open_on(
+        network: &dyn Network,
+        address: &str,
+        options: &Options,
+    ) -> Result<Self, Error> {
         let failed = |error| Error::with(Kind::Connect, format!("connect to {address}"), error);
-        let stream = timeout(options.connect_timeout, TcpStream::connect(address))
+        let socket = timeout(options.connect_timeout, network.connect(address))
             .await
             .map_err(|_| failed(io::ErrorKind::TimedOut.into()))?
             .map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
         let mut connection = Self {
-            shared: Arc::new(Shared::start(address, stream, options)),
+            shared: Arc::new(Shared::start(address, socket, options)),
             versions: Arc::default(),
         };
         connection.versions = Arc::new(connection.negotiate().await?);
@@ -319,8 +325,8 @@ fn ended_by(address: &str, error: Option<io::Error>) -> Error {
 }
 
 impl Shared {
-    fn start(address: &str, stream: TcpStream, options: &Options) -> Self {
-        let (read, write) = stream.into_split();
+    fn start(address: &str, socket: Socket, options: &Options) -> Self {
+        let Socket { read, write } = socket;
         let (frames, queue) = mpsc::channel(options.in_flight_max.max(1));
         let waiting = Arc::new(Waiting::default());
         let writer = Writer {
@@ -365,7 +371,7 @@ async fn ending(
 }
 
 struct Writer {
-    socket: BufWriter<OwnedWriteHalf>,
+    socket: BufWriter<Box<dyn AsyncWrite + Send + Unpin>>,
     queue: mpsc::Receiver<Frame>,
     waiting: Arc<Waiting>,
     /// Whom to tell once all is flushed.
@@ -417,7 +423,7 @@ impl Writer {
 }
 
 struct Reader {
-    socket: OwnedReadHalf,
+    socket: Box<dyn AsyncRead + Send + Unpin>,
     waiting: Arc<Waiting>,
     frame_bytes_max: usize,
 }

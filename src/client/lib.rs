@@ -30,6 +30,7 @@ mod lane;
 mod log_dirs;
 mod metadata;
 mod moves;
+mod network;
 mod offsets;
 mod options;
 mod pool;
@@ -61,6 +62,7 @@ pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHeal
 pub use log_dirs::{LogDir, ReplicaSize};
 pub use metadata::{Broker, Metadata, PartitionMetadata, TopicFilter, TopicMetadata};
 pub use moves::{NodeWish, PartitionMove};
+pub use network::{Connecting, Network, Socket};
 pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};
 pub use options::Options;
 pub use producer::{Acks, Delivered, Delivery, NewRecord, Producer, ProducerOptions};

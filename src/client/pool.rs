@@ -7,7 +7,7 @@ use corelog_base::NodeId;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::{Broker, Connection, Error, Options};
+use crate::{Broker, Connection, Error, Network, Options};
 
 /// One a broker. Its lock is held while connecting, so that callers share one try.
 #[derive(Debug, Default)]
@@ -28,6 +28,7 @@ impl Pool {
     /// left, is replaced.
     pub(crate) async fn get(
         &self,
+        network: &dyn Network,
         broker: &Broker,
         options: &Options,
     ) -> Result<Connection, Error> {
@@ -50,7 +51,7 @@ impl Pool {
         {
             return Err(error.clone());
         }
-        match Connection::open(&address, options).await {
+        match Connection::open_on(network, &address, options).await {
             Ok(opened) => Ok(slot.open.insert(opened).clone()),
             Err(error) => {
                 slot.failed = Some((Instant::now(), error.clone()));
@@ -68,6 +69,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::network::Tcp;
 
     #[tokio::test]
     async fn callers_of_a_broker_that_hangs_share_one_try() {
@@ -87,7 +89,7 @@ mod tests {
         let (began, mut callers) = (Instant::now(), JoinSet::new());
         for _ in 0..100 {
             let (pool, broker, options) = (Arc::clone(&pool), broker.clone(), options.clone());
-            callers.spawn(async move { pool.get(&broker, &options).await.is_err() });
+            callers.spawn(async move { pool.get(&Tcp, &broker, &options).await.is_err() });
         }
         assert!(callers.join_all().await.into_iter().all(|failed| failed));
         assert!(began.elapsed() < Duration::from_secs(25));

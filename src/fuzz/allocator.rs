@@ -30,6 +30,7 @@ thread_local! {
         const { Cell::new(Counters { allocations: 0, held: 0, peak: 0 }) };
 }
 
+#[inline]
 fn count(taken: usize, freed: usize) {
     // A thread that is ending has no counters any more, and nobody to read them.
     let _ = COUNTERS.try_with(|cell| {
@@ -42,6 +43,11 @@ fn count(taken: usize, freed: usize) {
         counters.peak = counters.peak.max(counters.held);
         cell.set(counters);
     });
+}
+
+/// The bytes that this thread has taken and not freed; 0 unless [`Counting`] is installed.
+pub fn held_bytes() -> isize {
+    COUNTERS.with(|cell| cell.get().held)
 }
 
 /// Runs `code` and says what this thread took meanwhile; nothing unless [`Counting`] is installed.
@@ -73,24 +79,28 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Usage) {
 
 // SAFETY: every call goes to the system's allocator unchanged; counting takes no memory.
 unsafe impl GlobalAlloc for Counting {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
         // SAFETY: the caller's promise is passed on.
         unsafe { System.alloc(layout) }
     }
 
+    #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size(), 0);
         // SAFETY: the caller's promise is passed on.
         unsafe { System.alloc_zeroed(layout) }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(0, layout.size());
         // SAFETY: the caller's promise is passed on.
         unsafe { System.dealloc(pointer, layout) }
     }
 
+    #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size, layout.size());
         // SAFETY: the caller's promise is passed on.
@@ -114,6 +124,15 @@ mod tests {
         assert_eq!(usage.allocations, 2);
         assert_eq!(usage.peak_bytes, 3000);
         assert_eq!(measure(|| ()).1.allocations, 0);
+    }
+
+    #[test]
+    fn bytes_are_held_until_they_are_freed() {
+        let before = held_bytes();
+        let taken = std::hint::black_box(vec![1u8; 1000]);
+        assert_eq!(held_bytes() - before, 1000);
+        drop(taken);
+        assert_eq!(held_bytes(), before);
     }
 
     #[test]

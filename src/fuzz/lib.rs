@@ -1,4 +1,4 @@
-//! Fuzzing of decoders inside ordinary tests. A dev-dependency only; no other room builds on it.
+//! Fuzzing of decoders inside ordinary tests, and an allocator that counts. A dev-dependency only; no other room builds on it.
 //!
 //! A room that reads bytes from outside keeps a folder of small seeds beside its code and a test
 //! that hands each decoder to [`Fuzz::run`]: seeds as they are first, then mutations of them for a
@@ -19,7 +19,7 @@ mod corpus;
 mod mutate;
 mod run;
 
-pub use allocator::{Counting, Usage, measure};
+pub use allocator::{Counting, Usage, held_bytes, measure};
 pub use corpus::{Seed, hex, read_corpus};
 pub use mutate::mutate;
 pub use run::Fuzz;
