@@ -8,7 +8,7 @@ use corelog_cli::{Failure, Format, print, print_json, run_command, table};
 use corelog_node::explain;
 use serde_json::json;
 
-use crate::serve::{Flags, refused};
+use crate::server::{Flags, refused};
 
 /// Check and explain the settings of a broker, without starting it.
 #[derive(Args)]
@@ -59,12 +59,12 @@ impl Config {
 
 impl Check {
     fn run(self) -> Result<(), Failure> {
-        let given = self.flags.given(self.file.as_deref());
+        let sources = self.flags.sources(self.file.as_deref());
         let command = match &self.file {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let (_, mut lines) = given.finish(&command).map_err(|wrong| refused(&wrong))?;
+        let (_, mut lines) = sources.finish(&command).map_err(|wrong| refused(&wrong))?;
         lines.push("the settings are good".into());
         print(&(lines.join("\n") + "\n"))
     }
@@ -72,8 +72,8 @@ impl Check {
 
 impl Explain {
     fn run(self) -> Result<(), Failure> {
-        let mut given = self.flags.given(self.file.as_deref());
-        let rows = explain(&mut given);
+        let mut sources = self.flags.sources(self.file.as_deref());
+        let rows = explain(&mut sources);
         if self.format == Format::Json {
             let rows = rows.iter().map(|row| {
                 json!({
@@ -96,7 +96,7 @@ impl Explain {
             ))?;
         }
         // What is wrong is told last: the list says where each value stands.
-        let finished = given.finish("").map(drop);
+        let finished = sources.finish("").map(drop);
         finished.map_err(|wrong| refused(&wrong))
     }
 }

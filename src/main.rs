@@ -9,10 +9,10 @@ use clap::Subcommand;
 use corelog_cli::Local;
 
 mod config;
+mod offline;
 mod serve;
-mod stopped;
 
-/// Each core frees most of what it allocates itself: a heap a thread, without locks.
+/// Each core frees most of what it allocates itself: one heap per thread, without locks.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -22,7 +22,7 @@ enum OnTheNode {
     /// Run a broker.
     Serve(Box<serve::Serve>),
     Config(Box<config::Config>),
-    Log(stopped::Log),
+    Log(offline::Log),
 }
 
 impl Local for OnTheNode {

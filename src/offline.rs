@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_cli::{Failure, Format, print, print_json, run_command};
 use corelog_log::{Finding, Salvaged};
-use corelog_node::{Remains, reclaim, recover, stopped};
+use corelog_node::{Remains, log_tools, reclaim, recover};
 use serde_json::json;
 
 /// Look into the data directory of a stopped node.
@@ -19,14 +19,14 @@ pub(crate) struct Log {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check every journal, map and segment, and name each damaged range. Changes nothing; exit
-    /// code 1 if there is damage.
+    /// Check every journal, map and segment, and name each corrupt range. Changes nothing; exit
+    /// code 1 if there is one.
     Verify(Verify),
-    /// Print one line a journal frame and a segment.
+    /// Print one line per journal frame and per segment.
     Dump(Dump),
-    /// Copy every sound batch to plain Kafka segments, and name the offsets that are lost.
+    /// Copy every intact batch to plain Kafka segments, and name the offsets that are lost.
     Salvage(Salvage),
-    /// Let one node go on alone, once the majority of its cluster is gone for good. Without --lost, only list what it
+    /// Let one node go on alone, once the controller quorum of its cluster is gone for good. Without --lost, only list what it
     /// has. Changes nothing then.
     Recover(Recover),
     /// Let this directory take its place in the cluster again at its next start, after the node has run on another one,
@@ -111,7 +111,7 @@ fn check_stopped(dir: &Path) -> Result<(), Failure> {
 impl Verify {
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
-        let findings = stopped::verify(&self.dir).map_err(Failure::refused)?;
+        let findings = log_tools::verify(&self.dir).map_err(Failure::refused)?;
         match self.format {
             Format::Json => {
                 let values: Vec<_> = findings.iter().map(finding_json).collect();
@@ -139,7 +139,7 @@ impl Salvage {
                 self.out.display()
             )));
         }
-        let saved = stopped::salvage(&self.dir, &self.out).map_err(Failure::refused)?;
+        let saved = log_tools::salvage(&self.dir, &self.out).map_err(Failure::refused)?;
         match self.format {
             Format::Json => {
                 let values: Vec<_> = saved.iter().map(salvaged_json).collect();
@@ -190,15 +190,15 @@ fn remains_text(remains: &Remains) -> String {
         text += &format!("{}:{}  ", left.topic, left.partition);
         text += &match &left.offsets {
             Some(offsets) => format!("offsets {} to {} are here", offsets.start, offsets.end),
-            None => "NO COPY IS HERE".to_owned(),
+            None => "NO REPLICA IS HERE".to_owned(),
         };
         text += match (left.is_damaged, &left.offsets) {
             (false, _) => "",
-            (true, Some(_)) => ", SOME ARE DAMAGED",
-            (true, None) => ", IT MAY BE LOST WITH A DAMAGED JOURNAL",
+            (true, Some(_)) => ", SOME ARE CORRUPT",
+            (true, None) => ", IT MAY BE LOST WITH A CORRUPT JOURNAL",
         };
         if !others.is_empty() {
-            text += &format!("; other copies: nodes {}", others.join(", "));
+            text += &format!("; other replicas: nodes {}", others.join(", "));
         }
         text += "\n";
     }
@@ -288,7 +288,7 @@ fn finding_json(finding: &Finding) -> serde_json::Value {
 impl Dump {
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
-        let lines = stopped::dump(&self.dir).map_err(Failure::refused)?;
+        let lines = log_tools::dump(&self.dir).map_err(Failure::refused)?;
         print(&lines.iter().map(|l| format!("{l}\n")).collect::<String>())
     }
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::Failure;
-use corelog_node::{End, Given, KEYS, Settings, serve};
+use corelog_node::{End, KEYS, Settings, Sources, serve};
 
 /// Run a broker. Settings come from defaults, then --config FILE, then the environment
 /// (CORELOG_KAFKA__LISTEN is kafka.listen), then flags; a later one wins.
@@ -30,7 +30,7 @@ pub(crate) struct Flags {
     /// Data directory.
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
-    /// Nodes that found a cluster, this one among them: the same on each, such as a:9292,b:9292,c:9292.
+    /// Nodes that form a cluster, this one among them: the same on each, such as a:9292,b:9292,c:9292.
     /// Later starts go back to the cluster without it.
     #[arg(long, value_name = "HOST:PORT,…")]
     join: Option<String>,
@@ -108,12 +108,12 @@ impl Serve {
     }
 
     fn settings(&self) -> Result<Settings, Vec<String>> {
-        let given = self.flags.given(self.config.as_deref());
+        let sources = self.flags.sources(self.config.as_deref());
         let explain = match &self.config {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let (settings, lines) = given.finish(&explain)?;
+        let (settings, lines) = sources.finish(&explain)?;
         // Nobody may listen, and the broker starts all the same.
         let mut out = io::stdout().lock();
         let _ = lines.iter().try_for_each(|line| writeln!(out, "{line}"));
@@ -128,16 +128,16 @@ pub(crate) fn refused(wrong: &[String]) -> Failure {
 
 impl Flags {
     /// Every source, in the order in which they count.
-    pub(crate) fn given(&self, config: Option<&std::path::Path>) -> Given {
-        let mut given = Given::default();
+    pub(crate) fn sources(&self, config: Option<&std::path::Path>) -> Sources {
+        let mut sources = Sources::default();
         if let Some(path) = config {
-            given.file(path);
+            sources.file(path);
         }
         match self.kafka_env {
-            true => given.kafka_variables(std::env::vars()),
-            false => given.unread_variables(std::env::vars()),
+            true => sources.kafka_variables(std::env::vars()),
+            false => sources.unread_variables(std::env::vars()),
         }
-        given.variables(std::env::vars());
+        sources.variables(std::env::vars());
         let flags = [
             ("--data", "data", &self.data),
             ("--join", "join", &self.join),
@@ -167,7 +167,7 @@ impl Flags {
         ];
         for (flag, name, value) in flags {
             if let Some(value) = value {
-                given.flag(flag, name, value);
+                sources.flag(flag, name, value);
             }
         }
         for (flag, name, on) in [
@@ -175,12 +175,12 @@ impl Flags {
             ("--insecure", "insecure", self.insecure),
         ] {
             if on {
-                given.flag(flag, name, "true");
+                sources.flag(flag, name, "true");
             }
         }
         for pair in &self.set {
-            given.assignment(pair);
+            sources.assignment(pair);
         }
-        given
+        sources
     }
 }

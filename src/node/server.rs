@@ -1,7 +1,5 @@
 //! `corelog serve`: checks, boot, service, drain.
 
-use std::future::pending;
-use std::io::{self, Write};
 use std::mem::ManuallyDrop;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -14,40 +12,42 @@ use corelog_front::http::{self, Board};
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_rt::{CommitMode, HeldPort, RuntimeKind};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch as channel;
 use tokio::task::JoinHandle;
 
-use crate::Settings;
-use crate::checks::{
+use crate::banner::print_banner;
+use crate::config::Settings;
+use crate::config::broker_configs::local;
+use crate::cores::findings::Reporter;
+use crate::cores::metrics::render;
+use crate::cores::plan::Plan;
+use crate::cores::startup_status::StartupStatus;
+use crate::cores::supervisor::Supervisor;
+use crate::cores::watchdog::Watchdog;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::foreign::check_owner;
+use crate::data_dir::identity::{DirState, Identity, lock, read_state};
+use crate::data_dir::member::{Member, replicas};
+use crate::data_dir::removal;
+use crate::end::End;
+use crate::host::checks::{
     check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
     wait_for_http_port,
 };
-use crate::conduct::Conductor;
-use crate::cores::Plan;
-use crate::disk::on_disk;
-use crate::end::End;
-use crate::facts::local;
-use crate::findings::Reporter;
-use crate::foreign::check_owner;
-use crate::founding::{Waiting, look_for_others};
-use crate::identity::{Identity, Past, lock, past};
-use crate::latency::Hold;
-use crate::member::{Member, replicas};
-use crate::memory::Limits;
-use crate::metrics::render;
-use crate::outdated::Outdated;
-use crate::own::{Own, by_default};
-use crate::reclaim::Reclaim;
-use crate::recovery::Recovery;
-use crate::roll::{Clerk, Desk};
-use crate::watch::watch;
-use crate::watchdog::Watchdog;
-use crate::{among, belong, notify, removal, rival, roll};
+use crate::host::latency::LatencyHold;
+use crate::host::memory::Limits;
+use crate::host::peer_address::{PeerAddress, by_default};
+use crate::host::signals::Signals;
+use crate::host::systemd;
+use crate::membership::formation_driver::{Waiting, look_for_others};
+use crate::membership::metadata_link::{CoreEnd, MetadataLink};
+use crate::membership::monitor::monitor;
+use crate::membership::reclamation::Reclaim;
+use crate::membership::{bootstrap, discovery, metadata_link, split_brain};
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
-/// How often figures and heartbeats are looked at.
+/// How often statistics and heartbeats are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A drain that takes longer ends the process all the same: what is acknowledged is on disk.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
@@ -66,7 +66,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     let descriptors = check_host(settings)?;
     // Only the end of the process gives the lock back, because a write may still hang on another thread.
     let _lock = ManuallyDrop::new(lock(&settings.data)?);
-    let _latency = Hold::take(settings.latency)?;
+    let _latency = LatencyHold::take(settings.latency)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -93,20 +93,20 @@ fn tell_panics() {
 async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let started = Instant::now();
     let mut signals = Signals::new()?;
-    tokio::spawn(notify::ready_in_time());
+    tokio::spawn(systemd::ready_in_time());
     let (cpus, cores) = cpus(&settings)?;
-    let past = past_unless_removed(&settings)?;
-    let names = belong::names(&settings, &past)?;
+    let past = state_unless_removed(&settings)?;
+    let names = bootstrap::names(&settings, &past)?;
     let board = Arc::new(Board::new());
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
-    let early = match among::seeks(&past, &names) {
+    let early = match discovery::seeks(&past, &names) {
         true => Some(open_http(&settings, &board).await?),
         false => None,
     };
     let mut waiting = Waiting::new(&board);
-    let placed = among::place(&mut settings, &past, &names, |why| waiting.say(why));
+    let placed = discovery::locate(&mut settings, &past, &names, |why| waiting.say(why));
     let own = signals.unless(placed).await??;
-    let others = belong::others(&settings, &past);
+    let others = bootstrap::others(&settings, &past);
     settings.check()?;
     let settings = &settings;
     let (own, _ports) = hold_all(settings, own, cores).await?;
@@ -119,17 +119,23 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let looked = on_disk(move || look_at_disk(&copy, cores));
     let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board);
-    let (mut plan, desk, identity, member) = signals.unless(joined).await??;
+    let (mut plan, link, identity, member) = signals.unless(joined).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
     plan.door.connections_max = connections_max;
-    let mut conductor = Conductor::start(plan, settings.runtime, &cpus, options)?;
+    let mut supervisor = Supervisor::start(plan, settings.runtime, &cpus, options)?;
     let (waits, told) = channel::channel(None);
-    let recovery = Recovery::start(conductor.plan(), Arc::clone(&board), told);
+    let recovery = StartupStatus::start(supervisor.plan(), Arc::clone(&board), told);
     let secret = settings.secret();
-    let mut watching = pin!(watch(conductor.plan(), identity, member.clone(), desk));
+    let plan = supervisor.plan();
+    let mut watching = pin!(monitor(
+        plan.monitor_context(),
+        identity,
+        member.clone(),
+        link
+    ));
     let booted = async {
         tokio::select! {
-            booted = conductor.boot() => booted.map_err(End::Failed),
+            booted = supervisor.boot() => booted.map_err(End::Failed),
             why = look_for_others(identity, &member, &secret, &waits) => Err(End::Failed(why)),
             end = &mut watching => Err(end.at_start()),
         }
@@ -137,14 +143,19 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     signals.unless(booted).await??;
     // Not before the cores listen: a client that is closed now finds them at its next try.
     recovery.end();
-    board.set_unready(conductor.unready());
-    let _ = greet(settings, &conductor.plan(), own.as_ref(), started.elapsed());
-    notify::ready();
+    board.set_unready(supervisor.unready());
+    let _ = print_banner(
+        settings,
+        &supervisor.plan(),
+        own.as_ref(),
+        started.elapsed(),
+    );
+    systemd::ready();
     let ended = tokio::select! {
-        ended = serve_until(&mut signals, &mut conductor, &board) => ended.map_err(End::Failed),
+        ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
         end = watching => Err(end),
     };
-    let drained = drain(&mut signals, &mut conductor, &board).await;
+    let drained = drain(&mut signals, &mut supervisor, &board).await;
     door.abort();
     ended.and(drained.map_err(End::Failed))
 }
@@ -157,9 +168,9 @@ fn cpus(settings: &Settings) -> Result<(Vec<Option<usize>>, u16), String> {
     Ok((cpus, cores))
 }
 
-fn past_unless_removed(settings: &Settings) -> Result<Past, End> {
-    match past(&settings.data, settings.node_id)? {
-        Past::Member(identity, _) if removal::is_noted(&settings.data, identity) => {
+fn state_unless_removed(settings: &Settings) -> Result<DirState, End> {
+    match read_state(&settings.data, settings.node_id)? {
+        DirState::Member(identity, _) if removal::is_noted(&settings.data, identity) => {
             Err(End::StaysRemoved(removal::words(identity)))
         }
         past => Ok(past),
@@ -169,12 +180,12 @@ fn past_unless_removed(settings: &Settings) -> Result<Past, End> {
 /// Stops the cores. A signal ends the process at once.
 async fn drain(
     signals: &mut Signals,
-    conductor: &mut Conductor,
+    supervisor: &mut Supervisor,
     board: &Board,
 ) -> Result<(), String> {
     board.set_unready(Some("stopping".into()));
     let drained = tokio::select! {
-        drained = tokio::time::timeout(DRAIN_MAX, conductor.stop()) => drained,
+        drained = tokio::time::timeout(DRAIN_MAX, supervisor.stop()) => drained,
         () = signals.next() => std::process::exit(1),
     };
     drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))?
@@ -183,9 +194,9 @@ async fn drain(
 /// Takes all ports for this process. A node that nobody has told to listen for others does so where it can.
 async fn hold_all(
     settings: &Settings,
-    own: Option<Own>,
+    own: Option<PeerAddress>,
     cores: u16,
-) -> Result<(Option<Own>, Vec<HeldPort>), String> {
+) -> Result<(Option<PeerAddress>, Vec<HeldPort>), String> {
     let asked = Instant::now();
     let listen = own.as_ref().map(|own| own.listen);
     let mut ports = hold_ports(settings, listen, cores).await?;
@@ -214,24 +225,25 @@ async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle
 /// Waits until this node belongs to a cluster, and plans what its cores do there.
 async fn join(
     settings: &Settings,
-    past: Past,
-    own: Option<&Own>,
+    past: DirState,
+    own: Option<&PeerAddress>,
     cores: u16,
     board: &Board,
-) -> Result<(Plan, Desk, Identity, Member), String> {
-    let (identity, mut member) = belong::belong(settings, past, own, cores, board).await?;
-    let (clerk, desk) = roll::open();
-    let mut plan = plan(settings, identity, cores, clerk)?;
+) -> Result<(Plan, MetadataLink, Identity, Member), String> {
+    let (identity, mut member) =
+        bootstrap::enter_cluster(settings, past, own, cores, board).await?;
+    let (core_end, link) = metadata_link::open();
+    let mut plan = plan(settings, identity, cores, core_end)?;
     plan.voters = replicas(&member.voters);
     plan.learners = replicas(&member.learners);
     plan.is_replaced = member.replaces;
     plan.node.incarnation = member.incarnation;
     if Reclaim::of(&settings.data, identity, &member).await? != Reclaim::NotAsked {
-        plan.outdated.set();
+        plan.staleness.set();
     }
-    if let Some(why) = rival::noted(&settings.data).await {
+    if let Some(why) = split_brain::noted(&settings.data).await {
         tracing::error!("{why}");
-        plan.rival = why.into();
+        plan.split_brain = why.into();
     }
     if let Some(own) = own {
         plan.node.peers = Some(Endpoint {
@@ -239,75 +251,34 @@ async fn join(
             port: own.name.port,
         });
         let listen = core_ports(own.listen, cores)?;
-        let ways = belong::ways(settings, identity, &mut member, own, listen).await?;
-        plan.ways = Some(ways);
+        let transport_plan =
+            bootstrap::transport_plan(settings, identity, &mut member, own, listen).await?;
+        plan.transport_plan = Some(transport_plan);
     }
-    Ok((plan, desk, identity, member))
+    Ok((plan, link, identity, member))
 }
 
 /// Until a signal (Ok), or until a core fails.
 async fn serve_until(
     signals: &mut Signals,
-    conductor: &mut Conductor,
+    supervisor: &mut Supervisor,
     board: &Board,
 ) -> Result<(), String> {
-    let mut watchdog = Watchdog::new(conductor.heartbeats(), Instant::now());
+    let mut watchdog = Watchdog::new(supervisor.heartbeats(), Instant::now());
     let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {
         tokio::select! {
             () = signals.next() => return Ok(()),
-            report = conductor.next() => return report.map(|_| ()),
+            report = supervisor.next() => return report.map(|_| ()),
             _ = looks.tick() => {
                 let alive = watchdog.look(Instant::now());
                 let stuck = alive.iter().position(|alive| !alive);
                 let why = stuck.map(|core| format!("core {core} makes no progress"));
                 let finding = why.clone().map(Finding::new);
-                conductor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
-                board.set_unready(why.or_else(|| conductor.unready()));
-                board.set_metrics(render(conductor.figures(), &alive));
+                supervisor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
+                board.set_unready(why.or_else(|| supervisor.unready()));
+                board.set_metrics(render(supervisor.stats(), &alive));
             }
-        }
-    }
-}
-
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    hang_up: Signal,
-}
-
-impl Signals {
-    fn new() -> Result<Self, String> {
-        let hear = |kind| signal(kind).map_err(|e| format!("hear signals: {e}"));
-        Ok(Self {
-            terminate: hear(SignalKind::terminate())?,
-            interrupt: hear(SignalKind::interrupt())?,
-            hang_up: hear(SignalKind::hangup())?,
-        })
-    }
-
-    /// What comes of this part of the start, unless a signal ends the broker first.
-    async fn unless<O>(&mut self, part: impl Future<Output = O>) -> Result<O, String> {
-        tokio::select! {
-            done = part => Ok(done),
-            () = self.next() => Err("stopped while starting".into()),
-        }
-    }
-
-    /// A signal that ends the broker. SIGHUP is none: it comes from terminals that close, and from
-    /// people who want settings to be read again. Cancel-safe.
-    async fn next(&mut self) {
-        let heard = loop {
-            tokio::select! {
-                heard = self.terminate.recv() => break heard,
-                heard = self.interrupt.recv() => break heard,
-                Some(()) = self.hang_up.recv() => {
-                    tracing::info!("SIGHUP changes nothing: settings are read at the start");
-                }
-            }
-        };
-        if heard.is_none() {
-            pending::<()>().await;
         }
     }
 }
@@ -347,7 +318,12 @@ fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
     Ok(found)
 }
 
-fn plan(settings: &Settings, identity: Identity, cores: u16, clerk: Clerk) -> Result<Plan, String> {
+fn plan(
+    settings: &Settings,
+    identity: Identity,
+    cores: u16,
+    core_end: CoreEnd,
+) -> Result<Plan, String> {
     let local = local(settings, identity.node, cores)?;
     let resolved = Image::new(Arc::clone(&local));
     let broker = resolved.broker_settings();
@@ -380,10 +356,10 @@ fn plan(settings: &Settings, identity: Identity, cores: u16, clerk: Clerk) -> Re
         voters: Vec::new(),
         learners: Vec::new(),
         is_replaced: false,
-        ways: None,
-        clerk,
-        rival: OnceLock::new(),
-        outdated: Outdated::default(),
+        transport_plan: None,
+        core_end,
+        split_brain: OnceLock::new(),
+        staleness: Arc::default(),
         findings: Reporter::new(),
         node: Node {
             id: identity.node,
@@ -418,72 +394,5 @@ fn address_of(listener: &Listener) -> ListenerAddress {
         name: listener.name.clone(),
         host: listener.host.clone(),
         port: listener.port,
-    }
-}
-
-/// What people see who start a broker. Nobody may listen, and the broker serves all the same.
-fn greet(settings: &Settings, plan: &Plan, own: Option<&Own>, took: Duration) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    let (node, cluster, cores) = (plan.node.id, plan.cluster, plan.node.cores);
-    writeln!(
-        out,
-        "corelog {} is ready after {} ms",
-        env!("CARGO_PKG_VERSION"),
-        took.as_millis()
-    )?;
-    writeln!(
-        out,
-        "  node        {node} of cluster {cluster}, {cores} cores, {}",
-        match settings.runtime {
-            RuntimeKind::Ring => "ring runtime",
-            RuntimeKind::Glommio => "glommio runtime",
-        }
-    )?;
-    writeln!(out, "  data        {}", settings.data.display())?;
-    for listener in &plan.listeners {
-        let name = match plan.listeners.len() {
-            1 => String::new(),
-            _ => format!("{}: ", listener.name),
-        };
-        writeln!(
-            out,
-            "  kafka       {name}{} (clients are told {}:{})",
-            listener.at, listener.host, listener.port
-        )?;
-    }
-    if let Ok(Some(listen)) = settings.native_listen() {
-        let last = listen.port().saturating_add(cores - 1);
-        let told = settings.native_host(listen);
-        writeln!(
-            out,
-            "  native      {listen} to {last}, a port a core (clients are told {told})"
-        )?;
-    }
-    if let Some(Own { name, listen }) = own {
-        let last = listen.port().saturating_add(cores - 1);
-        writeln!(
-            out,
-            "  peers       {listen} to {last}, a port a core (other nodes are told {name})"
-        )?;
-    }
-    writeln!(
-        out,
-        "  http        {} (/live /ready /metrics)",
-        settings.http_listen
-    )?;
-    writeln!(out, "  durability  {}", durability(settings))?;
-    if let Some(first) = plan.listeners.first() {
-        let told = format!("{}:{}", first.host, first.port);
-        writeln!(out, "Try: echo hello | corelog produce greetings -b {told}")?;
-    }
-    out.flush()
-}
-
-/// What a flush is worth here.
-fn durability(settings: &Settings) -> &'static str {
-    if corelog_rt::is_memory(&settings.data).unwrap_or(false) {
-        "NONE: the data directory is in memory (tmpfs), and is gone when the host stops"
-    } else {
-        "disk: flushed before acknowledged (a topic may choose written or memory)"
     }
 }

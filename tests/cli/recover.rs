@@ -97,9 +97,13 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
         said.contains("orders:2  offsets 0 to") && said.contains("--lost 2,3"),
         "{said}"
     );
-    assert_eq!(said.matches("NO COPY IS HERE").count(), 2, "{said}");
+    assert_eq!(said.matches("NO REPLICA IS HERE").count(), 2, "{said}");
     is_refused(&nodes[0], &["--lost", "4"], "no other member");
-    is_refused(&nodes[0], &["--lost", "2"], "can decide without");
+    is_refused(
+        &nodes[0],
+        &["--lost", "2"],
+        "have a controller quorum without",
+    );
     assert!(bytes(nodes[0].data()) == files, "a listing changes nothing");
     // One that was replaced already is not there.
     nodes[1].join(&join);
@@ -280,12 +284,12 @@ fn a_damaged_copy_is_read_only_afterwards() {
     journal[record.unwrap()] ^= 1;
     fs::write(path, journal).unwrap();
     let said = recover(&nodes[0], &["--lost", "2,3"]).unwrap();
-    assert_eq!(said.matches("SOME ARE DAMAGED").count(), 1, "{said}");
+    assert_eq!(said.matches("SOME ARE CORRUPT").count(), 1, "{said}");
     nodes[0].join(&join);
     nodes[0].says("partition is read only");
     nodes[0].is_ready();
     let alone = nodes[0].kafka();
-    let is_damaged = |line: &&str| line.contains("SOME ARE DAMAGED");
+    let is_damaged = |line: &&str| line.contains("SOME ARE CORRUPT");
     let damaged = said.lines().find(is_damaged).unwrap();
     for partition in ["0", "1", "2"] {
         if !damaged.starts_with(&format!("orders:{partition}")) {

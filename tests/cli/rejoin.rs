@@ -108,7 +108,7 @@ fn a_cluster_without_a_majority_waits_for_an_old_directory() {
     nodes[1].says("all members must know that this node comes back without its data");
     nodes[2].join(&join);
     for node in &nodes[1..] {
-        node.says("and with them the majority that decides on the metadata");
+        node.says("and with them the controller quorum");
         assert!(!node.has("node.json"));
     }
     nodes[1].kill();

@@ -6,8 +6,8 @@ use corelog_base::NodeId;
 use corelog_cluster::Local;
 use corelog_front::kafka::Listener;
 
-use crate::Settings;
-use crate::listeners::{PLAINTEXT, told};
+use crate::config::Settings;
+use crate::config::listeners::{PLAINTEXT, told};
 
 /// Whether topics come by themselves if nothing is said: only while nobody else can ask for them.
 pub(crate) fn creates_topics(settings: &Settings) -> bool {

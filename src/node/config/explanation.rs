@@ -2,9 +2,9 @@
 
 use corelog_cluster::broker_definitions;
 
-use super::sources::{BROKER, Given};
-use crate::KEYS;
-use crate::facts::creates_topics;
+use super::sources::{BROKER, Sources};
+use crate::config::KEYS;
+use crate::config::broker_configs::creates_topics;
 
 /// One line of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,11 +20,11 @@ pub struct Explained {
 const DEFAULT: &str = "default";
 
 /// corelog's own settings, Kafka's that are obeyed, and those that were given without effect.
-pub fn explain(given: &mut Given) -> Vec<Explained> {
-    given.find_cluster();
+pub fn explain(sources: &mut Sources) -> Vec<Explained> {
+    sources.find_cluster();
     let row = |name: String, default: String| {
-        let given = given.values.get(&name);
-        let (value, from) = match given {
+        let sources = sources.values.get(&name);
+        let (value, from) = match sources {
             Some(value) => (value.text.clone(), value.from.clone()),
             None => (default, DEFAULT.to_owned()),
         };
@@ -41,12 +41,12 @@ pub fn explain(given: &mut Given) -> Vec<Explained> {
     let kafkas = broker_definitions().iter().filter(|d| d.is_obeyed());
     let kafkas = kafkas.map(|definition| {
         let default = match definition.name {
-            "auto.create.topics.enable" => creates_topics(&given.settings).to_string(),
+            "auto.create.topics.enable" => creates_topics(&sources.settings).to_string(),
             _ => definition.default.unwrap_or("").to_owned(),
         };
         row(format!("{BROKER}{}", definition.name), default)
     });
-    let idle = given.idle().map(|idle| Explained {
+    let idle = sources.idle().map(|idle| Explained {
         name: format!("{BROKER}{}", idle.name),
         value: idle.value.clone(),
         from: idle.from.clone(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use corelog_cluster::{broker_definitions, nearest};
 
 use super::kafka_keys::{RULES, Treatment, rule};
-use crate::listeners::{PLAINTEXT, Place, is_protected, unprotected};
+use crate::config::listeners::{HostPort, PLAINTEXT, is_protected, unprotected};
 
 /// What one of Kafka's settings means here.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ fn roles(value: &str) -> Meaning {
 
 /// What the settings of [`LISTENERS`] say together.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Doors {
+pub(super) struct ClientListeners {
     /// `kafka.listen`.
     pub(super) listen: Option<String>,
     /// `kafka.listen` where no listener is given, as Kafka's images have it: the ports that clients are told, on
@@ -127,23 +127,25 @@ pub(super) struct Doors {
 ///
 /// # Errors
 /// The setting that is wrong, and why.
-pub(super) fn doors(all: &BTreeMap<String, String>) -> Result<Doors, (&'static str, String)> {
+pub(super) fn client_listeners(
+    all: &BTreeMap<String, String>,
+) -> Result<ClientListeners, (&'static str, String)> {
     let text = |name: &str| all.get(name).map_or("", String::as_str);
     let controllers = controller_listener_names(all);
-    let mut doors = Doors::default();
+    let mut client_listeners = ClientListeners::default();
     let mut of = |name: &'static str| {
         let value = text(name);
         if value.is_empty() {
             return Ok(Vec::new());
         }
-        let places = Place::all(value).map_err(|why| (name, format!("{value:?} {why}")))?;
-        let is_controllers = |place: &Place| {
+        let places = HostPort::all(value).map_err(|why| (name, format!("{value:?} {why}")))?;
+        let is_controllers = |place: &HostPort| {
             let name = place.name.as_deref();
             name.is_some_and(|name| controllers.iter().any(|c| c == name))
         };
         let (dropped, kept): (Vec<_>, Vec<_>) = places.into_iter().partition(is_controllers);
         if name == LISTEN {
-            doors.dropped = dropped.into_iter().filter_map(|place| place.name).collect();
+            client_listeners.dropped = dropped.into_iter().filter_map(|place| place.name).collect();
         }
         Ok(kept)
     };
@@ -153,19 +155,19 @@ pub(super) fn doors(all: &BTreeMap<String, String>) -> Result<Doors, (&'static s
         told.map_err(|why| (ADVERTISE, format!("{place} {why}")))?;
     }
     if listen.is_empty() {
-        let everywhere = |place: &Place| Place {
+        let everywhere = |place: &HostPort| HostPort {
             host: "0.0.0.0".into(),
             ..place.clone()
         };
-        let implied: Vec<Place> = advertise.iter().map(everywhere).collect();
+        let implied: Vec<HostPort> = advertise.iter().map(everywhere).collect();
         protect(ADVERTISE, &implied, text(PROTOCOLS))?;
-        doors.implied = join(&implied);
+        client_listeners.implied = join(&implied);
     } else {
         protect(LISTEN, &listen, text(PROTOCOLS))?;
-        doors.listen = join(&listen);
+        client_listeners.listen = join(&listen);
     }
-    doors.advertise = join(&advertise);
-    Ok(doors)
+    client_listeners.advertise = join(&advertise);
+    Ok(client_listeners)
 }
 
 fn controller_listener_names(all: &BTreeMap<String, String>) -> Vec<String> {
@@ -177,14 +179,17 @@ fn controller_listener_names(all: &BTreeMap<String, String>) -> Vec<String> {
 
 /// The listener at which controllers reach each other, out of [`LISTEN`] or [`ADVERTISE`]. As in Kafka, it is the
 /// first one of `controller.listener.names`.
-pub(super) fn controller_listener(all: &BTreeMap<String, String>, setting: &str) -> Option<Place> {
+pub(super) fn controller_listener(
+    all: &BTreeMap<String, String>,
+    setting: &str,
+) -> Option<HostPort> {
     let first = controller_listener_names(all).into_iter().next();
-    let places = Place::all(all.get(setting)?).ok()?;
+    let places = HostPort::all(all.get(setting)?).ok()?;
     places.into_iter().find(|place| place.name == first)
 }
 
-fn join(places: &[Place]) -> Option<String> {
-    let text = places.iter().map(Place::to_string).collect::<Vec<_>>();
+fn join(places: &[HostPort]) -> Option<String> {
+    let text = places.iter().map(HostPort::to_string).collect::<Vec<_>>();
     (!text.is_empty()).then(|| text.join(","))
 }
 
@@ -193,8 +198,8 @@ fn join(places: &[Place]) -> Option<String> {
 /// # Errors
 /// A listener that clients are to reach with TLS or SASL.
 fn protect(
-    given: &'static str,
-    listen: &[Place],
+    sources: &'static str,
+    listen: &[HostPort],
     protocols: &str,
 ) -> Result<(), (&'static str, String)> {
     let pairs: Vec<(String, String)> = protocols
@@ -208,7 +213,7 @@ fn protect(
         let mapped = pairs.iter().find(|(of, _)| of == name);
         let (setting, protocol) = match mapped {
             Some((_, protocol)) => (PROTOCOLS, protocol.as_str()),
-            None => (given, name),
+            None => (sources, name),
         };
         if is_protected(protocol) {
             return refuse(setting, name, protocol);

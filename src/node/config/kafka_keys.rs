@@ -58,12 +58,12 @@ const DURABILITY: &str = "use corelog.durability";
 const TIERED: &str = "there is no tiered storage";
 const FORMATS: &str = "formats follow corelog's version";
 const COMPACTION: &str = "use log.compaction_bytes";
-const LEVEL: &str = "corelog has its own level";
+const LEVEL: &str = "corelog chooses the compression level itself";
 const ONE_FOLDER: &str = "there is one data directory";
 const NO_TLS: &str =
     "there is no TLS yet: keep the broker in a private network, or behind a proxy that has it";
 const NO_SASL: &str = "there is no SASL yet: keep the broker in a private network";
-const NO_RIGHTS: &str = "there are no rights yet: keep the broker in a private network";
+const NO_ACLS: &str = "there are no ACLs yet: keep the broker in a private network";
 const NO_CLASSES: &str = "corelog runs no Java classes: leave it out if you can do without";
 const LISTEN: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
 const ADVERTISE: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
@@ -73,10 +73,10 @@ pub(super) static RULES: &[Rule] = &[
     idle("add.partitions.to.txn.", BY_ITSELF),
     refused("advertised.host.name", ADVERTISE),
     refused("advertised.port", ADVERTISE),
-    refused("allow.everyone.if.no.acl.found", NO_RIGHTS),
+    refused("allow.everyone.if.no.acl.found", NO_ACLS),
     refused("alter.config.policy.class.name", NO_CLASSES),
     idle("alter.log.dirs.", ONE_FOLDER),
-    refused("authorizer.class.name", NO_RIGHTS),
+    refused("authorizer.class.name", NO_ACLS),
     idle("auto.include.jmx.reporter", METRICS),
     unless("true", idle("auto.leader.rebalance.enable", BY_ITSELF)),
     idle("background.threads", CORES),
@@ -227,7 +227,7 @@ pub(super) static RULES: &[Rule] = &[
     idle("socket.send.buffer.bytes", KERNEL),
     refused("ssl.", NO_TLS),
     unless("none", refused("ssl.client.auth", NO_TLS)),
-    refused("super.users", NO_RIGHTS),
+    refused("super.users", NO_ACLS),
     idle("telemetry.max.bytes", METRICS),
     refused("tls.", NO_TLS),
     idle("transaction.abort.timed.out.", BY_ITSELF),
@@ -241,7 +241,7 @@ pub(super) static RULES: &[Rule] = &[
         "1",
         idle(
             "transaction.state.log.min.isr",
-            "a change counts once most copies have it",
+            "a change counts once a quorum of replicas has it",
         ),
     ),
     idle("transaction.state.log.segment.bytes", BY_ITSELF),
@@ -256,7 +256,7 @@ pub(super) static RULES: &[Rule] = &[
         "false",
         idle(
             "unclean.leader.election.enable",
-            "a copy that lacks records never leads by itself",
+            "an out-of-sync replica is never elected automatically",
         ),
     ),
     idle("unclean.leader.election.interval.ms", BY_ITSELF),

@@ -42,8 +42,8 @@ fn settings_that_people_bring() {
     };
     idle("num.io.threads", "8", "--cores");
     idle("zookeeper.connect", "zoo:2181", "no ZooKeeper");
-    idle("transaction.state.log.min.isr", "2", "most copies");
-    idle("unclean.leader.election.enable", "true", "never leads");
+    idle("transaction.state.log.min.isr", "2", "a quorum of replicas");
+    idle("unclean.leader.election.enable", "true", "never elected");
     idle("log.flush.interval.messages", "10000", "corelog.durability");
     idle("replica.fetch.max.bytes", "8000000", "leaders");
     let refused = |name, value, why: &str| match meaning(name, value) {
@@ -52,11 +52,11 @@ fn settings_that_people_bring() {
     };
     refused("ssl.keystore.location", "/a.jks", "no TLS");
     refused("sasl.enabled.mechanisms", "PLAIN", "no SASL");
-    refused("super.users", "User:admin", "no rights");
+    refused("super.users", "User:admin", "no ACLs");
     refused(
         "authorizer.class.name",
         "kafka.security.Authorizer",
-        "no rights",
+        "no ACLs",
     );
     refused("port", "9092", "kafka.listen");
     refused("advertised.host.name", "b", "kafka.advertise");
@@ -88,11 +88,11 @@ fn settings_that_people_bring() {
     }
 }
 
-fn of(pairs: &[(&str, &str)]) -> Result<Doors, (&'static str, String)> {
+fn of(pairs: &[(&str, &str)]) -> Result<ClientListeners, (&'static str, String)> {
     let all = pairs
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()));
-    doors(&all.collect())
+    client_listeners(&all.collect())
 }
 
 #[test]

@@ -16,7 +16,7 @@ const LISTENERS_MAX: usize = 8;
 
 /// An address, and whose it is: `INTERNAL://broker:9092`, or without a name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct HostPort {
     /// In capitals.
     pub(crate) name: Option<String>,
     /// Empty: every address.
@@ -24,7 +24,7 @@ pub(crate) struct Place {
     pub(crate) port: u16,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(name) = &self.name {
             write!(f, "{name}://")?;
@@ -36,7 +36,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl Place {
+impl HostPort {
     pub(crate) fn of(host: String, port: u16) -> Self {
         let name = None;
         Self { name, host, port }
@@ -49,15 +49,15 @@ impl Place {
     /// A host and a port that others can reach.
     ///
     /// # Errors
-    /// As [`Place::for_clients`].
+    /// As [`HostPort::for_clients`].
     pub(crate) fn reachable(text: &str) -> Result<Self, String> {
         Self::parse(text.trim())?.for_clients()
     }
 
-    /// Where to listen. As [`Place::all`], but no listener is named after a protocol that protects clients.
+    /// Where to listen. As [`HostPort::all`], but no listener is named after a protocol that protects clients.
     ///
     /// # Errors
-    /// As [`Place::all`]; a name that promises TLS or SASL.
+    /// As [`HostPort::all`]; a name that promises TLS or SASL.
     pub(crate) fn listeners(text: &str) -> Result<Vec<Self>, String> {
         let places = Self::all(text)?;
         let mut names = places.iter().filter_map(|place| place.name.as_deref());
@@ -71,7 +71,7 @@ impl Place {
     /// `0.0.0.0` leads each client to its own machine, which is enough for those beside the broker.
     ///
     /// # Errors
-    /// As [`Place::listeners`]; a host or a port is missing.
+    /// As [`HostPort::listeners`]; a host or a port is missing.
     pub(crate) fn advertised(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
             let (name, address) = part.split_at(part.find("://").map_or(0, |at| at + 3));
@@ -193,7 +193,7 @@ impl Place {
     /// The address of a setting that has only one, and no name: `PLAINTEXT://` is passed over.
     ///
     /// # Errors
-    /// As [`Place::parse`] and [`Place::resolve`].
+    /// As [`HostPort::parse`] and [`HostPort::resolve`].
     pub(crate) fn one(text: &str) -> Result<SocketAddr, String> {
         Self::parse(text.trim())?.resolve()
     }
@@ -214,7 +214,7 @@ pub(crate) fn unprotected(listener: &str, protocol: &str) -> String {
 
 /// What clients are told, as Kafka writes it.
 pub(crate) fn told(listener: &Listener) -> String {
-    let place = Place {
+    let place = HostPort {
         name: Some(listener.name.clone()),
         host: listener.host.clone(),
         port: listener.port,
@@ -226,7 +226,10 @@ pub(crate) fn told(listener: &Listener) -> String {
 ///
 /// # Errors
 /// What clients can't be told, and what to say instead.
-pub(crate) fn listeners(listen: &[Place], advertise: &[Place]) -> Result<Vec<Listener>, String> {
+pub(crate) fn listeners(
+    listen: &[HostPort],
+    advertise: &[HostPort],
+) -> Result<Vec<Listener>, String> {
     if listen.len() > LISTENERS_MAX {
         let count = listen.len();
         return Err(format!(
@@ -235,13 +238,13 @@ pub(crate) fn listeners(listen: &[Place], advertise: &[Place]) -> Result<Vec<Lis
     }
     // One listener and one address belong together, whatever they are called.
     let is_pair = listen.len() == 1 && advertise.len() == 1;
-    let stranger = advertise.iter().map(Place::name_or_default);
+    let stranger = advertise.iter().map(HostPort::name_or_default);
     let stranger = stranger.into_iter().find(|name| {
         let known = listen.iter().any(|place| place.name_or_default() == *name);
         !known && !is_pair
     });
     if let Some(stranger) = stranger {
-        let names: Vec<&str> = listen.iter().map(Place::name_or_default).collect();
+        let names: Vec<&str> = listen.iter().map(HostPort::name_or_default).collect();
         return Err(format!(
             "clients are told an address of {stranger}, and the listeners are {}: name each as \
              NAME://HOST:PORT",
@@ -271,7 +274,7 @@ pub(crate) fn listeners(listen: &[Place], advertise: &[Place]) -> Result<Vec<Lis
     Ok(all)
 }
 
-fn listener(place: &Place, told: Option<&Place>) -> Result<Listener, String> {
+fn listener(place: &HostPort, told: Option<&HostPort>) -> Result<Listener, String> {
     let at = place
         .resolve()
         .map_err(|why| format!("kafka.listen {why}"))?;
@@ -296,8 +299,8 @@ fn listener(place: &Place, told: Option<&Place>) -> Result<Listener, String> {
 mod tests {
     use super::*;
 
-    fn place(name: Option<&str>, host: &str, port: u16) -> Place {
-        Place {
+    fn place(name: Option<&str>, host: &str, port: u16) -> HostPort {
+        HostPort {
             name: name.map(str::to_owned),
             host: host.to_owned(),
             port,
@@ -306,8 +309,8 @@ mod tests {
 
     #[test]
     fn addresses_as_people_write_them() {
-        let check = |text: &str, expected: Place| {
-            assert_eq!(Place::parse(text), Ok(expected), "{text}");
+        let check = |text: &str, expected: HostPort| {
+            assert_eq!(HostPort::parse(text), Ok(expected), "{text}");
         };
         check("127.0.0.1:9092", place(None, "127.0.0.1", 9092));
         check(
@@ -326,35 +329,42 @@ mod tests {
             "a b:1",
             "://a:1",
         ] {
-            assert!(Place::parse(wrong).is_err(), "{wrong}");
+            assert!(HostPort::parse(wrong).is_err(), "{wrong}");
         }
-        assert!(Place::all("A://a:1,a://a:2").unwrap_err().contains("two"));
-        assert!(Place::all(" , ").is_err());
-        assert_eq!(Place::one("LOCALHOST:5"), Ok(([127, 0, 0, 1], 5).into()));
-        assert_eq!(Place::one("plaintext://:5"), Ok(([0, 0, 0, 0], 5).into()));
+        assert!(
+            HostPort::all("A://a:1,a://a:2")
+                .unwrap_err()
+                .contains("two")
+        );
+        assert!(HostPort::all(" , ").is_err());
+        assert_eq!(HostPort::one("LOCALHOST:5"), Ok(([127, 0, 0, 1], 5).into()));
+        assert_eq!(
+            HostPort::one("plaintext://:5"),
+            Ok(([0, 0, 0, 0], 5).into())
+        );
     }
 
     #[test]
     fn clients_may_be_told_an_address_without_brackets() {
         let check = |text: &str, expected: &str| {
-            let places = Place::advertised(text).unwrap();
-            let texts: Vec<String> = places.iter().map(Place::to_string).collect();
+            let places = HostPort::advertised(text).unwrap();
+            let texts: Vec<String> = places.iter().map(HostPort::to_string).collect();
             assert_eq!(texts.join(","), expected);
         };
         check("2001:db8::1:9092", "[2001:db8::1]:9092");
         check("A://::1:1, B://b:2", "A://[::1]:1,B://b:2");
         check("0.0.0.0:9092", "0.0.0.0:9092");
         for wrong in ["2001:db8::1", "0.0.0.0:0", "*:9092", "SSL://b:9092"] {
-            assert!(Place::advertised(wrong).is_err(), "{wrong}");
+            assert!(HostPort::advertised(wrong).is_err(), "{wrong}");
         }
-        assert!(Place::listeners("SASL_SSL://b:9092").is_err());
+        assert!(HostPort::listeners("SASL_SSL://b:9092").is_err());
     }
 
     fn check(listen: &str, advertise: &str) -> Result<String, String> {
-        let listen = Place::all(listen).unwrap();
+        let listen = HostPort::all(listen).unwrap();
         let advertise = match advertise {
             "" => Vec::new(),
-            text => Place::all(text).unwrap(),
+            text => HostPort::all(text).unwrap(),
         };
         let found = listeners(&listen, &advertise)?;
         let lines = found

@@ -1,16 +1,23 @@
-//! What a node is told, put together from files, variables and flags, in corelog's words and in Kafka's.
+//! A node's settings, read from files, variables and flags, in corelog's words and in Kafka's.
 //!
-//! Every source gives pairs of a name and a value. All that is wrong with them is found before any of it
-//! is told, so that nobody has to start the node once for each line.
+//! Every source gives pairs of a name and a value. All errors are collected before any is reported, so that nobody
+//! has to start the node once per wrong line.
 
-mod explain;
+pub(crate) mod broker_configs;
+mod explanation;
+mod file_format;
 mod kafka;
 mod kafka_keys;
-mod kind;
+pub(crate) mod listeners;
+pub(crate) mod peer_name;
 mod properties;
 mod quorum;
+pub(crate) mod settings;
 mod sources;
 mod text;
+mod values;
 
-pub use explain::{Explained, explain};
-pub use sources::Given;
+pub use explanation::{Explained, explain};
+pub use peer_name::PeerName;
+pub use settings::{CoreChoice, KEYS, Key, LatencyChoice, Native, Settings};
+pub use sources::Sources;

@@ -5,20 +5,20 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use crate::listeners::Place;
+use crate::config::listeners::HostPort;
 
 /// How each reason starts for which a name leads nowhere.
 pub(crate) const UNRESOLVED: &str = "the name does not resolve";
 
 /// `HOST:PORT`, as `--join` lists it. Case does not matter, so all is in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Name {
+pub struct PeerName {
     pub(crate) host: String,
     /// Where core 0 listens for peers; core `i` does at `port + i`.
     pub(crate) port: u16,
 }
 
-impl Name {
+impl PeerName {
     pub(crate) fn of(address: SocketAddr) -> Self {
         Self {
             host: address.ip().to_string(),
@@ -33,16 +33,16 @@ impl Name {
     }
 }
 
-impl FromStr for Name {
+impl FromStr for PeerName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let Place { host, port, .. } = Place::reachable(text)?;
+        let HostPort { host, port, .. } = HostPort::reachable(text)?;
         Ok(Self { host, port })
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for PeerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.contains(':') {
             true => write!(f, "[{}]:{}", self.host, self.port),
@@ -86,9 +86,9 @@ pub(crate) fn in_order(
 const NAMES_MAX: usize = 5;
 
 /// What `--join` lists: sorted, each once.
-pub(crate) fn names(text: &str) -> Result<Vec<Name>, String> {
+pub(crate) fn names(text: &str) -> Result<Vec<PeerName>, String> {
     let all = text.split(',').filter(|name| !name.trim().is_empty());
-    let all: Result<Vec<Name>, _> = all.map(str::parse).collect();
+    let all: Result<Vec<PeerName>, _> = all.map(str::parse).collect();
     let wrong = || String::from("is a list of HOST:PORT, such as a:9292,b:9292,c:9292");
     let mut all = all.map_err(|_| wrong())?;
     all.sort();
@@ -101,15 +101,15 @@ pub(crate) fn names(text: &str) -> Result<Vec<Name>, String> {
     if all.len() > NAMES_MAX {
         let count = all.len();
         return Err(format!(
-            "names {count} nodes, and a cluster is founded by {NAMES_MAX} at most"
+            "names {count} nodes, and a cluster is formed by {NAMES_MAX} at most"
         ));
     }
     Ok(all)
 }
 
 /// As people write them.
-pub(crate) fn list(names: &[Name]) -> String {
-    let names: Vec<String> = names.iter().map(Name::to_string).collect();
+pub(crate) fn list(names: &[PeerName]) -> String {
+    let names: Vec<String> = names.iter().map(PeerName::to_string).collect();
     names.join(",")
 }
 

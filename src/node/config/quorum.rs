@@ -20,11 +20,11 @@ use std::collections::BTreeMap;
 use corelog_base::NodeId;
 
 use super::kafka::{ADVERTISE, LISTEN, ROLES, controller_listener};
-use crate::Settings;
-use crate::listeners::Place;
-use crate::member::Member;
-use crate::name::{Name, list, names};
-use crate::settings::CoreChoice;
+use crate::config::Settings;
+use crate::config::listeners::HostPort;
+use crate::config::peer_name::{PeerName, list, names};
+use crate::config::settings::CoreChoice;
+use crate::data_dir::member::Member;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
@@ -53,7 +53,7 @@ pub(super) enum Directory {
     Empty,
     /// It belongs to a cluster, or has agreed to form one.
     Member {
-        name: Option<Name>,
+        name: Option<PeerName>,
         is_alone: bool,
     },
 }
@@ -161,7 +161,7 @@ impl File<'_> {
         })
     }
 
-    fn controllers(&self, source: &str) -> Result<Vec<Name>, String> {
+    fn controllers(&self, source: &str) -> Result<Vec<PeerName>, String> {
         let addresses: Vec<&str> = self.entries(source).map(|(_, address)| address).collect();
         names(&addresses.join(",")).map_err(|why| format!("it stands for --join, which {why}"))
     }
@@ -188,7 +188,7 @@ impl File<'_> {
         let Some(only) = self.controllers(source).ok().and_then(|mut all| all.pop()) else {
             return true;
         };
-        let listeners = [LISTEN, ADVERTISE].map(|name| Place::all(self.text(name)));
+        let listeners = [LISTEN, ADVERTISE].map(|name| HostPort::all(self.text(name)));
         let mut listeners = listeners.into_iter().flatten().flatten();
         let is_here = only.is_loopback() || listeners.any(|place| place.host == only.host);
         let listener = controller_listener(self.kafka, LISTEN);
@@ -196,12 +196,12 @@ impl File<'_> {
     }
 
     /// Which of the controllers this node is. If the settings don't say, the start goes by this machine's addresses.
-    fn own_name(&self, source: &str, controllers: &[Name]) -> Option<Name> {
+    fn own_name(&self, source: &str, controllers: &[PeerName]) -> Option<PeerName> {
         if let Some(address) = self.voter(source) {
             return address.parse().ok();
         }
         let places = [ADVERTISE, LISTEN].map(|name| controller_listener(self.kafka, name));
-        let fits = |place: Place| {
+        let fits = |place: HostPort| {
             let mut all = controllers.iter();
             all.find(|name| name.port == place.port && name.host == place.host)
         };
@@ -216,7 +216,13 @@ impl File<'_> {
     }
 
     /// Other nodes connect where Kafka's controller listened, unless corelog's own settings say otherwise.
-    fn listen(&self, own: Option<&Name>, all: &[Name], cores: usize, outcome: &mut Outcome) {
+    fn listen(
+        &self,
+        own: Option<&PeerName>,
+        all: &[PeerName],
+        cores: usize,
+        outcome: &mut Outcome,
+    ) {
         if let (Some(own), None) = (own, &self.settings.peers_advertise) {
             outcome.settings.push(("peers.advertise", own.to_string()));
         }
@@ -232,18 +238,19 @@ impl File<'_> {
         }
         let listener = controller_listener(self.kafka, LISTEN);
         let port = listener.as_ref().map(|place| place.port);
-        if let Some(Place { name, host, port }) = listener {
+        if let Some(HostPort { name, host, port }) = listener {
             outcome.listener = name;
             // The start finds the address of this node's own name. Nodes on loopback serve no other host.
-            let is_named = |own: &Name| own.port == port && (own.host == host || own.is_loopback());
+            let is_named =
+                |own: &PeerName| own.port == port && (own.host == host || own.is_loopback());
             if !own.is_some_and(is_named) {
-                let place = Place::of(host, port);
+                let place = HostPort::of(host, port);
                 outcome.settings.push(("peers.listen", place.to_string()));
             }
         }
         if let Some(port) = port.or(own.map(|own| own.port)) {
             let is_neighbour =
-                |name: &&Name| own.is_some_and(|o| o.host == name.host && o != *name);
+                |name: &&PeerName| own.is_some_and(|o| o.host == name.host && o != *name);
             let neighbours: Vec<u16> = all.iter().filter(is_neighbour).map(|n| n.port).collect();
             self.fit_cores(port, &neighbours, cores, outcome);
         }
@@ -288,13 +295,13 @@ impl File<'_> {
     fn lacks_brokers(&self, source: &str) -> String {
         let told = self.settings.kafka_advertise.iter();
         let told = told.chain(&self.settings.kafka_listen);
-        let told = told.filter_map(|place| place.to_string().parse::<Name>().ok());
+        let told = told.filter_map(|place| place.to_string().parse::<PeerName>().ok());
         let host = told.into_iter().find(|name| !name.is_loopback());
         let host = host.map_or("HOST1".to_owned(), |name| name.host);
         format!(
             "{source} does not name the other brokers. If there are any, start each with the same list of \
              their hosts: --join {},HOST2:9292,HOST3:9292 --insecure",
-            Place::of(host, 9292)
+            HostPort::of(host, 9292)
         )
     }
 

@@ -1,4 +1,4 @@
-//! What a node obeys: one table of keys. `given/` reads them from files, variables and flags.
+//! What a node obeys: one table of keys. `sources.rs` reads them from files, variables and flags.
 //!
 //! A key that is not in the table is refused, with the one that was probably meant.
 
@@ -16,12 +16,11 @@ use corelog_front::kafka::Listener;
 use corelog_peers::Secret;
 use corelog_rt::RuntimeKind;
 
-use crate::facts::configured;
-use crate::latency::LatencyChoice;
-use crate::listeners::{Place, listeners};
-use crate::member::Member;
-use crate::name::{Name, list, names};
-use crate::parse::{bytes, core_choice, flag, folder, host, number, seconds};
+use crate::config::broker_configs::configured;
+use crate::config::listeners::{HostPort, listeners};
+use crate::config::peer_name::{PeerName, list, names};
+use crate::config::values::{bytes, core_choice, flag, folder, host, number, seconds};
+use crate::data_dir::member::Member;
 
 pub use keys::{KEYS, Key};
 
@@ -37,20 +36,20 @@ pub struct Settings {
     pub latency: LatencyChoice,
     /// Serve other hosts although there is no authentication.
     pub insecure: bool,
-    /// The nodes that found a cluster with this one, and itself. Empty for a cluster of one.
-    pub join: Vec<Name>,
+    /// The nodes that form a cluster with this one, and itself. Empty for a cluster of one.
+    pub join: Vec<PeerName>,
     /// Where core 0 listens for other nodes; core i does at the port + i. None: as `join` has it.
     pub peers_listen: Option<SocketAddr>,
     /// The name of this node for others, if it cannot be found among those of `join`.
-    pub peers_advertise: Option<Name>,
+    pub peers_advertise: Option<PeerName>,
     /// Where this node stands: replicas of a partition go to different racks.
     pub rack: Option<String>,
     /// What only the nodes of this cluster know.
     pub secret: Option<Secret>,
     /// Where Kafka's protocol is served; on loopback if nothing is said.
-    pub(crate) kafka_listen: Vec<Place>,
+    pub(crate) kafka_listen: Vec<HostPort>,
     /// What clients are told; the listen address where there is none.
-    pub(crate) kafka_advertise: Vec<Place>,
+    pub(crate) kafka_advertise: Vec<HostPort>,
     /// Where core 0 listens for corelog's own protocol; core i listens at the port + i.
     pub native: Native,
     /// Host that clients of it are told; the listen address if none.
@@ -93,6 +92,16 @@ pub enum CoreChoice {
     All,
     Count(u16),
     Cpus(Vec<usize>),
+}
+
+/// How long a wake-up may take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LatencyChoice {
+    /// What the host's idle governor decides.
+    #[default]
+    Normal,
+    /// As little as the CPUs can do without polling, at the cost of their idle power.
+    Low,
 }
 
 impl Default for Settings {
@@ -236,7 +245,11 @@ impl Settings {
     }
 
     /// Why `join` is refused without `insecure`. `other` is a name in it that doesn't say that it is this machine.
-    fn refuse_join(&self, other: &Name, resolves: impl Fn(&str) -> Result<(), String>) -> String {
+    fn refuse_join(
+        &self,
+        other: &PeerName,
+        resolves: impl Fn(&str) -> Result<(), String>,
+    ) -> String {
         let mut others = self.join.iter().filter(|name| !name.is_loopback());
         // The first one is enough: each look-up may wait for a silent name server.
         match others.find_map(|name| Some((name, resolves(&name.host).err()?))) {
@@ -271,7 +284,7 @@ impl Settings {
 
     /// Looks up the names of listeners, so that no later step has to. One that is not known stays, and
     /// [`Settings::check`] refuses it.
-    pub(crate) fn look_up(&mut self) {
+    pub(crate) fn resolve_listeners(&mut self) {
         for place in &mut self.kafka_listen {
             if let Ok(found) = place.resolve() {
                 place.host = found.ip().to_string();
@@ -288,9 +301,9 @@ impl Settings {
     }
 
     /// Where Kafka's protocol is served. At least one.
-    pub(crate) fn kafka_places(&self) -> Vec<Place> {
+    pub(crate) fn kafka_places(&self) -> Vec<HostPort> {
         match self.kafka_listen.is_empty() {
-            true => vec![Place::loopback(KAFKA_PORT)],
+            true => vec![HostPort::loopback(KAFKA_PORT)],
             false => self.kafka_listen.clone(),
         }
     }
@@ -322,7 +335,7 @@ impl Settings {
 
     /// The nodes of `join`; or this one's own name, if it was told one at an earlier start: then it goes back to its
     /// cluster without being told.
-    pub(crate) fn names(&self) -> Vec<Name> {
+    pub(crate) fn names(&self) -> Vec<PeerName> {
         if !self.join.is_empty() {
             return self.join.clone();
         }

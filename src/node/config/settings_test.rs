@@ -198,7 +198,7 @@ fn topics_come_by_themselves_on_one_machine_only() {
             settings.set(name, value).unwrap();
         }
         assert_eq!(
-            crate::facts::creates_topics(&settings),
+            crate::config::broker_configs::creates_topics(&settings),
             expected,
             "{pairs:?}"
         );
@@ -219,7 +219,7 @@ fn what_needs_other_brokers_is_told_to_a_lone_one() {
     settings.set("data", dir.path().to_str().unwrap()).unwrap();
     settings.set("broker.min.insync.replicas", "2").unwrap();
     assert_eq!(settings.doubts().len(), 1);
-    let mut member = crate::member::Member::new();
+    let mut member = crate::data_dir::member::Member::new();
     member.name = Some("a:9292".into());
     member.save(dir.path()).unwrap();
     assert_eq!(
@@ -227,7 +227,7 @@ fn what_needs_other_brokers_is_told_to_a_lone_one() {
         Vec::<String>::new(),
         "it went back to its cluster"
     );
-    assert!(!crate::facts::creates_topics(&settings));
+    assert!(!crate::config::broker_configs::creates_topics(&settings));
 }
 
 #[test]

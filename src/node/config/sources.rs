@@ -6,14 +6,14 @@ use std::path::Path;
 use corelog_base::Unit;
 use corelog_cluster::broker_definitions;
 
-use super::kafka::{self, Meaning, doors, is_kafkas, setting_of};
+use super::file_format::{File, read};
+use super::kafka::{self, Meaning, client_listeners, is_kafkas, setting_of};
 use super::kafka_keys::rule;
-use super::kind::{File, read};
 use super::quorum::{self, Directory};
 use super::text::text;
-use crate::Settings;
-use crate::name::first_address;
-use crate::settings::{CoreChoice, SECRET};
+use crate::config::Settings;
+use crate::config::peer_name::first_address;
+use crate::config::settings::{CoreChoice, SECRET};
 
 /// The section of Kafka's settings in TOML, in variables and behind `--set`.
 pub(super) const BROKER: &str = "broker.";
@@ -49,7 +49,7 @@ pub(super) struct Idle {
 
 /// Settings out of several sources; a later one wins.
 #[derive(Debug, Default)]
-pub struct Given {
+pub struct Sources {
     pub(super) settings: Settings,
     /// By corelog's names.
     pub(super) values: BTreeMap<String, Value>,
@@ -61,11 +61,11 @@ pub struct Given {
     unread: Vec<String>,
     /// `kafka.listen` follows from `advertised.listeners`.
     listens_as_told: bool,
-    /// What the start says about the cluster; None until [`Given::find_cluster`] has looked.
+    /// What the start says about the cluster; None until [`Sources::find_cluster`] has looked.
     of_cluster: Option<Vec<String>>,
 }
 
-impl Given {
+impl Sources {
     /// A file, in TOML or in Kafka's format.
     pub fn file(&mut self, path: &Path) {
         let shown = path.display().to_string();
@@ -234,7 +234,7 @@ impl Given {
             }
         }
         if !listeners.is_empty() {
-            self.open_doors(&listeners);
+            self.apply_listeners(&listeners);
         }
     }
 
@@ -255,10 +255,10 @@ impl Given {
     }
 
     /// Says anew where clients connect, after these of Kafka's settings for it have changed.
-    fn open_doors(&mut self, changed: &[Pair]) {
+    fn apply_listeners(&mut self, changed: &[Pair]) {
         let from = |name: &str| changed.iter().find(|pair| pair.name == name);
-        let doors = match doors(&self.kafka) {
-            Ok(doors) => doors,
+        let client_listeners = match client_listeners(&self.kafka) {
+            Ok(client_listeners) => client_listeners,
             Err((name, why)) => {
                 let place = from(name).or(changed.first());
                 let place = place.map_or("", |pair| pair.from.as_str());
@@ -267,7 +267,7 @@ impl Given {
             }
         };
         let is_free = self.listens_as_told || self.settings.kafka_listen.is_empty();
-        if let (Some(pair), Some(value)) = (from("advertised.listeners"), doors.implied)
+        if let (Some(pair), Some(value)) = (from("advertised.listeners"), client_listeners.implied)
             && is_free
         {
             let (name, from) = (LISTEN.to_owned(), pair.from.clone());
@@ -275,8 +275,12 @@ impl Given {
             self.listens_as_told = true;
         }
         let all = [
-            ("listeners", LISTEN, doors.listen),
-            ("advertised.listeners", "kafka.advertise", doors.advertise),
+            ("listeners", LISTEN, client_listeners.listen),
+            (
+                "advertised.listeners",
+                "kafka.advertise",
+                client_listeners.advertise,
+            ),
         ];
         for (kafkas, own, value) in all {
             if let (Some(pair), Some(value)) = (from(kafkas), value) {
@@ -288,7 +292,7 @@ impl Given {
         let Some(listen) = from("listeners").cloned() else {
             return;
         };
-        for name in doors.dropped {
+        for name in client_listeners.dropped {
             let name = format!("listener {name}");
             let pair = Pair {
                 name,
@@ -351,7 +355,7 @@ impl Given {
         let of_cluster = self.of_cluster.unwrap_or_default();
         let mut wrong = self.wrong;
         let mut settings = self.settings;
-        settings.look_up();
+        settings.resolve_listeners();
         if let Err(why) = settings.check_with(|host| first_address(host).map(drop)) {
             wrong.extend(why.lines().map(str::to_owned));
             // The refusal may speak of a flag that nobody has typed.

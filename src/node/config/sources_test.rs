@@ -3,24 +3,24 @@ use std::fs;
 use super::*;
 
 /// Of a file with this text, of variables, and of flags.
-fn given(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> Given {
+fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> Sources {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, text).unwrap();
-    let mut given = Given::default();
-    given.file(&path);
+    let mut sources = Sources::default();
+    sources.file(&path);
     let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into()));
     let variables: Vec<(String, String)> = variables.collect();
-    given.kafka_variables(variables.iter().cloned());
-    given.variables(variables.into_iter());
+    sources.kafka_variables(variables.iter().cloned());
+    sources.variables(variables.into_iter());
     for set in sets {
-        given.assignment(set);
+        sources.assignment(set);
     }
-    given
+    sources
 }
 
-fn refused(given: Given) -> Vec<String> {
-    given.finish("explain").unwrap_err()
+fn refused(sources: Sources) -> Vec<String> {
+    sources.finish("explain").unwrap_err()
 }
 
 #[test]
@@ -37,9 +37,9 @@ fn later_sources_win() {
         ("CORELOG_PORT", "tcp://10.0.0.1:9092"),
         ("CORELOG_PORT_9092_TCP_ADDR", "10.0.0.1"),
     ];
-    let all = given(text, &variables, &["broker.num.partitions=7"]);
+    let all = sources(text, &variables, &["broker.num.partitions=7"]);
     let (settings, lines) = all.finish("explain").unwrap();
-    assert_eq!(settings.cores, crate::CoreChoice::Cpus(vec![0, 1]));
+    assert_eq!(settings.cores, crate::config::CoreChoice::Cpus(vec![0, 1]));
     assert_eq!(settings.listeners().unwrap()[0].port, 6);
     assert_eq!(settings.broker["num.partitions"], "7");
     assert!(lines.is_empty(), "{lines:?}");
@@ -50,7 +50,7 @@ fn kafkas_files_are_read_as_they_are() {
     let text = "node.id=4\nlisteners=PLAINTEXT://127.0.0.1:9,CONTROLLER://:10\n\
                 advertised.listeners=PLAINTEXT://localhost:9\nlog.dirs=/srv/kafka\n\
                 num.partitions=3\nnum.io.threads=8\nzookeeper.connect=zoo:2181\njmx.port=7\n";
-    let (settings, lines) = given(text, &[], &[]).finish("explain").unwrap();
+    let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
     assert_eq!(settings.node_id.unwrap().0, 4);
     assert_eq!(settings.data.to_str(), Some("/srv/kafka"));
     assert_eq!(settings.broker["num.partitions"], "3");
@@ -80,13 +80,13 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
         ),
         ("KAFKA_CFG_ADVERTISED_LISTENERS", "PLAINTEXT://a:9092"),
     ];
-    let mut given = given("", &variables, &["insecure=true", "cores=2"]);
-    let rows = super::super::explain(&mut given);
+    let mut sources = sources("", &variables, &["insecure=true", "cores=2"]);
+    let rows = crate::config::explain(&mut sources);
     let join = rows.iter().find(|row| row.name == "join").unwrap();
     assert_eq!(join.value, "a:9093,b:9093");
     assert!(join.from.ends_with("QUORUM_VOTERS"), "{join:?}");
     assert!(rows.iter().all(|row| row.idle.is_none()), "{rows:?}");
-    let (settings, _) = given.finish("explain").unwrap();
+    let (settings, _) = sources.finish("explain").unwrap();
     assert_eq!(settings.peers_advertise, "a:9093".parse().ok());
     assert_eq!(settings.peers_listen, "0.0.0.0:9093".parse().ok());
 }
@@ -95,7 +95,7 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
 fn all_that_is_refused_is_told_at_once() {
     let text =
         "ssl.keystore.location=/a\nsasl.enabled.mechanisms=PLAIN\nport=9092\nnum.partitions=x\n";
-    let lines = refused(given(text, &[], &["nonsense"]));
+    let lines = refused(sources(text, &[], &["nonsense"]));
     assert_eq!(lines.len(), 5, "{lines:?}");
     assert!(
         lines[1].contains("line 2: sasl.enabled.mechanisms: there is no SASL"),
@@ -106,7 +106,7 @@ fn all_that_is_refused_is_told_at_once() {
 #[test]
 fn unknown_names_are_refused_in_toml() {
     let only = |text: &str, why: &str| {
-        let lines = refused(given(text, &[], &[]));
+        let lines = refused(sources(text, &[], &[]));
         assert!(lines.len() == 1 && lines[0].contains(why), "{lines:?}");
     };
     only(
@@ -115,11 +115,11 @@ fn unknown_names_are_refused_in_toml() {
     );
     only("[kafka]\nlisen = \"a:1\"", "did you mean kafka.listen?");
     only("\"num.partitions\" = 3", "broker.num.partitions");
-    let (_, lines) = given("[broker]\n\"num.io.threads\" = 3", &[], &[])
+    let (_, lines) = sources("[broker]\n\"num.io.threads\" = 3", &[], &[])
         .finish("")
         .unwrap();
     assert!(lines[0].contains("use --cores"), "{lines:?}");
-    let same = given(
+    let same = sources(
         "[broker]\n\"unclean.leader.election.enable\" = false",
         &[],
         &[],
@@ -131,8 +131,8 @@ fn unknown_names_are_refused_in_toml() {
 fn what_may_be_a_secret_is_never_shown() {
     let text = "cluster.secret=visible\ncluster.secrt=visible\npassword.encoder.secret=visible\n\
                 confluent.license=visible\nnum.io.threads=8\n";
-    let mut given = given(text, &[], &[]);
-    let all = super::super::explain(&mut given);
+    let mut sources = sources(text, &[], &[]);
+    let all = crate::config::explain(&mut sources);
     let named = |name: &str| all.iter().find(|row| row.name == name).unwrap();
     for name in [
         "cluster.secret",
@@ -143,7 +143,7 @@ fn what_may_be_a_secret_is_never_shown() {
     }
     assert_eq!(named("broker.num.io.threads").value, "8");
     assert!(!format!("{all:?}").contains("visible"), "{all:?}");
-    let (_, lines) = given.finish("explain").unwrap();
+    let (_, lines) = sources.finish("explain").unwrap();
     assert!(!lines.concat().contains("visible"), "{lines:?}");
 }
 
@@ -164,7 +164,7 @@ fn variables_are_read_as_kafkas_images_read_them() {
         ),
         ("KAFKA_HEAP_OPTS", "-Xmx1g"),
     ];
-    let (settings, lines) = given("", &variables, &[]).finish("explain").unwrap();
+    let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
     let told = settings.listeners().unwrap().into_iter();
     let told: Vec<String> = told
         .map(|l| format!("{} {}:{}", l.name, l.host, l.port))
@@ -180,7 +180,7 @@ fn variables_of_kafka_set_nothing_of_corelogs_own() {
         ("KAFKA_CORES", "7"),
         ("KAFKA_INSECURE", "true"),
     ];
-    let (settings, lines) = given("", &variables, &[]).finish("explain").unwrap();
+    let (settings, lines) = sources("", &variables, &[]).finish("explain").unwrap();
     let default = Settings::default();
     assert_eq!(settings.data, default.data);
     assert_eq!(settings.cores, default.cores);
@@ -191,7 +191,7 @@ fn variables_of_kafka_set_nothing_of_corelogs_own() {
 #[test]
 fn a_list_of_folders_counts_more_than_a_folder() {
     for text in ["log.dirs=/a\nlog.dir=/b\n", "log.dir=/b\nlog.dirs=/a\n"] {
-        let (settings, lines) = given(text, &[], &[]).finish("explain").unwrap();
+        let (settings, lines) = sources(text, &[], &[]).finish("explain").unwrap();
         assert_eq!(settings.data.to_str(), Some("/a"));
         assert!(lines[0].contains("log.dir (log.dirs counts)"), "{lines:?}");
     }
@@ -202,10 +202,10 @@ fn a_list_of_folders_counts_more_than_a_folder() {
 fn a_broker_listens_where_clients_are_told_to_go() {
     let text = "advertised.listeners=INSIDE://broker:29092,OUTSIDE://localhost:9092\n\
                 listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT\n";
-    let lines = refused(given(text, &[], &[]));
+    let lines = refused(sources(text, &[], &[]));
     assert!(lines[0].contains("--insecure"), "{lines:?}");
     let listeners = |variables, sets: &[&str]| {
-        let (settings, _) = given(text, variables, sets).finish("explain").unwrap();
+        let (settings, _) = sources(text, variables, sets).finish("explain").unwrap();
         let listeners = settings.listeners().unwrap().into_iter();
         let texts = listeners.map(|l| format!("{} {} {}:{}", l.name, l.at, l.host, l.port));
         texts.collect::<Vec<_>>()
@@ -222,7 +222,7 @@ fn a_broker_listens_where_clients_are_told_to_go() {
     assert_eq!(moved, ["INSIDE 0.0.0.0:5 b:5"]);
     let own = "kafka.listen=INSIDE://127.0.0.1:7";
     assert_eq!(listeners(&later, &[own]), ["INSIDE 127.0.0.1:7 b:5"]);
-    let lines = refused(given("advertised.listeners=SSL://b:9093\n", &[], &[]));
+    let lines = refused(sources("advertised.listeners=SSL://b:9093\n", &[], &[]));
     assert!(
         lines[0].contains("advertised.listeners: SSL asks for SSL"),
         "{lines:?}"
@@ -232,9 +232,9 @@ fn a_broker_listens_where_clients_are_told_to_go() {
 #[test]
 fn variables_that_are_not_read_are_told() {
     let unread = |names: &[&str]| {
-        let mut given = Given::default();
-        given.unread_variables(names.iter().map(|name| ((*name).into(), "x".into())));
-        given.finish("explain").unwrap().1
+        let mut sources = Sources::default();
+        sources.unread_variables(names.iter().map(|name| ((*name).into(), "x".into())));
+        sources.finish("explain").unwrap().1
     };
     let lines = unread(&[
         "KAFKA_ADVERTISED_LISTENERS",
@@ -255,7 +255,7 @@ fn a_later_address_replaces_its_own_kind_only() {
         ("CORELOG_KAFKA__LISTEN", "127.0.0.1:8"),
         ("CORELOG_BROKER__ADVERTISED_LISTENERS", "PLAINTEXT://c:9"),
     ];
-    let (settings, _) = given(text, &variables, &[]).finish("explain").unwrap();
+    let (settings, _) = sources(text, &variables, &[]).finish("explain").unwrap();
     let listener = &settings.listeners().unwrap()[0];
     assert_eq!((listener.at.port(), listener.host.as_str()), (8, "c"));
 }

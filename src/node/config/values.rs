@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::Unit;
 
-use crate::settings::CoreChoice;
+use crate::config::settings::CoreChoice;
 
 pub(crate) fn flag(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {

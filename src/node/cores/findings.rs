@@ -1,4 +1,4 @@
-//! The way by which the housekeeping thread tells `corelog cluster health` something.
+//! The channel by which the housekeeping thread tells `corelog cluster health` something.
 
 use corelog_broker::{Broker, Finding, FindingKind, Subject};
 use corelog_rt::Runtime;
@@ -8,7 +8,7 @@ const CHANGES_MAX: usize = 1024;
 
 type Change = (FindingKind, Subject, Option<Finding>);
 
-/// Clones share the way. Findings may be put before the cores run.
+/// Clones share the channel. Findings may be put before the cores run.
 #[derive(Clone)]
 pub(crate) struct Reporter {
     sender: flume::Sender<Change>,

@@ -1,10 +1,10 @@
-//! The cores' figures as Prometheus' text.
+//! The cores' statistics as Prometheus' text.
 
 use std::fmt::Write;
 
-use crate::cores::Figures;
+use crate::cores::stages::CoreStats;
 
-type Value = fn(&Figures) -> u64;
+type Value = fn(&CoreStats) -> u64;
 
 /// A figure: its name, what it means, whether it only grows, and where it is found.
 struct Metric {
@@ -63,8 +63,8 @@ const METRICS: &[Metric] = &[
 
 /// Of compaction.
 const COMPACTION: &[Metric] = &[
-    metric!(counter "compaction_passes_total", "Passes of compaction that were ended", |f| f.broker.log.compaction.passes),
-    metric!(counter "compaction_given_up_total", "Passes of compaction that were given up", |f| f.broker.log.compaction.given_up),
+    metric!(counter "compaction_passes_total", "Compaction runs that were completed", |f| f.broker.log.compaction.passes),
+    metric!(counter "compaction_given_up_total", "Compaction runs that were aborted", |f| f.broker.log.compaction.given_up),
     metric!(counter "compaction_read_bytes_total", "Segment bytes that compaction read", |f| f.broker.log.compaction.read_bytes),
     metric!(counter "compaction_written_bytes_total", "Segment bytes that compaction wrote", |f| f.broker.log.compaction.written_bytes),
     metric!(counter "compaction_removed_records_total", "Records that compaction left out", |f| f.broker.log.compaction.removed_records),
@@ -73,10 +73,10 @@ const COMPACTION: &[Metric] = &[
 
 /// Of the search for damage.
 const SCRUB: &[Metric] = &[
-    metric!(counter "scrub_passes_total", "Times that all data on disk was looked at", |f| f.broker.log.scrub.passes),
-    metric!(counter "scrub_read_bytes_total", "Bytes read to look for damage", |f| f.broker.log.scrub.read_bytes),
-    metric!(counter "scrub_damaged_total", "Damaged pieces that were found on disk", |f| f.broker.log.scrub.damaged),
-    metric!(counter "scrub_mended_total", "Damaged pieces that are whole again", |f| f.broker.log.scrub.mended),
+    metric!(counter "scrub_passes_total", "Scrubs of all data on disk that were completed", |f| f.broker.log.scrub.passes),
+    metric!(counter "scrub_read_bytes_total", "Bytes read by the scrubber", |f| f.broker.log.scrub.read_bytes),
+    metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |f| f.broker.log.scrub.damaged),
+    metric!(counter "scrub_mended_total", "Corrupt ranges that were repaired", |f| f.broker.log.scrub.mended),
 ];
 
 /// Of the native protocol.
@@ -96,16 +96,16 @@ fn all() -> impl Iterator<Item = &'static Metric> {
 }
 
 /// One line a core and figure; a core that has not reported yet has none.
-pub(crate) fn render(figures: &[Option<Figures>], alive: &[bool]) -> String {
+pub(crate) fn render(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     let mut text = String::new();
     for metric in all() {
         let kind = if metric.counter { "counter" } else { "gauge" };
         let Metric { name, help, .. } = metric;
         line(&mut text, format_args!("# HELP corelog_{name} {help}."));
         line(&mut text, format_args!("# TYPE corelog_{name} {kind}"));
-        for (core, figures) in figures.iter().enumerate() {
-            if let Some(figures) = figures {
-                let value = (metric.value)(figures);
+        for (core, stats) in stats.iter().enumerate() {
+            if let Some(stats) = stats {
+                let value = (metric.value)(stats);
                 line(
                     &mut text,
                     format_args!("corelog_{name}{{core=\"{core}\"}} {value}"),

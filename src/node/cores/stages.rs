@@ -1,72 +1,35 @@
-//! What each core does, in the order in which the conductor asks: scan, open, compare, start, serve, stop.
+//! What each core does, in the order in which the supervisor asks: scan, open, compare, start, serve, stop.
 //!
-//! The conductor is the housekeeping thread. A core that fails says so and ends; the conductor
+//! The supervisor is the housekeeping thread. A core that fails says so and ends; the supervisor
 //! then stops the process with what it said.
 
 use std::future::ready;
-use std::net::SocketAddr;
 use std::ops::Add;
-use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Member, NodeId, entropy};
+use corelog_base::{CoreId, NodeId, entropy};
 use corelog_broker::{AdminReply, AdminRequest, Broker, Error, Lanes, NoPeers, Opened, Setup};
-use corelog_cluster::{ClusterId, Local, Node};
-use corelog_front::kafka::Listener;
-use corelog_front::native::Address;
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::{Runtime, Shared};
 use futures_lite::future::{or, zip};
 
-use crate::findings::Reporter;
-use crate::outdated::{Outdated, compare};
-use crate::roll::{Clerk, keep};
-use crate::way::{Way, Ways};
+use crate::cores::plan::Plan;
+use crate::membership::metadata_link::run_on_core;
+use crate::membership::staleness::compare;
+use crate::membership::transport::Transport;
 
 /// How long the registration of this node may take at boot.
 const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Between two tries in a cluster.
 const REGISTER_EVERY: Duration = Duration::from_millis(200);
-/// Between two reports of figures.
-const FIGURES_EVERY: Duration = Duration::from_secs(1);
-/// Between two looks at [`Plan::rival`].
-const RIVAL_LOOK_EVERY: Duration = Duration::from_millis(250);
-
-/// What all cores know.
-pub(crate) struct Plan {
-    pub(crate) dir: PathBuf,
-    pub(crate) cluster: ClusterId,
-    pub(crate) node: Node,
-    /// The members that decide on the metadata.
-    pub(crate) voters: Vec<Member>,
-    /// All other members.
-    pub(crate) learners: Vec<Member>,
-    /// This data directory took the place of a lost one.
-    pub(crate) is_replaced: bool,
-    pub(crate) outdated: Outdated,
-    /// None in a cluster of one that other nodes can't join.
-    pub(crate) ways: Option<Ways>,
-    pub(crate) clerk: Clerk,
-    /// Why this node takes no writes: see [`crate::rival`].
-    pub(crate) rival: OnceLock<String>,
-    pub(crate) findings: Reporter,
-    pub(crate) local: Arc<Local>,
-    pub(crate) log: corelog_log::Options,
-    pub(crate) door: corelog_front::Options,
-    /// For Kafka's protocol; at least one.
-    pub(crate) listeners: Vec<Listener>,
-    /// Where each core listens for the native protocol, and what its clients are told; none if it
-    /// is off.
-    pub(crate) native: Option<(Vec<SocketAddr>, Address)>,
-    /// Journal bytes that the start has read.
-    pub(crate) recovered_bytes: AtomicU64,
-    /// All of them are read: from now on the start may wait for other nodes.
-    pub(crate) recovered: AtomicBool,
-}
+/// Between two reports of statistics.
+const STATS_EVERY: Duration = Duration::from_secs(1);
+/// Between two looks at [`Plan::split_brain`].
+const SPLIT_BRAIN_LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// What a start has found of the ones before it.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +42,7 @@ pub(crate) struct Scanned {
     pub(crate) lost_power: bool,
 }
 
-/// From the conductor to a core.
+/// From the supervisor to a core.
 pub(crate) enum Order {
     Scan {
         journals: Vec<JournalId>,
@@ -96,14 +59,14 @@ pub(crate) enum Order {
     Compare,
     Start,
     Serve,
-    /// Other nodes take over what this one leads, while all its doors are open: clients hear from this node who
+    /// Other nodes take over what this one leads, while all its listeners are open: clients hear from this node who
     /// leads now, and cores still answer each other.
     HandOver,
     /// Nothing acknowledged is lost; what is in flight is answered.
     Stop,
 }
 
-/// From a core to the conductor.
+/// From a core to the supervisor.
 pub(crate) enum Report {
     Scanned(Box<Scan>),
     Opened,
@@ -112,14 +75,14 @@ pub(crate) enum Report {
     Started,
     Serving,
     HandedOver,
-    Figures(CoreId, Box<Figures>),
+    CoreStats(CoreId, Box<CoreStats>),
     Stopped,
     Failed(String),
 }
 
 /// What a core has done, for metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Figures {
+pub struct CoreStats {
     pub broker: corelog_broker::Stats,
     pub kafka: corelog_front::Counters,
     /// Zeros if the native protocol is off.
@@ -130,9 +93,9 @@ pub struct Figures {
     pub awaits_repair: bool,
 }
 
-/// A core's end of the conductor's channels.
+/// A core's end of the supervisor's channels.
 #[derive(Clone)]
-pub(crate) struct Seat {
+pub(crate) struct Channels {
     pub(crate) orders: flume::Receiver<Order>,
     pub(crate) reports: flume::Sender<Report>,
 }
@@ -140,23 +103,23 @@ pub(crate) struct Seat {
 /// How far a core has come.
 enum Stage<R: Runtime> {
     Idle,
-    Opened(Opened<R>, Option<Way<R>>, Scanned),
-    Started(Broker<R>, Option<Way<R>>),
-    Serving(Broker<R>, Option<Way<R>>, Doors<R>),
+    Opened(Opened<R>, Option<Transport<R>>, Scanned),
+    Started(Broker<R>, Option<Transport<R>>),
+    Serving(Broker<R>, Option<Transport<R>>, Listeners<R>),
 }
 
 /// Of one core.
-struct Doors<R: Runtime> {
+struct Listeners<R: Runtime> {
     /// One for each listener.
     kafka: Vec<Door<R>>,
     native: Option<Door<R>>,
 }
 
-impl<R: Runtime> Doors<R> {
+impl<R: Runtime> Listeners<R> {
     async fn open(broker: &Broker<R>, plan: &Plan) -> Result<Self, String> {
         let options = || plan.door.clone();
         let budget = Budget::new(&plan.door);
-        let mut doors = Self {
+        let mut listeners = Self {
             kafka: Vec::new(),
             native: None,
         };
@@ -164,20 +127,20 @@ impl<R: Runtime> Doors<R> {
             let door = kafka::open(broker.clone(), listener.clone(), options(), budget.clone());
             let door = door.await;
             let door = door.map_err(|e| format!("listen on {}: {e}", listener.at))?;
-            doors.kafka.push(door);
+            listeners.kafka.push(door);
         }
         if let Some((listen, told)) = &plan.native {
             let listen = listen[usize::from(broker.core().0)];
             let door = native::open(broker.clone(), listen, told.clone(), options(), budget);
             let door = door.await.map_err(|e| format!("listen on {listen}: {e}"))?;
-            doors.native = Some(door);
+            listeners.native = Some(door);
         }
-        Ok(doors)
+        Ok(listeners)
     }
 
-    fn figures(&self, broker: &Broker<R>, awaits_repair: bool) -> Figures {
+    fn stats(&self, broker: &Broker<R>, awaits_repair: bool) -> CoreStats {
         let native = self.native.as_ref().map(Door::counters);
-        Figures {
+        CoreStats {
             broker: broker.stats(),
             kafka: self
                 .kafka
@@ -185,7 +148,7 @@ impl<R: Runtime> Doors<R> {
                 .map(Door::counters)
                 .fold(Counters::default(), Add::add),
             native: native.unwrap_or_default(),
-            // All of a core's doors share it.
+            // All of a core's listeners share it.
             frame_bytes_free: self.kafka.first().map_or(0, Door::free_frame_bytes),
             awaits_repair,
         }
@@ -206,7 +169,7 @@ impl<R: Runtime> Doors<R> {
     }
 }
 
-impl<R: Runtime> Clone for Doors<R> {
+impl<R: Runtime> Clone for Listeners<R> {
     fn clone(&self) -> Self {
         Self {
             kafka: self.kafka.clone(),
@@ -215,29 +178,29 @@ impl<R: Runtime> Clone for Doors<R> {
     }
 }
 
-pub(crate) async fn run<R: Runtime>(rt: R, plan: Arc<Plan>, seat: Seat) {
+pub(crate) async fn run<R: Runtime>(rt: R, plan: Arc<Plan>, channels: Channels) {
     let mut stage = Stage::Idle;
-    while let Ok(order) = seat.orders.recv_async().await {
+    while let Ok(order) = channels.orders.recv_async().await {
         let stop = matches!(order, Order::Stop);
-        let (next, report) = match obey(&rt, &plan, stage, order, &seat).await {
+        let (next, report) = match execute(&rt, &plan, stage, order, &channels).await {
             Ok(done) => done,
             Err(why) => (Stage::Idle, Report::Failed(why)),
         };
         stage = next;
-        // The conductor is gone only when the process ends.
-        drop(seat.reports.send(report));
+        // The supervisor is gone only when the process ends.
+        drop(channels.reports.send(report));
         if stop {
             return;
         }
     }
 }
 
-async fn obey<R: Runtime>(
+async fn execute<R: Runtime>(
     rt: &R,
     plan: &Arc<Plan>,
     stage: Stage<R>,
     order: Order,
-    seat: &Seat,
+    channels: &Channels,
 ) -> Result<(Stage<R>, Report), String> {
     match (order, stage) {
         (Order::Scan { journals }, stage) => {
@@ -261,29 +224,32 @@ async fn obey<R: Runtime>(
             },
             _,
         ) => {
-            let way = way(rt, plan).await?;
-            let setup = setup(plan, share, scanned, lanes, way.as_ref());
+            let transport = transport(rt, plan).await?;
+            let setup = setup(plan, share, scanned, lanes, transport.as_ref());
             let opened = Broker::open(rt.clone(), setup).await;
             let opened = opened.map_err(|e| format!("open the log: {e}"))?;
-            Ok((Stage::Opened(opened, way, scanned), Report::Opened))
+            Ok((Stage::Opened(opened, transport, scanned), Report::Opened))
         }
         (Order::Compare, stage) => {
-            if let Stage::Opened(_, Some(way), _) = &stage {
-                compare(rt, way, plan).await;
+            if let Stage::Opened(_, Some(transport), _) = &stage {
+                compare(rt, transport, &plan.dir, plan.quorum(), &plan.staleness).await;
             }
             Ok((stage, Report::Compared))
         }
-        (Order::Start, Stage::Opened(opened, way, scanned)) => {
-            if plan.outdated.is_set() {
+        (Order::Start, Stage::Opened(opened, transport, scanned)) => {
+            if plan.staleness.is_set() {
                 opened.lose_state();
             }
             let broker = opened.start().await?;
-            go_on(rt, plan, &broker, way.as_ref(), scanned).await?;
-            Ok((Stage::Started(broker, way), Report::Started))
+            await_metadata(rt, plan, &broker, transport.as_ref(), scanned).await?;
+            Ok((Stage::Started(broker, transport), Report::Started))
         }
-        (Order::Serve, Stage::Started(broker, way)) => {
-            let doors = serve(&broker, way.as_ref(), plan, seat).await?;
-            Ok((Stage::Serving(broker, way, doors), Report::Serving))
+        (Order::Serve, Stage::Started(broker, transport)) => {
+            let listeners = serve(&broker, transport.as_ref(), plan, channels).await?;
+            Ok((
+                Stage::Serving(broker, transport, listeners),
+                Report::Serving,
+            ))
         }
         (Order::HandOver, stage) => {
             if let Stage::Started(broker, _) | Stage::Serving(broker, ..) = &stage {
@@ -295,34 +261,34 @@ async fn obey<R: Runtime>(
             stop(stage).await?;
             Ok((Stage::Idle, Report::Stopped))
         }
-        _ => Err("an order out of its turn".into()),
+        _ => Err("a core got an order that does not fit its stage".into()),
     }
 }
 
 /// Until the broker can serve.
-async fn go_on<R: Runtime>(
+async fn await_metadata<R: Runtime>(
     rt: &R,
     plan: &Arc<Plan>,
     broker: &Broker<R>,
-    way: Option<&Way<R>>,
+    transport: Option<&Transport<R>>,
     scanned: Scanned,
 ) -> Result<(), String> {
-    match way {
-        Some(way) => {
-            way.attach(broker);
-            or(broker.ready(), way.meet()).await;
+    match transport {
+        Some(transport) => {
+            transport.attach(broker);
+            or(broker.ready(), transport.meet()).await;
         }
         None => broker.ready().await,
     }
     // Only then the first start is finished: the next one goes by what the log has.
     let is_first = plan.is_replaced && !scanned.is_known;
-    if (is_first || plan.outdated.is_set()) && !broker.flush().await {
+    if (is_first || plan.staleness.is_set()) && !broker.flush().await {
         return Err("the log could not be flushed".to_owned());
     }
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
         register(broker, plan).await?;
-        keep(broker, plan);
+        run_on_core(broker, &plan.core_end);
     }
     Ok(())
 }
@@ -330,27 +296,28 @@ async fn go_on<R: Runtime>(
 /// All cores have started their replicas.
 async fn serve<R: Runtime>(
     broker: &Broker<R>,
-    way: Option<&Way<R>>,
+    transport: Option<&Transport<R>>,
     plan: &Arc<Plan>,
-    seat: &Seat,
-) -> Result<Doors<R>, String> {
-    if let Some(keeper) = way.and_then(Way::age_keeper) {
+    channels: &Channels,
+) -> Result<Listeners<R>, String> {
+    if let Some(keeper) = transport.and_then(Transport::age_keeper) {
         keeper.hand_to_logs().await;
     }
-    heed_rival(broker, plan);
-    let doors = Doors::open(broker, plan).await?;
-    publish_figures(broker, &doors, seat).await;
-    Ok(doors)
+    fence_on_split_brain(broker, plan);
+    let listeners = Listeners::open(broker, plan).await?;
+    publish_stats(broker, &listeners, channels).await;
+    Ok(listeners)
 }
 
-/// Opens the way to other nodes, if there are any.
-async fn way<R: Runtime>(rt: &R, plan: &Plan) -> Result<Option<Way<R>>, String> {
-    let Some(ways) = &plan.ways else {
+/// Opens the transport to other nodes, if there are any.
+async fn transport<R: Runtime>(rt: &R, plan: &Plan) -> Result<Option<Transport<R>>, String> {
+    let Some(transport_plan) = &plan.transport_plan else {
         return Ok(None);
     };
-    let way = Way::open(rt, ways, plan.cluster, &plan.node).await;
-    let listen = ways.listen[usize::from(rt.core().0)];
-    way.map(Some)
+    let transport = Transport::open(rt, transport_plan, plan.cluster, &plan.node).await;
+    let listen = transport_plan.listen[usize::from(rt.core().0)];
+    transport
+        .map(Some)
         .map_err(|e| format!("listen for other nodes on {listen}: {e}; see peers.listen"))
 }
 
@@ -359,7 +326,7 @@ fn setup<R: Runtime>(
     share: Share,
     scanned: Scanned,
     lanes: Lanes,
-    way: Option<&Way<R>>,
+    transport: Option<&Transport<R>>,
 ) -> Setup {
     Setup {
         node: plan.node.id,
@@ -368,8 +335,8 @@ fn setup<R: Runtime>(
         log: plan.log.clone(),
         share,
         mesh: lanes,
-        peers: match way {
-            Some(way) => Box::new(way.clone()),
+        peers: match transport {
+            Some(transport) => Box::new(transport.clone()),
             None => Box::new(NoPeers),
         },
         local: Arc::clone(&plan.local),
@@ -410,64 +377,68 @@ async fn register<R: Runtime>(broker: &Broker<R>, plan: &Plan) -> Result<(), Str
 }
 
 /// Makes this core refuse writes, now or once the node has a rival.
-fn heed_rival<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
-    if let Some(why) = plan.rival.get() {
+fn fence_on_split_brain<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
+    if let Some(why) = plan.split_brain.get() {
         return broker.refuse_writes(why);
     }
     let (core, plan) = (broker.clone(), Arc::clone(plan));
     broker.runtime().spawn(async move {
         loop {
-            core.runtime().sleep(RIVAL_LOOK_EVERY).await;
-            if let Some(why) = plan.rival.get() {
+            core.runtime().sleep(SPLIT_BRAIN_LOOK_EVERY).await;
+            if let Some(why) = plan.split_brain.get() {
                 return core.refuse_writes(why);
             }
         }
     });
 }
 
-/// Sends this core's figures to the conductor, at once and then once a second: no core ever serves HTTP.
-async fn publish_figures<R: Runtime>(broker: &Broker<R>, doors: &Doors<R>, seat: &Seat) {
+/// Sends this core's statistics to the supervisor, at once and then once a second: no core ever serves HTTP.
+async fn publish_stats<R: Runtime>(
+    broker: &Broker<R>,
+    listeners: &Listeners<R>,
+    channels: &Channels,
+) {
     let rt = broker.runtime();
     // Consensus has a turn to say which of the replicas that have just started have lost their state.
     rt.yield_now().await;
-    // Other nodes may be slow to answer, and the figures don't wait for them.
+    // Other nodes may be slow to answer, and the statistics don't wait for them.
     let awaits = Shared::new(broker.stats().forgetful > 0);
     let (core, known) = (broker.clone(), awaits.clone());
     rt.spawn(async move {
         loop {
             let awaits = core.awaits_repair().await;
             known.with(|known| *known = awaits);
-            core.runtime().sleep(FIGURES_EVERY).await;
+            core.runtime().sleep(STATS_EVERY).await;
         }
     });
-    let (core, doors, reports) = (broker.clone(), doors.clone(), seat.reports.clone());
+    let (core, listeners, reports) = (broker.clone(), listeners.clone(), channels.reports.clone());
     let publish = move || {
-        let figures = doors.figures(&core, awaits.with(|awaits| *awaits));
-        let report = Report::Figures(core.core(), Box::new(figures));
+        let stats = listeners.stats(&core, awaits.with(|awaits| *awaits));
+        let report = Report::CoreStats(core.core(), Box::new(stats));
         reports.send(report).is_ok()
     };
     let mut is_heard = publish();
     let clock = rt.clone();
     rt.spawn(async move {
         while is_heard {
-            clock.sleep(FIGURES_EVERY).await;
+            clock.sleep(STATS_EVERY).await;
             is_heard = publish();
         }
     });
 }
 
 async fn stop<R: Runtime>(stage: Stage<R>) -> Result<(), String> {
-    let (broker, way) = match stage {
+    let (broker, transport) = match stage {
         Stage::Idle | Stage::Opened(..) => return Ok(()),
-        Stage::Started(broker, way) => (broker, way),
-        Stage::Serving(broker, way, doors) => {
-            doors.drain().await;
-            (broker, way)
+        Stage::Started(broker, transport) => (broker, transport),
+        Stage::Serving(broker, transport, listeners) => {
+            listeners.drain().await;
+            (broker, transport)
         }
     };
     broker.drain().await;
-    if let Some(way) = way {
-        way.close().await;
+    if let Some(transport) = transport {
+        transport.close().await;
     }
     let closed = broker.close().await;
     closed.map_err(|e| format!("close the log: {e}"))

@@ -11,8 +11,8 @@ use corelog_front::{kafka, listen, native};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::cores::Plan;
-use crate::disk::on_disk;
+use crate::cores::plan::Plan;
+use crate::data_dir::blocking::on_disk;
 
 /// How often `/ready` changes its words.
 const TELL_EVERY: Duration = Duration::from_millis(100);
@@ -24,12 +24,12 @@ const SAY_EVERY: Duration = Duration::from_secs(1);
 const SAY_AGAIN_EVERY: Duration = Duration::from_secs(5);
 
 /// Tells until it is ended or dropped.
-pub(crate) struct Recovery {
+pub(crate) struct StartupStatus {
     door: JoinHandle<()>,
     progress: JoinHandle<()>,
 }
 
-impl Recovery {
+impl StartupStatus {
     /// `waits` says for which other nodes the start waits, once the journals are read.
     pub(crate) fn start(
         plan: Arc<Plan>,
@@ -49,7 +49,7 @@ impl Recovery {
     }
 }
 
-impl Drop for Recovery {
+impl Drop for StartupStatus {
     fn drop(&mut self) {
         self.end();
     }

@@ -1,4 +1,4 @@
-//! The conductor: tells the cores what to do and in which order, from the housekeeping thread.
+//! The supervisor: tells the cores what to do and in which order, from the housekeeping thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,34 +9,35 @@ use corelog_base::{CoreId, GroupId};
 use corelog_log::{JournalId, Scan, is_full};
 use corelog_rt::{CorePlan, Cores, Heartbeats, Runtime, RuntimeKind};
 
-use crate::cores::{Figures, Order, Plan, Report, Scanned, Seat};
-use crate::disk::on_disk;
-use crate::identity::RESTORE;
-use crate::placement::{Placement, journals, unshare};
-use crate::power::Power;
-use crate::reclaim;
+use crate::cores::plan::Plan;
+use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::RESTORE;
+use crate::data_dir::placement::{Placement, journals, unshare};
+use crate::data_dir::power_loss::Power;
+use crate::membership::reclamation;
 
 /// Parcels that wait in one lane of the mesh; each is all that had gathered meanwhile.
 const LANE_PARCELS_MAX: usize = 64;
-/// Orders and reports under way; a core has one of each, and figures once a second.
+/// Orders and reports under way; a core has one of each, and statistics once a second.
 const CHANNEL_MAX: usize = 64;
 
 /// Between two tries to write to a full disk.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The cores of a node that has been started.
-pub(crate) struct Conductor {
+pub(crate) struct Supervisor {
     cores: Option<Cores>,
-    seats: Vec<flume::Sender<Order>>,
+    order_senders: Vec<flume::Sender<Order>>,
     reports: flume::Receiver<Report>,
     plan: Arc<Plan>,
     /// The latest of each core; None before it serves.
-    figures: Vec<Option<Figures>>,
+    stats: Vec<Option<CoreStats>>,
     /// None before the logs are opened, and once a core has failed: then nobody knows what is flushed.
     power: Option<Power>,
 }
 
-impl Conductor {
+impl Supervisor {
     /// Starts the threads; they wait for orders.
     ///
     /// # Errors
@@ -50,12 +51,12 @@ impl Conductor {
         let plan = Arc::new(plan);
         assert_eq!(cpus.len(), usize::from(plan.node.cores));
         let (report, reports) = flume::bounded(CHANNEL_MAX * cpus.len());
-        let mut seats = Vec::new();
+        let mut order_senders = Vec::new();
         let mut ends = Vec::new();
         for _ in cpus {
             let (order, orders) = flume::bounded(CHANNEL_MAX);
-            seats.push(order);
-            ends.push(Seat {
+            order_senders.push(order);
+            ends.push(Channels {
                 orders,
                 reports: report.clone(),
             });
@@ -67,15 +68,15 @@ impl Conductor {
         let plans: Vec<CorePlan> = plans.collect();
         let shared = Arc::clone(&plan);
         let started = corelog_rt::any::start(runtime, plans, options, move |rt| {
-            let seat = ends[usize::from(rt.core().0)].clone();
-            crate::cores::run(rt, Arc::clone(&shared), seat)
+            let channels = ends[usize::from(rt.core().0)].clone();
+            crate::cores::stages::run(rt, Arc::clone(&shared), channels)
         });
         let cores = started.map_err(|e| format!("start the cores: {e}"))?;
         Ok(Self {
-            figures: cpus.iter().map(|_| None).collect(),
+            stats: cpus.iter().map(|_| None).collect(),
             power: None,
             cores: Some(cores),
-            seats,
+            order_senders,
             reports,
             plan,
         })
@@ -122,8 +123,8 @@ impl Conductor {
             placement.finished = true;
             self.commit(placement.clone()).await?;
         }
-        if self.plan.outdated.is_set() {
-            self.in_dir(reclaim::finish).await?;
+        if self.plan.staleness.is_set() {
+            self.in_dir(reclamation::finish).await?;
         }
         self.all(|| Order::Serve).await
     }
@@ -149,10 +150,10 @@ impl Conductor {
 
     /// The same order to every core, and all their answers.
     async fn all(&mut self, order: fn() -> Order) -> Result<(), String> {
-        for core in 0..self.seats.len() {
+        for core in 0..self.order_senders.len() {
             self.order(core, order())?;
         }
-        self.gather(self.seats.len()).await
+        self.gather(self.order_senders.len()).await
     }
 
     /// Told while it boots, too.
@@ -218,7 +219,7 @@ impl Conductor {
                 },
             )?;
         }
-        self.gather(self.seats.len()).await
+        self.gather(self.order_senders.len()).await
     }
 
     /// Drains every core: accepts no more, answers what is in flight, flushes and closes.
@@ -227,10 +228,10 @@ impl Conductor {
     /// What failed. What was acknowledged is safe all the same.
     pub(crate) async fn stop(&mut self) -> Result<(), String> {
         self.all(|| Order::HandOver).await?;
-        for core in 0..self.seats.len() {
+        for core in 0..self.order_senders.len() {
             self.order(core, Order::Stop)?;
         }
-        self.gather(self.seats.len()).await?;
+        self.gather(self.order_senders.len()).await?;
         if let Some(cores) = self.cores.take() {
             cores.join();
         }
@@ -240,16 +241,16 @@ impl Conductor {
         Ok(())
     }
 
-    /// Waits for the next report that is news: figures are kept for [`Conductor::figures`].
+    /// Waits for the next report that is news: statistics are kept for [`Supervisor::stats`].
     /// Cancel-safe. While the cores serve, it returns only if one has failed.
     pub(crate) async fn next(&mut self) -> Result<Report, String> {
         loop {
             match self.reports.recv_async().await {
-                Ok(Report::Figures(core, figures)) => {
-                    if let Some(slot) = self.figures.get_mut(usize::from(core.0)) {
-                        *slot = Some(*figures);
+                Ok(Report::CoreStats(core, stats)) => {
+                    if let Some(slot) = self.stats.get_mut(usize::from(core.0)) {
+                        *slot = Some(*stats);
                     }
-                    self.look_at_copies();
+                    self.check_repaired();
                 }
                 Ok(Report::Failed(why)) => {
                     self.power = None;
@@ -262,13 +263,13 @@ impl Conductor {
     }
 
     /// After a loss of power: whether the leaders have sent again what was lost.
-    fn look_at_copies(&mut self) {
-        let is_whole = |figures: &Option<Figures>| {
-            let figures = figures.as_ref();
-            figures.is_some_and(|figures| figures.broker.forgetful == 0)
+    fn check_repaired(&mut self) {
+        let is_whole = |stats: &Option<CoreStats>| {
+            let stats = stats.as_ref();
+            stats.is_some_and(|stats| stats.broker.forgetful == 0)
         };
         if let Some(power) = &mut self.power
-            && self.figures.iter().all(is_whole)
+            && self.stats.iter().all(is_whole)
         {
             power.is_made_up_for();
         }
@@ -276,17 +277,17 @@ impl Conductor {
 
     /// Why `/ready` waits although the cores serve.
     pub(crate) fn unready(&self) -> Option<String> {
-        let cores = self.figures.iter().flatten();
+        let cores = self.stats.iter().flatten();
         let waiting = cores.filter(|core| core.awaits_repair);
         let replicas: u64 = waiting.map(|core| core.broker.forgetful).sum();
         let repairs = (replicas > 0).then(|| {
             format!("repairing: replicas that still have to get their records back from other nodes: {replicas}")
         });
-        self.plan.rival.get().cloned().or(repairs)
+        self.plan.split_brain.get().cloned().or(repairs)
     }
 
-    pub(crate) fn figures(&self) -> &[Option<Figures>] {
-        &self.figures
+    pub(crate) fn stats(&self) -> &[Option<CoreStats>] {
+        &self.stats
     }
 
     async fn gather(&mut self, count: usize) -> Result<(), String> {
@@ -297,7 +298,7 @@ impl Conductor {
     }
 
     fn order(&self, core: usize, order: Order) -> Result<(), String> {
-        let sent = self.seats[core].send(order);
+        let sent = self.order_senders[core].send(order);
         sent.map_err(|_| format!("core {core} has ended"))
     }
 }

@@ -13,8 +13,8 @@ use corelog_base::{NodeId, Random, entropy};
 use corelog_cluster::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use crate::member::{self, Member, write};
-use crate::sealed::unseal_at;
+use crate::data_dir::member::{self, Member};
+use crate::data_dir::sealed::{unseal_at, write};
 
 const NAME: &str = "node.json";
 const VERSION: u32 = 2;
@@ -37,8 +37,8 @@ pub(crate) struct Identity {
 
 /// What a start finds in the data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Past {
-    /// No cluster has this node yet. It may have agreed to found one.
+pub(crate) enum DirState {
+    /// No cluster has this node yet. It may have agreed to form one.
     Blank(Member),
     Member(Identity, Member),
 }
@@ -73,7 +73,7 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, String> {
 ///
 /// # Errors
 /// A file that is not what this writes; a `wanted` id that differs from the one that is kept.
-pub(crate) fn past(dir: &Path, wanted: Option<NodeId>) -> Result<Past, String> {
+pub(crate) fn read_state(dir: &Path, wanted: Option<NodeId>) -> Result<DirState, String> {
     let shown = dir.join(NAME);
     let shown = shown.display();
     let about = dir.join(member::NAME);
@@ -99,7 +99,7 @@ pub(crate) fn past(dir: &Path, wanted: Option<NodeId>) -> Result<Past, String> {
                     made
                 }
             };
-            return Ok(Past::Blank(member));
+            return Ok(DirState::Blank(member));
         }
     };
     if wanted.is_some_and(|wanted| wanted != identity.node) {
@@ -116,11 +116,11 @@ pub(crate) fn past(dir: &Path, wanted: Option<NodeId>) -> Result<Past, String> {
         // The first release made this directory, and was the only one that has used it.
         before => {
             let member = before.unwrap_or_else(Member::new).alone(identity.node);
-            found(dir, identity, &member)?;
+            store(dir, identity, &member)?;
             member
         }
     };
-    Ok(Past::Member(identity, member))
+    Ok(DirState::Member(identity, member))
 }
 
 /// What to do about a file that a start cannot do without. The copy of a member has forgotten votes.
@@ -144,7 +144,7 @@ fn restore(file: &dyn std::fmt::Display, why: &str) -> String {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn found(dir: &Path, identity: Identity, member: &Member) -> Result<(), String> {
+pub(crate) fn store(dir: &Path, identity: Identity, member: &Member) -> Result<(), String> {
     member.save(dir)?;
     name(dir, identity)
 }
@@ -163,7 +163,11 @@ fn name(dir: &Path, identity: Identity) -> Result<(), String> {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn found_again(dir: &Path, identity: Identity, member: &Member) -> Result<(), String> {
+pub(crate) fn store_recovered(
+    dir: &Path,
+    identity: Identity,
+    member: &Member,
+) -> Result<(), String> {
     name(dir, identity)?;
     member.save(dir)
 }
@@ -171,7 +175,7 @@ pub(crate) fn found_again(dir: &Path, identity: Identity, member: &Member) -> Re
 /// Who this node is, for a tool: nothing is written.
 ///
 /// # Errors
-/// It is no member of a cluster that could have others, or a file is damaged.
+/// It is no member of a cluster that could have others, or a file is corrupt.
 pub(crate) fn known(dir: &Path) -> Result<(Identity, Member), String> {
     let of = |name: &str, why: String| format!("{} {why}", dir.join(name).display());
     let identity = load(dir).map_err(|why| of(NAME, why))?;
@@ -189,7 +193,7 @@ pub(crate) fn known(dir: &Path) -> Result<(Identity, Member), String> {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn found_alone(
+pub(crate) fn form_alone(
     dir: &Path,
     member: Member,
     wanted: Option<NodeId>,
@@ -199,7 +203,7 @@ pub(crate) fn found_alone(
         cluster: new_cluster(),
     };
     let member = member.alone(identity.node);
-    found(dir, identity, &member)?;
+    store(dir, identity, &member)?;
     Ok((identity, member))
 }
 
@@ -228,7 +232,7 @@ pub(crate) fn flaws(dir: &Path) -> Vec<(&'static str, String)> {
 
 /// Whether a node has served from here, or was about to: the placement is written after `node.json`.
 fn is_placed(dir: &Path) -> bool {
-    dir.join(crate::placement::NAME).exists()
+    dir.join(crate::data_dir::placement::NAME).exists()
 }
 
 pub(crate) fn new_cluster() -> ClusterId {
@@ -260,14 +264,14 @@ mod tests {
     use corelog_cluster::LEVEL;
 
     use super::*;
-    use crate::sealed::seal;
+    use crate::data_dir::sealed::seal;
 
-    fn alone(dir: &Path, wanted: Option<NodeId>) -> Past {
-        let Ok(Past::Blank(member)) = past(dir, wanted) else {
+    fn alone(dir: &Path, wanted: Option<NodeId>) -> DirState {
+        let Ok(DirState::Blank(member)) = read_state(dir, wanted) else {
             panic!("a new directory is blank");
         };
-        let (identity, member) = found_alone(dir, member, wanted).unwrap();
-        Past::Member(identity, member)
+        let (identity, member) = form_alone(dir, member, wanted).unwrap();
+        DirState::Member(identity, member)
     }
 
     /// Its logs may say two things until then.
@@ -275,7 +279,7 @@ mod tests {
     fn a_node_does_not_start_before_it_is_recovered_to_the_end() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let Past::Member(identity, member) = alone(dir, None) else {
+        let DirState::Member(identity, member) = alone(dir, None) else {
             panic!("it is a member");
         };
         let cluster = new_cluster();
@@ -285,7 +289,7 @@ mod tests {
         };
         under_way.save(dir).unwrap();
         assert_eq!(known(dir), Ok((identity, under_way.clone())));
-        let is_refused = || past(dir, None).is_err_and(|why| why.contains("cut short"));
+        let is_refused = || read_state(dir, None).is_err_and(|why| why.contains("cut short"));
         assert!(is_refused());
         let next = Identity {
             cluster,
@@ -293,33 +297,33 @@ mod tests {
         };
         name(dir, next).unwrap();
         assert!(is_refused());
-        found_again(dir, next, &member).unwrap();
-        assert_eq!(past(dir, None), Ok(Past::Member(next, member)));
+        store_recovered(dir, next, &member).unwrap();
+        assert_eq!(read_state(dir, None), Ok(DirState::Member(next, member)));
     }
 
     #[test]
     fn decided_once_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let first = alone(dir.path(), Some(NodeId(4)));
-        let Past::Member(identity, member) = &first else {
+        let DirState::Member(identity, member) = &first else {
             panic!("{first:?}");
         };
         assert_eq!(identity.node, NodeId(4));
         assert_eq!(member.voters[0].incarnation, member.incarnation);
-        assert_eq!(past(dir.path(), None), Ok(first));
-        let refused = past(dir.path(), Some(NodeId(5))).unwrap_err();
+        assert_eq!(read_state(dir.path(), None), Ok(first));
+        let refused = read_state(dir.path(), Some(NodeId(5))).unwrap_err();
         assert!(refused.contains("node 4, not 5"), "{refused}");
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
-            let refused = past(dir.path(), None).unwrap_err();
+            let refused = read_state(dir.path(), None).unwrap_err();
             assert!(
-                refused.contains("damaged") && refused.contains(name),
+                refused.contains("corrupt") && refused.contains(name),
                 "{refused}"
             );
             fs::remove_file(dir.path().join(name)).unwrap();
             if name == member::NAME {
-                let refused = past(dir.path(), None).unwrap_err();
+                let refused = read_state(dir.path(), None).unwrap_err();
                 assert!(refused.contains("member.json is gone"), "{refused}");
             }
             fs::write(dir.path().join(name), text).unwrap();
@@ -329,16 +333,16 @@ mod tests {
     #[test]
     fn an_incarnation_is_kept_before_there_is_a_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let blank = past(dir.path(), None).unwrap();
-        assert_eq!(past(dir.path(), None).unwrap(), blank);
+        let blank = read_state(dir.path(), None).unwrap();
+        assert_eq!(read_state(dir.path(), None).unwrap(), blank);
         let other = tempfile::tempdir().unwrap();
-        assert_ne!(past(other.path(), None).unwrap(), blank);
+        assert_ne!(read_state(other.path(), None).unwrap(), blank);
     }
 
     #[test]
     fn a_node_that_was_killed_while_it_joined_is_blank_again() {
         let dir = tempfile::tempdir().unwrap();
-        let Ok(Past::Blank(blank)) = past(dir.path(), None) else {
+        let Ok(DirState::Blank(blank)) = read_state(dir.path(), None) else {
             panic!("a new directory is blank");
         };
         let other = Member::new().alone(NodeId(1));
@@ -346,11 +350,14 @@ mod tests {
         joining.incarnation = blank.incarnation;
         joining.learners = blank.clone().alone(NodeId(2)).voters;
         joining.save(dir.path()).unwrap();
-        assert_eq!(past(dir.path(), None), Ok(Past::Blank(blank.clone())));
-        // A founder has given its word.
+        assert_eq!(
+            read_state(dir.path(), None),
+            Ok(DirState::Blank(blank.clone()))
+        );
+        // An initial member has given its word.
         joining.voters.append(&mut joining.learners);
         joining.save(dir.path()).unwrap();
-        assert_eq!(past(dir.path(), None), Ok(Past::Blank(joining)));
+        assert_eq!(read_state(dir.path(), None), Ok(DirState::Blank(joining)));
     }
 
     #[test]
@@ -364,7 +371,7 @@ mod tests {
         };
         fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
         assert_eq!(flaws(dir.path()), []);
-        let Ok(Past::Member(identity, member)) = past(dir.path(), None) else {
+        let Ok(DirState::Member(identity, member)) = read_state(dir.path(), None) else {
             panic!("it has a node");
         };
         let node = NodeId(3);
@@ -377,7 +384,10 @@ mod tests {
         assert_eq!(load(dir.path()).unwrap(), Some((2, identity)));
         // Killed between the two files: the incarnation stays.
         fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
-        assert_eq!(past(dir.path(), None), Ok(Past::Member(identity, member)));
+        assert_eq!(
+            read_state(dir.path(), None),
+            Ok(DirState::Member(identity, member))
+        );
         assert_eq!(load(dir.path()).unwrap(), Some((2, identity)));
     }
 
@@ -389,17 +399,17 @@ mod tests {
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), newer).unwrap();
-            let refused = past(dir.path(), None).unwrap_err();
+            let refused = read_state(dir.path(), None).unwrap_err();
             assert!(refused.contains("start the newer version"), "{refused}");
             assert!(!refused.contains("restore"), "{refused}");
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let Ok(Past::Member(_, mut member)) = past(dir.path(), None) else {
+        let Ok(DirState::Member(_, mut member)) = read_state(dir.path(), None) else {
             panic!("it has a node");
         };
         member.level = LEVEL + 1;
         member.save(dir.path()).unwrap();
-        let refused = past(dir.path(), None).unwrap_err();
+        let refused = read_state(dir.path(), None).unwrap_err();
         let level = format!("level {}", LEVEL + 1);
         assert!(refused.contains(&level), "{refused}");
     }

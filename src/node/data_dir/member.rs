@@ -7,8 +7,8 @@
 //! Version 2 has `"replaces":true` too, version 3 `"learners"`, which are like `voters`, and version 4 `"recovers"`, the
 //! id of a cluster. Earlier programs don't know what that means, so they must not read it.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -17,9 +17,8 @@ use corelog_cluster::{ClusterId, LEVEL, LEVELS};
 use corelog_peers::{Founded, Introduced};
 use serde::{Deserialize, Serialize};
 
-use crate::disk::on_disk;
-use crate::roll::Roll;
-use crate::sealed::{seal, unseal_at};
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::sealed::{unseal_at, write};
 
 pub(crate) const NAME: &str = "member.json";
 const VERSION: u32 = 1;
@@ -35,8 +34,8 @@ pub(crate) struct Member {
     pub(crate) level: u16,
     /// By which other nodes know this one. None in a cluster of one that nobody names.
     pub(crate) name: Option<String>,
-    /// The members that decide on the metadata, by node. Without a `node.json`, they are what this node has
-    /// agreed to found; then, and only then, there may be none.
+    /// The members of the controller quorum, by node. Without a `node.json`, they are what this node has
+    /// agreed to form; then, and only then, there may be none.
     pub(crate) voters: Vec<Peer>,
     /// All other members, by node.
     pub(crate) learners: Vec<Peer>,
@@ -58,6 +57,17 @@ pub(crate) struct Peer {
     pub(crate) incarnation: u64,
     /// Where its name has led last; it may lead nowhere while everything starts.
     pub(crate) address: Option<SocketAddr>,
+}
+
+/// All nodes of the cluster, as the metadata has them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct MemberList {
+    /// An initial member that has not registered yet has neither a name nor an incarnation here.
+    pub(crate) members: Vec<Introduced>,
+    /// Every replica's id below was given out.
+    pub(crate) next_replica: u64,
+    /// Of the records in the metadata.
+    pub(crate) level: u16,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -142,16 +152,16 @@ impl Member {
     }
 
     /// As the metadata says it. `name` is by which others know this node.
-    pub(crate) fn keep_up(mut self, roll: &Roll, name: Option<String>) -> Self {
+    pub(crate) fn update_from(mut self, member_list: &MemberList, name: Option<String>) -> Self {
         let founded = Founded {
             cluster: [0; 16],
-            members: roll.members.clone(),
-            next_replica: roll.next_replica,
+            members: member_list.members.clone(),
+            next_replica: member_list.next_replica,
         };
         let before = self.clone();
         self = self.of(&founded);
-        self.level = self.level.max(roll.level);
-        if roll.members.len() > 1 {
+        self.level = self.level.max(member_list.level);
+        if member_list.members.len() > 1 {
             self.name = self.name.or(name);
         }
         for peer in self.all_mut() {
@@ -166,7 +176,7 @@ impl Member {
             if peer.name == known.name {
                 peer.address = known.address;
             }
-            // A founder that has not registered yet, or a member that has come back and not registered again.
+            // An initial member that has not registered yet, or a member that has come back and not registered again.
             if peer.incarnation == 0 || succeeds(known.incarnation, peer.incarnation) {
                 peer.incarnation = known.incarnation;
             }
@@ -244,7 +254,7 @@ impl Member {
     }
 
     /// As [`Member::save`], for the housekeeping thread; see [`on_disk`].
-    pub(crate) async fn write_down(&self, dir: &Path) -> Result<(), String> {
+    pub(crate) async fn persist(&self, dir: &Path) -> Result<(), String> {
         let (member, dir) = (self.clone(), dir.to_owned());
         on_disk(move || member.save(&dir)).await
     }
@@ -268,23 +278,13 @@ fn peers(members: Vec<Introduced>) -> Vec<Peer> {
     members.into_iter().map(peer).collect()
 }
 
-/// Replaces a file of the directory by a sealed object. Durable when it returns.
-pub(crate) fn write<T: Serialize>(dir: &Path, name: &str, stored: &T) -> io::Result<()> {
-    let new = dir.join(format!("{name}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&seal(stored)?)?;
-    file.sync_all()?;
-    fs::rename(&new, dir.join(name))?;
-    File::open(dir)?.sync_all()
-}
-
 fn hex(number: u64) -> String {
     format!("{number:016x}")
 }
 
 fn unhex(text: &str) -> Result<u64, String> {
     let number = u64::from_str_radix(text, 16).ok().filter(|n| *n != 0);
-    number.ok_or_else(|| "is damaged (an incarnation is no number)".into())
+    number.ok_or_else(|| "is corrupt (an incarnation is no number)".into())
 }
 
 impl From<&Peer> for StoredPeer {
@@ -341,7 +341,7 @@ impl TryFrom<Stored> for Member {
     fn try_from(stored: Stored) -> Result<Self, String> {
         if stored.level > LEVEL {
             return Err(format!(
-                "says that this data has level {}, and this program knows levels up to {LEVEL}: start \
+                "says that this data has feature level {}, and this program knows levels up to {LEVEL}: start \
                  the newer version of corelog that wrote it",
                 stored.level
             ));
@@ -357,7 +357,7 @@ impl TryFrom<Stored> for Member {
             learners: peers(stored.learners)?,
             replaces: stored.replaces,
             recovers: match stored.recovers {
-                Some(id) => Some(id.parse().map_err(|()| "is damaged (an id is none)")?),
+                Some(id) => Some(id.parse().map_err(|()| "is corrupt (an id is none)")?),
                 None => None,
             },
         })
@@ -380,8 +380,8 @@ mod tests {
         }
     }
 
-    fn roll(members: Vec<Introduced>) -> Roll {
-        Roll {
+    fn member_list(members: Vec<Introduced>) -> MemberList {
+        MemberList {
             members,
             next_replica: 20,
             level: LEVEL,
@@ -404,7 +404,8 @@ mod tests {
             assert_eq!(member.me().unwrap().replica.id, 1);
             assert_eq!(Stored::from(&member).version, version);
             let b = introduced(2, "b:1", 22, true);
-            let grown = member.keep_up(&roll(vec![introduced(1, "", 11, false), b]), None);
+            let grown =
+                member.update_from(&member_list(vec![introduced(1, "", 11, false), b]), None);
             assert_eq!(Stored::from(&grown).version, 3);
             grown.save(dir.path()).unwrap();
             assert_eq!(Member::load(dir.path()), Ok(Some(grown)));
@@ -438,14 +439,16 @@ mod tests {
         alone.level = 2;
         let me = introduced(1, "a:1", alone.incarnation, false);
         let name = Some("a:1".to_owned());
-        let same = alone.clone().keep_up(&roll(vec![me.clone()]), name.clone());
+        let same = alone
+            .clone()
+            .update_from(&member_list(vec![me.clone()]), name.clone());
         // Nobody else needs its name: the next start may take another one.
         assert_eq!((same.name, same.level), (None, LEVEL));
         let (b, c) = (
             introduced(2, "b:1", 22, true),
             introduced(3, "c:1", 33, false),
         );
-        let mut grown = alone.keep_up(&roll(vec![me.clone(), b.clone(), c]), name);
+        let mut grown = alone.update_from(&member_list(vec![me.clone(), b.clone(), c]), name);
         assert_eq!(grown.name.as_deref(), Some("a:1"));
         assert_eq!((grown.voters.len(), grown.learners.len()), (2, 1));
         let address = Some(SocketAddr::from(([10, 0, 0, 2], 1)));
@@ -455,19 +458,21 @@ mod tests {
             peer.incarnation = back;
         }
         // It has come back without its data, and the metadata doesn't say so yet.
-        let left = grown.clone().keep_up(&roll(vec![me.clone(), b]), None);
+        let left = grown
+            .clone()
+            .update_from(&member_list(vec![me.clone(), b]), None);
         let b = &left.learners[0];
         assert_eq!((b.incarnation, b.address), (back, address));
         assert_eq!(left.all().count(), 2);
         // One that has not registered yet.
         let b = introduced(2, "", 0, false);
-        let left = grown.keep_up(&roll(vec![me.clone(), b]), None);
+        let left = grown.update_from(&member_list(vec![me.clone(), b]), None);
         let b = &left.voters[1];
         assert_eq!((&*b.name, b.incarnation), ("b:1", back));
         // It was removed, and another node has got its id. Its random number looks like an earlier one.
         let mut other = introduced(2, "d:1", 22, true);
         other.replica = 19;
-        let left = left.keep_up(&roll(vec![me, other]), None);
+        let left = left.update_from(&member_list(vec![me, other]), None);
         assert_eq!(left.learners[0].incarnation, 22);
     }
 }

@@ -17,8 +17,7 @@ use std::path::Path;
 use corelog_log::JournalId;
 use serde::{Deserialize, Serialize};
 
-use crate::member::write;
-use crate::sealed::unseal_at;
+use crate::data_dir::sealed::{unseal_at, write};
 
 pub(crate) const NAME: &str = "placement";
 const VERSION: u32 = 2;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::disk::on_disk;
+use crate::data_dir::blocking::on_disk;
 
 const NAME: &str = "boot";
 /// Another one after each boot. Containers are told that of their machine.
@@ -111,7 +111,7 @@ fn write(path: &Path, boot: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::hung::Hung;
+    use crate::data_dir::blocking::hung::Hung;
 
     #[tokio::test]
     async fn a_loss_is_known_until_it_is_made_up_for() {

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::on_disk;
-use crate::identity::Identity;
-use crate::member::write;
-use crate::sealed::unseal_at;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::Identity;
+use crate::data_dir::sealed::{unseal_at, write};
 
 const NAME: &str = "removed";
 const VERSION: u32 = 1;

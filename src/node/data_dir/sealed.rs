@@ -3,7 +3,9 @@
 //! The field `crc32c`, 8 hex digits, is the sum of the object without it, written with its keys in
 //! order and without spaces. Files of builds that had no such field are read without a check.
 
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,15 +46,25 @@ pub(crate) fn unseal_at<T: DeserializeOwned>(bytes: &[u8], newest: u32) -> Resul
     struct Versioned {
         version: u32,
     }
-    let damaged = |e| format!("is damaged ({e})");
-    let Versioned { version } = unseal(bytes).map_err(damaged)?;
+    let corrupt = |e| format!("is corrupt ({e})");
+    let Versioned { version } = unseal(bytes).map_err(corrupt)?;
     if version > newest {
         return Err(format!(
             "has version {version}, and this program reads versions up to {newest}: start the newer \
              version of corelog that wrote it"
         ));
     }
-    unseal(bytes).map_err(damaged)
+    unseal(bytes).map_err(corrupt)
+}
+
+/// Replaces a file of the directory by a sealed object. Durable when it returns.
+pub(crate) fn write<T: Serialize>(dir: &Path, name: &str, stored: &T) -> io::Result<()> {
+    let new = dir.join(format!("{name}.new"));
+    let mut file = File::create(&new)?;
+    file.write_all(&seal(stored)?)?;
+    file.sync_all()?;
+    fs::rename(&new, dir.join(name))?;
+    File::open(dir)?.sync_all()
 }
 
 /// Keys are in order: the map of a `Value` is sorted.

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use corelog_rt::{HeldPort, probe, probe_direct_io, raise_descriptor_limit};
 
-use crate::Settings;
-use crate::own::Own;
-use crate::settings::CoreChoice;
+use crate::config::Settings;
+use crate::config::settings::CoreChoice;
+use crate::host::peer_address::PeerAddress;
 
 /// Descriptors that a small broker needs; more are asked for, and the host may give fewer.
 const DESCRIPTORS_MIN: u64 = 1_024;
@@ -164,10 +164,10 @@ fn own_ports(
 /// this node become free together.
 pub(crate) async fn hold_if_free(
     settings: &Settings,
-    own: Own,
+    own: PeerAddress,
     cores: u16,
     patience: Duration,
-) -> Option<(Own, Vec<HeldPort>)> {
+) -> Option<(PeerAddress, Vec<HeldPort>)> {
     let deadline = Instant::now() + patience;
     let ports = core_ports(own.listen, cores).ok()?;
     let mut all = own_ports(settings, None, cores).ok()?;
@@ -291,8 +291,8 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let mut settings = Settings::default();
-        settings.native = crate::settings::Native::Off;
-        let own = Own {
+        settings.native = crate::config::settings::Native::Off;
+        let own = PeerAddress {
             name: format!("127.0.0.1:{port}").parse().unwrap(),
             listen: taken.local_addr().unwrap(),
         };

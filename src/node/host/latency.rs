@@ -7,29 +7,21 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
+use crate::config::settings::LatencyChoice;
+
 const DEVICE: &str = "/dev/cpu_dma_latency";
 /// Idle CPUs may sleep as long as they wake up in this many microseconds, which leaves them the first sleep
 /// state. With 0, every idle CPU of the host polls.
 const WAKE_UP_MAX: i32 = 2;
 
-/// How long a wake-up may take.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum LatencyChoice {
-    /// What the host's idle governor decides.
-    #[default]
-    Normal,
-    /// As little as the CPUs can do without polling, at the cost of their idle power.
-    Low,
-}
-
 /// Holds the request until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct LatencyHold {
     /// None where nothing was asked for.
     _device: Option<File>,
 }
 
-impl Hold {
+impl LatencyHold {
     /// # Errors
     /// The device is not there or not allowed, and how to allow it.
     pub(crate) fn take(choice: LatencyChoice) -> Result<Self, String> {
@@ -81,19 +73,24 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let device = dir.path().join("device");
         std::fs::write(&device, "").unwrap();
-        let hold = Hold::on(&device).unwrap();
+        let hold = LatencyHold::on(&device).unwrap();
         assert_eq!(std::fs::read(&device).unwrap(), 2i32.to_ne_bytes());
         let held = hold._device.as_ref().unwrap().metadata().unwrap();
         assert_eq!(held.len(), 4, "it is open");
-        assert!(Hold::take(LatencyChoice::Normal).unwrap()._device.is_none());
+        assert!(
+            LatencyHold::take(LatencyChoice::Normal)
+                .unwrap()
+                ._device
+                .is_none()
+        );
     }
 
     #[test]
     fn what_is_missing_is_told() {
         let dir = tempfile::tempdir().unwrap();
-        let refused = Hold::on(&dir.path().join("none")).unwrap_err();
+        let refused = LatencyHold::on(&dir.path().join("none")).unwrap_err();
         assert!(refused.contains("--device"), "{refused}");
-        let refused = Hold::on(dir.path()).unwrap_err();
+        let refused = LatencyHold::on(dir.path()).unwrap_err();
         assert!(refused.contains("latency at normal"), "{refused}");
         let denied = explain(Path::new(DEVICE), &io::ErrorKind::PermissionDenied.into());
         assert!(denied.contains("60-corelog.rules"), "{denied}");

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::Settings;
+use crate::config::Settings;
 
 /// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
 const BASE_BYTES: u64 = 128 << 20;
@@ -32,7 +32,7 @@ impl Limits {
     }
 
     /// Connections that each core may hold: as many as were asked for, unless descriptors or memory
-    /// are short. `others` are the nodes that found a cluster with this one.
+    /// are short. `others` are the nodes that form a cluster with this one.
     ///
     /// # Errors
     /// Memory is too short for the budgets alone; how much is needed, and what to do.

@@ -4,10 +4,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::Settings;
-use crate::listeners::Place;
-use crate::name::{Name, UNRESOLVED, in_order, list};
-use crate::settings::KAFKA_PORT;
+use crate::config::Settings;
+use crate::config::listeners::HostPort;
+use crate::config::peer_name::{PeerName, UNRESOLVED, in_order, list};
+use crate::config::settings::KAFKA_PORT;
 
 /// Of several nodes on one machine, the first has this port.
 const PEERS_PORT: u16 = 9292;
@@ -16,16 +16,16 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
 /// This node among others.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Own {
-    pub(crate) name: Name,
+pub(crate) struct PeerAddress {
+    pub(crate) name: PeerName,
     /// Where core 0 listens for peers.
     pub(crate) listen: SocketAddr,
 }
 
 /// Where a name leads, seen from this machine.
 #[derive(Clone, Debug)]
-struct Led {
-    name: Name,
+struct Resolution {
+    name: PeerName,
     /// Or why there are none.
     addresses: Result<Vec<IpAddr>, String>,
     /// Those that belong to this machine.
@@ -38,14 +38,14 @@ struct Led {
 ///
 /// # Errors
 /// What to add to the command line.
-pub(crate) async fn place(
+pub(crate) async fn locate(
     settings: &mut Settings,
-    names: &[Name],
+    names: &[PeerName],
     last: Option<IpAddr>,
-) -> Result<Option<Own>, String> {
+) -> Result<Option<PeerAddress>, String> {
     let own = match (names, settings.peers_listen) {
         ([], None) => return Ok(None),
-        ([], Some(listen)) => Own {
+        ([], Some(listen)) => PeerAddress {
             name: match &settings.peers_advertise {
                 Some(name) => name.clone(),
                 None if listen.ip().is_unspecified() => {
@@ -54,76 +54,79 @@ pub(crate) async fn place(
                          one: add --advertise-peers HOST:PORT"
                     ));
                 }
-                None => Name::of(listen),
+                None => PeerName::of(listen),
             },
             listen,
         },
         (names, listen) => {
-            let led = lead(names, last).await;
-            let listen = listen.or_else(|| beside_clients(settings, &led));
+            let led = resolve_all(names, last).await;
+            let listen = listen.or_else(|| listen_beside_clients(settings, &led));
             find(&led, listen, settings.peers_advertise.as_ref())?
         }
     };
     if !names.is_empty() {
-        serve_there(settings, &own);
+        default_kafka_listener(settings, &own);
     }
     Ok(Some(own))
 }
 
 /// Whether a blank node is one of those that it names.
-pub(crate) enum Found {
-    Here(Own),
+pub(crate) enum Match {
+    Here(PeerAddress),
     /// Or why it is none of them.
     Elsewhere(String),
 }
 
-/// As [`place`] for a blank node, which may be none of `names`.
+/// As [`locate`] for a blank node, which may be none of `names`.
 ///
 /// # Errors
 /// It is not clear which of them it is.
-pub(crate) async fn among(settings: &mut Settings, names: &[Name]) -> Result<Found, String> {
-    let led = lead(names, None).await;
+pub(crate) async fn find_among(
+    settings: &mut Settings,
+    names: &[PeerName],
+) -> Result<Match, String> {
+    let led = resolve_all(names, None).await;
     let found = pick(
         led,
         settings.peers_listen,
         settings.peers_advertise.as_ref(),
     )?;
-    if let Found::Here(own) = &found {
-        serve_there(settings, own);
+    if let Match::Here(own) = &found {
+        default_kafka_listener(settings, own);
     }
     Ok(found)
 }
 
 /// A name that also leads to other machines is nobody's own: each of them would form a cluster under it.
 fn pick(
-    mut led: Vec<Led>,
+    mut led: Vec<Resolution>,
     listen: Option<SocketAddr>,
-    advertise: Option<&Name>,
-) -> Result<Found, String> {
-    // Several founders find out from each other whether a name leads to the node that advertises it.
-    let is_told = |one: &Led| led.len() > 1 && advertise == Some(&one.name);
+    advertise: Option<&PeerName>,
+) -> Result<Match, String> {
+    // Several initial members find out from each other whether a name leads to the node that advertises it.
+    let is_told = |one: &Resolution| led.len() > 1 && advertise == Some(&one.name);
     let shared = led.iter().filter(|one| one.is_shared() && !is_told(one));
-    let shared: Vec<Led> = shared.cloned().collect();
-    let is_shared = |one: &Led| shared.iter().any(|other| other.name == one.name);
+    let shared: Vec<Resolution> = shared.cloned().collect();
+    let is_shared = |one: &Resolution| shared.iter().any(|other| other.name == one.name);
     for one in led.iter_mut().filter(|one| is_shared(one)) {
         one.here.clear();
     }
     let port = listen.map(|listen| listen.port());
-    let may_be = |led: &Led| match advertise {
+    let may_be = |led: &Resolution| match advertise {
         Some(name) => led.name == *name,
         None => !led.here.is_empty() && port.is_none_or(|port| port == led.name.port),
     };
     if led.iter().any(|one| may_be(one) && !is_shared(one)) {
-        return find(&led, listen, advertise).map(Found::Here);
+        return find(&led, listen, advertise).map(Match::Here);
     }
     let why = match shared.first() {
         Some(one) => Some(format!(
-            "{}, which is this machine and others, so it is no node's own name. List one name per founder in --join",
+            "{}, which is this machine and others, so it is no node's own name. List one name per initial node in --join",
             one.leads()
         )),
         None => choose(&led, listen, advertise).err(),
     };
-    Ok(Found::Elsewhere(why.unwrap_or_else(|| nowhere(&led))))
+    Ok(Match::Elsewhere(why.unwrap_or_else(|| nowhere(&led))))
 }
 
 /// The place of a node that no other one has named. `member` is one that it can reach: so this node is told by the
@@ -131,14 +134,17 @@ fn pick(
 ///
 /// # Errors
 /// What to add to the command line.
-pub(crate) async fn beside(settings: &mut Settings, member: &Name) -> Result<Own, String> {
+pub(crate) async fn facing(
+    settings: &mut Settings,
+    member: &PeerName,
+) -> Result<PeerAddress, String> {
     let own = match (settings.peers_advertise.clone(), settings.peers_listen) {
         (Some(name), listen) => {
-            let led = lead(std::slice::from_ref(&name), None).await;
+            let led = resolve_all(std::slice::from_ref(&name), None).await;
             find(&led, listen, Some(&name))?
         }
-        (None, Some(listen)) if !listen.ip().is_unspecified() => Own {
-            name: Name::of(listen),
+        (None, Some(listen)) if !listen.ip().is_unspecified() => PeerAddress {
+            name: PeerName::of(listen),
             listen,
         },
         (None, listen) => {
@@ -149,23 +155,23 @@ pub(crate) async fn beside(settings: &mut Settings, member: &Name) -> Result<Own
                 from.map_err(|e| format!("find this machine's address for {member}: {e}"))?;
             let port = listen.map_or(PEERS_PORT, |listen| listen.port());
             let seen = SocketAddr::new(from, port);
-            Own {
-                name: Name::of(seen),
+            PeerAddress {
+                name: PeerName::of(seen),
                 listen: listen.unwrap_or(seen),
             }
         }
     };
-    serve_there(settings, &own);
+    default_kafka_listener(settings, &own);
     Ok(own)
 }
 
 /// Where a node listens for others if nobody has said so: beside Kafka's clients, so that nodes can join one that
 /// runs alone. They are told what clients are told.
-pub(crate) fn by_default(settings: &Settings) -> Option<Own> {
+pub(crate) fn by_default(settings: &Settings) -> Option<PeerAddress> {
     let listeners = settings.listeners().ok()?;
     let first = listeners.first()?;
     let name = format!("{}:{PEERS_PORT}", first.host);
-    Some(Own {
+    Some(PeerAddress {
         name: name.parse().ok()?,
         listen: SocketAddr::new(first.at.ip(), PEERS_PORT),
     })
@@ -173,8 +179,8 @@ pub(crate) fn by_default(settings: &Settings) -> Option<Own> {
 
 /// Where a member listens whose own name leads to no address of this machine that others reach. Some systems give
 /// a machine's name to 127.0.1.1, and clients may come through another address.
-fn beside_clients(settings: &Settings, led: &[Led]) -> Option<SocketAddr> {
-    let [Led { name, here, .. }] = led else {
+fn listen_beside_clients(settings: &Settings, led: &[Resolution]) -> Option<SocketAddr> {
+    let [Resolution { name, here, .. }] = led else {
         return None;
     };
     let is_hidden = !name.is_loopback() && here.iter().all(IpAddr::is_loopback);
@@ -184,13 +190,13 @@ fn beside_clients(settings: &Settings, led: &[Led]) -> Option<SocketAddr> {
 }
 
 /// Kafka's clients are served on the same address, under the same name, if nothing else is said.
-fn serve_there(settings: &mut Settings, own: &Own) {
+fn default_kafka_listener(settings: &mut Settings, own: &PeerAddress) {
     if settings.kafka_listen.is_empty() {
         let host = own.listen.ip().to_string();
-        settings.kafka_listen = vec![Place::of(host, KAFKA_PORT)];
+        settings.kafka_listen = vec![HostPort::of(host, KAFKA_PORT)];
     }
     if let ([first, ..], []) = (&settings.kafka_listen[..], &settings.kafka_advertise[..]) {
-        settings.kafka_advertise = vec![Place {
+        settings.kafka_advertise = vec![HostPort {
             host: own.name.host.clone(),
             ..first.clone()
         }];
@@ -208,10 +214,10 @@ fn source(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-async fn lead(names: &[Name], last: Option<IpAddr>) -> Vec<Led> {
+async fn resolve_all(names: &[PeerName], last: Option<IpAddr>) -> Vec<Resolution> {
     let mut led = Vec::with_capacity(names.len());
     for name in names {
-        led.push(Led::find(name, last).await);
+        led.push(Resolution::find(name, last).await);
     }
     led
 }
@@ -220,7 +226,7 @@ async fn lead(names: &[Name], last: Option<IpAddr>) -> Vec<Led> {
 ///
 /// # Errors
 /// Why it leads nowhere.
-pub(crate) async fn resolve(name: &Name) -> Result<Vec<IpAddr>, String> {
+pub(crate) async fn resolve(name: &PeerName) -> Result<Vec<IpAddr>, String> {
     let found = tokio::net::lookup_host((name.host.as_str(), name.port));
     match tokio::time::timeout(RESOLVE_MAX, found).await {
         Ok(found) => in_order(found),
@@ -228,9 +234,9 @@ pub(crate) async fn resolve(name: &Name) -> Result<Vec<IpAddr>, String> {
     }
 }
 
-impl Led {
+impl Resolution {
     /// A name that leads nowhere at the moment is taken to lead where it did last.
-    async fn find(name: &Name, last: Option<IpAddr>) -> Self {
+    async fn find(name: &PeerName, last: Option<IpAddr>) -> Self {
         let addresses = resolve(name).await;
         let addresses = addresses.or_else(|why| last.map(|last| vec![last]).ok_or(why));
         let here = addresses.iter().flatten().copied();
@@ -276,13 +282,17 @@ fn is_here(address: IpAddr) -> bool {
     })
 }
 
-fn find(led: &[Led], listen: Option<SocketAddr>, advertise: Option<&Name>) -> Result<Own, String> {
+fn find(
+    led: &[Resolution],
+    listen: Option<SocketAddr>,
+    advertise: Option<&PeerName>,
+) -> Result<PeerAddress, String> {
     let mine = choose(led, listen, advertise)?;
     let listen = match listen {
         Some(listen) => listen,
         None => SocketAddr::new(reachable(mine, led)?, mine.name.port),
     };
-    Ok(Own {
+    Ok(PeerAddress {
         name: mine.name.clone(),
         listen,
     })
@@ -290,10 +300,10 @@ fn find(led: &[Led], listen: Option<SocketAddr>, advertise: Option<&Name>) -> Re
 
 /// The name that is told, or else the only one that fits.
 fn choose<'a>(
-    led: &'a [Led],
+    led: &'a [Resolution],
     listen: Option<SocketAddr>,
-    advertise: Option<&Name>,
-) -> Result<&'a Led, String> {
+    advertise: Option<&PeerName>,
+) -> Result<&'a Resolution, String> {
     let names = list(&led.iter().map(|led| led.name.clone()).collect::<Vec<_>>());
     if let Some(name) = advertise {
         let told = led.iter().find(|led| led.name == *name);
@@ -305,13 +315,13 @@ fn choose<'a>(
     let here = led
         .iter()
         .filter(|one| led.len() == 1 || !one.here.is_empty());
-    let here: Vec<&Led> = here.collect();
-    let only = |fits: &dyn Fn(&Led) -> bool| {
+    let here: Vec<&Resolution> = here.collect();
+    let only = |fits: &dyn Fn(&Resolution) -> bool| {
         let mut fitting = here.iter().copied().filter(|led| fits(led));
         fitting.next().filter(|_| fitting.next().is_none())
     };
     if let Some(listen) = listen {
-        let fits = |led: &Led| led.name.port == listen.port();
+        let fits = |led: &Resolution| led.name.port == listen.port();
         let exactly = only(&|led| fits(led) && led.here.contains(&listen.ip()));
         return exactly.or_else(|| only(&fits)).ok_or_else(|| {
             format!(
@@ -334,7 +344,7 @@ fn choose<'a>(
 }
 
 /// The address at which others can reach this node.
-fn reachable(mine: &Led, all: &[Led]) -> Result<IpAddr, String> {
+fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, String> {
     let name = &mine.name;
     let Some(address) = mine.here.first() else {
         return Err(format!(
@@ -363,8 +373,8 @@ fn reachable(mine: &Led, all: &[Led]) -> Result<IpAddr, String> {
     }
 }
 
-fn nowhere(led: &[Led]) -> String {
-    let all: Vec<String> = led.iter().map(Led::leads).collect();
+fn nowhere(led: &[Resolution]) -> String {
+    let all: Vec<String> = led.iter().map(Resolution::leads).collect();
     format!(
         "no name of this node leads to this machine ({}): correct the names, or add --advertise-peers \
          HOST:PORT with this node's name and --listen-peers ADDRESS:PORT with an address of this machine",
@@ -373,5 +383,5 @@ fn nowhere(led: &[Led]) -> String {
 }
 
 #[cfg(test)]
-#[path = "own_test.rs"]
+#[path = "peer_address_test.rs"]
 mod tests;

@@ -1,12 +1,12 @@
 use super::*;
-use crate::listeners::told;
+use crate::config::listeners::told;
 
 /// Names and where they lead; a `+` marks addresses of this machine.
-fn led(all: &[(&str, &[&str])]) -> Vec<Led> {
+fn led(all: &[(&str, &[&str])]) -> Vec<Resolution> {
     let one = |(name, addresses): &(&str, &[&str])| {
         let parse = |text: &str| text.trim_start_matches('+').parse::<IpAddr>().unwrap();
         let here = addresses.iter().filter(|text| text.starts_with('+'));
-        Led {
+        Resolution {
             name: name.parse().unwrap(),
             addresses: Ok(addresses.iter().map(|text| parse(text)).collect()),
             here: here.map(|text| parse(text)).collect(),
@@ -120,13 +120,13 @@ fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
 
 #[tokio::test]
 async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
-    let names = crate::name::names("no-such-node.invalid:9292").unwrap();
+    let names = crate::config::peer_name::names("no-such-node.invalid:9292").unwrap();
     let find = async |last: &str, listen: &[&str]| {
         let mut settings = Settings::default();
         for listen in listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let own = place(&mut settings, &names, last.parse().ok()).await;
+        let own = locate(&mut settings, &names, last.parse().ok()).await;
         own.map(|own| own.unwrap().listen.to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
@@ -134,7 +134,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     for last in ["", "192.0.2.1"] {
         let mut settings = Settings::default();
         settings.set("kafka.listen", "0.0.0.0:7").unwrap();
-        let own = place(&mut settings, &names, last.parse().ok()).await;
+        let own = locate(&mut settings, &names, last.parse().ok()).await;
         assert_eq!(own.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
@@ -145,13 +145,13 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
 
 #[tokio::test]
 async fn a_node_that_nobody_names_is_told_by_its_address() {
-    let member: Name = "localhost:9292".parse().unwrap();
+    let member: PeerName = "localhost:9292".parse().unwrap();
     let check = async |set: &[(&str, &str)], expected: [&str; 2]| {
         let mut settings = Settings::default();
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let own = beside(&mut settings, &member).await.unwrap();
+        let own = facing(&mut settings, &member).await.unwrap();
         assert_eq!([own.name.to_string(), own.listen.to_string()], expected);
         settings.listeners().unwrap()[0].host.clone()
     };
@@ -175,10 +175,10 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
         if let Some(listen) = listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let names = crate::name::names(names).unwrap();
-        match among(&mut settings, &names).await.unwrap() {
-            Found::Here(own) => own.name.to_string(),
-            Found::Elsewhere(why) => why,
+        let names = crate::config::peer_name::names(names).unwrap();
+        match find_among(&mut settings, &names).await.unwrap() {
+            Match::Here(own) => own.name.to_string(),
+            Match::Elsewhere(why) => why,
         }
     };
     let here = "127.0.0.1:9292";
@@ -216,8 +216,8 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
 #[tokio::test]
 async fn clients_are_served_under_the_same_name() {
     let mut settings = Settings::default();
-    let names = crate::name::names("localhost:9292,localhost:9392").unwrap();
-    let own = place(&mut settings, &names, None).await;
+    let names = crate::config::peer_name::names("localhost:9292,localhost:9392").unwrap();
+    let own = locate(&mut settings, &names, None).await;
     let own = own.unwrap().unwrap();
     assert_eq!(own.name.to_string(), "localhost:9292");
     let listeners = settings.listeners().unwrap();
@@ -226,7 +226,7 @@ async fn clients_are_served_under_the_same_name() {
     let mut settings = Settings::default();
     settings.set("kafka.listen", "127.0.0.1:7").unwrap();
     settings.set("kafka.advertise", "x:8").unwrap();
-    place(&mut settings, &names, None).await.unwrap();
+    locate(&mut settings, &names, None).await.unwrap();
     let listeners = settings.listeners().unwrap();
     assert_eq!(listeners[0].at.port(), 7);
     assert_eq!(told(&listeners[0]), "PLAINTEXT://x:8");
@@ -237,8 +237,8 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
     let check = |all: &[(&str, &[&str])], advertise: Option<&str>, expected: &str| {
         let advertise = advertise.map(|text| text.parse().unwrap());
         let found = match pick(led(all), None, advertise.as_ref()).unwrap() {
-            Found::Here(own) => format!("this is {}", own.name),
-            Found::Elsewhere(why) => why,
+            Match::Here(own) => format!("this is {}", own.name),
+            Match::Elsewhere(why) => why,
         };
         assert!(found.contains(expected), "{found}");
     };

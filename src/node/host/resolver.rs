@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::name::first_address;
+use crate::config::peer_name::first_address;
 
 /// All cores ask for the same name at about the same time: one answer serves them.
 const ANSWER_KEPT: Duration = Duration::from_millis(500);
@@ -19,9 +19,9 @@ struct Asked {
 
 /// Clones ask the same thread, which ends with the last of them.
 #[derive(Clone)]
-pub(crate) struct LookUp(flume::Sender<Asked>);
+pub(crate) struct Resolver(flume::Sender<Asked>);
 
-impl LookUp {
+impl Resolver {
     /// # Errors
     /// If the system has no thread for it.
     pub(crate) fn start() -> Result<Self, String> {
@@ -84,18 +84,18 @@ mod tests {
 
     #[test]
     fn an_address_and_a_name_of_this_machine_are_found() {
-        let look_up = LookUp::start().unwrap();
+        let resolver = Resolver::start().unwrap();
         let here = IpAddr::from([127, 0, 0, 1]);
-        assert_eq!(block_on(look_up.address("127.0.0.1")), Some(here));
-        assert_eq!(block_on(look_up.address("localhost")), Some(here));
+        assert_eq!(block_on(resolver.address("127.0.0.1")), Some(here));
+        assert_eq!(block_on(resolver.address("localhost")), Some(here));
     }
 
     /// Asks twice for one name and once for another one. Each look-up gives another address.
     fn check(kept: Duration, expected: [u8; 3]) {
         let asked = AtomicU8::new(0);
         let find = move |_: &str| Ok([10, 0, 0, asked.fetch_add(1, Ordering::Relaxed)].into());
-        let look_up = LookUp::start_with(kept, find).unwrap();
-        let found = ["a", "a", "b"].map(|host| block_on(look_up.address(host)));
+        let resolver = Resolver::start_with(kept, find).unwrap();
+        let found = ["a", "a", "b"].map(|host| block_on(resolver.address(host)));
         assert_eq!(found, expected.map(|n| Some([10, 0, 0, n].into())));
     }
 

@@ -9,8 +9,8 @@ use corelog_cluster::Admission;
 use corelog_peers::{Directories, Introduction, Secret};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::founding::ask;
-use crate::roll::{Desk, Entrant};
+use crate::membership::metadata_link::{JoinRequest, MetadataLink};
+use crate::membership::query::ask;
 
 /// Calls that wait. Whoever is not heard calls again.
 const CALLS_MAX: usize = 16;
@@ -20,11 +20,11 @@ const REFUSED_MAX: usize = 64;
 /// Why nodes are no members yet, by their names.
 type Refused = Arc<Mutex<BTreeMap<String, String>>>;
 
-/// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::rival`].
+/// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::membership::split_brain`].
 pub(crate) async fn attend(
     directories: &Directories,
     secret: &Secret,
-    desk: &Desk,
+    link: &MetadataLink,
     members: impl Fn(Introduction),
 ) {
     let refused = Refused::default();
@@ -36,7 +36,7 @@ pub(crate) async fn attend(
         known.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
-        let answer = let_in(&name, secret, desk, &members).await;
+        let answer = admit_caller(&name, secret, link, &members).await;
         let mut refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
         refused.remove(&name);
         if let Err(why) = answer {
@@ -54,10 +54,10 @@ pub(crate) fn knows(says: &Introduction, level: u16) -> bool {
     *says.versions.end() >= level
 }
 
-async fn let_in(
+async fn admit_caller(
     name: &str,
     secret: &Secret,
-    desk: &Desk,
+    link: &MetadataLink,
     members: impl Fn(Introduction),
 ) -> Result<(), String> {
     let says = ask(name, secret).await;
@@ -79,17 +79,21 @@ async fn let_in(
         return Ok(());
     }
     // Before this node has the metadata, it can't let anybody in.
-    let mut roll = desk.roll.clone();
-    let level = roll.wait_for(|roll| roll.level > 0).await;
-    let level = level.map(|roll| roll.level).map_err(|_| "it is stopping")?;
+    let mut member_list = link.member_list.clone();
+    let level = member_list
+        .wait_for(|member_list| member_list.level > 0)
+        .await;
+    let level = level
+        .map(|member_list| member_list.level)
+        .map_err(|_| "it is stopping")?;
     if !knows(&says, level) {
         return Err(format!(
-            "the cluster has reached level {level}, and {name} runs an older version of corelog, which doesn't know \
+            "the cluster has reached feature level {level}, and {name} runs an older version of corelog, which doesn't know \
              it: start a newer one there"
         ));
     }
     let (answer, answered) = oneshot::channel();
-    let entrant = Entrant {
+    let request = JoinRequest {
         admission: Admission {
             name: name.to_owned(),
             incarnation: says.incarnation,
@@ -98,7 +102,7 @@ async fn let_in(
         answer,
     };
     // If core 0 has ended, nobody answers.
-    let _ = desk.entrants.send_async(entrant).await;
+    let _ = link.join_requests.send_async(request).await;
     answered.await.map_err(|_| "it is stopping")?
 }
 
@@ -109,8 +113,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::answers::answer_all;
-    use crate::roll::Roll;
+    use crate::data_dir::member::MemberList;
+    use crate::membership::responder::answer_all;
 
     /// What a node is told that knows levels up to `known` and calls a cluster at level 4.
     async fn calls(known: u16) -> Result<(), String> {
@@ -130,27 +134,30 @@ mod tests {
             refuses: None,
         };
         let (_told, about) = watch::channel(about);
-        let (told, roll) = watch::channel(Roll::default());
-        let (entrants, entered) = flume::bounded::<Entrant>(1);
-        let desk = Desk { roll, entrants };
+        let (told, member_list) = watch::channel(MemberList::default());
+        let (join_requests, entered) = flume::bounded::<JoinRequest>(1);
+        let link = MetadataLink {
+            member_list,
+            join_requests,
+        };
         tokio::select! {
             () = answer_all(listener, secret.clone(), about, drop) => unreachable!("it answers until it is dropped"),
             _ = async {
                 // The call comes before this node has the metadata.
                 tokio::task::yield_now().await;
-                told.send_modify(|roll| roll.level = 4);
-                let entrant = entered.recv_async().await.unwrap();
-                entrant.answer.send(Ok(())).unwrap();
+                told.send_modify(|member_list| member_list.level = 4);
+                let request = entered.recv_async().await.unwrap();
+                request.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = let_in(&name, &secret, &desk, drop) => answer,
+            answer = admit_caller(&name, &secret, &link, drop) => answer,
         }
     }
 
     #[tokio::test]
     async fn a_node_that_does_not_know_the_clusters_level_stays_out() {
         let why = calls(3).await.unwrap_err();
-        assert!(why.contains("has reached level 4"), "{why}");
+        assert!(why.contains("has reached feature level 4"), "{why}");
         assert_eq!(calls(LEVEL).await, Ok(()));
     }
 }

@@ -8,34 +8,34 @@ use corelog_cluster::LEVELS;
 use corelog_front::http::Board;
 use corelog_peers::{Directories, Founded, Introduction};
 
-use crate::Settings;
-use crate::disk::on_disk;
-use crate::found::{Founding, id_of};
-use crate::founding::{found, introduce};
-use crate::identity::{Identity, Past, found_alone};
-use crate::look_up::LookUp;
-use crate::member::{Member, Peer};
-use crate::name::{Name, list};
-use crate::own::{Own, resolve};
-use crate::reclaim::{Former, Reclaim};
-use crate::way::{Ways, reached};
+use crate::config::Settings;
+use crate::config::peer_name::{PeerName, list};
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::{DirState, Identity, form_alone};
+use crate::data_dir::member::{Member, Peer};
+use crate::host::peer_address::{PeerAddress, resolve};
+use crate::host::resolver::Resolver;
+use crate::membership::formation::{Formation, id_of};
+use crate::membership::formation_driver::{form, introduce};
+use crate::membership::reclamation::{FormerPlace, Reclaim};
+use crate::membership::transport::{TransportPlan, reached};
 
 /// The names among which this node finds itself; none if it is no member of a cluster of several, and is not to
-/// found or join one.
+/// form or join one.
 ///
 /// # Errors
 /// `--join` asks for what this data directory cannot do.
-pub(crate) fn names(settings: &Settings, past: &Past) -> Result<Vec<Name>, String> {
+pub(crate) fn names(settings: &Settings, past: &DirState) -> Result<Vec<PeerName>, String> {
     let member = match past {
-        Past::Blank(member) if member.voters.is_empty() => return Ok(settings.join.clone()),
+        DirState::Blank(member) if member.voters.is_empty() => return Ok(settings.join.clone()),
         // It was killed while it came back, and may have named any other member.
-        Past::Blank(member) if member.replaces => member,
-        Past::Blank(member) => {
+        DirState::Blank(member) if member.replaces => member,
+        DirState::Blank(member) => {
             let agreed = names_of(&member.voters);
             if !settings.join.is_empty() && settings.join != agreed {
                 return Err(format!(
-                    "{} had begun to found a cluster with --join {}, and not with --join {}. Nothing is \
-                     stored there yet: empty it to start anew",
+                    "{} had begun to form a cluster with --join {}, and not with --join {}. Nothing is \
+                     stored there yet: empty it to start over",
                     settings.data.display(),
                     list(&agreed),
                     list(&settings.join)
@@ -43,7 +43,7 @@ pub(crate) fn names(settings: &Settings, past: &Past) -> Result<Vec<Name>, Strin
             }
             member
         }
-        Past::Member(_, member) => member,
+        DirState::Member(_, member) => member,
     };
     let own = match &settings.peers_advertise {
         Some(name) => Some(name.clone()),
@@ -52,9 +52,9 @@ pub(crate) fn names(settings: &Settings, past: &Past) -> Result<Vec<Name>, Strin
     Ok(own.into_iter().collect())
 }
 
-/// How many other nodes are in the cluster, or found it with this one.
-pub(crate) fn others(settings: &Settings, past: &Past) -> usize {
-    let (Past::Blank(member) | Past::Member(_, member)) = past;
+/// How many other nodes are in the cluster, or form it with this one.
+pub(crate) fn others(settings: &Settings, past: &DirState) -> usize {
+    let (DirState::Blank(member) | DirState::Member(_, member)) = past;
     let nodes = match member.all().count() {
         0 => settings.join.len(),
         nodes => nodes,
@@ -62,37 +62,37 @@ pub(crate) fn others(settings: &Settings, past: &Past) -> usize {
     nodes.saturating_sub(1)
 }
 
-fn names_of(peers: &[Peer]) -> Vec<Name> {
+fn names_of(peers: &[Peer]) -> Vec<PeerName> {
     let names = peers.iter().filter_map(|peer| peer.name.parse().ok());
-    let mut names: Vec<Name> = names.collect();
+    let mut names: Vec<PeerName> = names.collect();
     names.sort();
     names
 }
 
-/// Makes a blank node a member of a cluster: of its own, or of one that it founds with others. That takes until
+/// Makes a blank node a member of a cluster: of its own, or of one that it forms with others. That takes until
 /// all of them are there. A member stays what it is, unless it reclaims its place.
 ///
 /// # Errors
 /// Why it cannot belong to the others, or what could not be written.
-pub(crate) async fn belong(
+pub(crate) async fn enter_cluster(
     settings: &Settings,
-    past: Past,
-    own: Option<&Own>,
+    past: DirState,
+    own: Option<&PeerAddress>,
     cores: u16,
     board: &Board,
 ) -> Result<(Identity, Member), String> {
     let dir = &settings.data;
     let member = match past {
-        Past::Member(identity, member) => {
+        DirState::Member(identity, member) => {
             return match (Reclaim::of(dir, identity, &member).await?, own) {
                 (Reclaim::Asked, Some(own)) => {
-                    let (member, founding) = reclaiming(identity, member, own, cores)?;
-                    found(dir, member, own, founding, &settings.secret(), board).await
+                    let (member, formation) = reclaiming(identity, member, own, cores)?;
+                    form(dir, member, own, formation, &settings.secret(), board).await
                 }
                 _ => Ok((identity, member)),
             };
         }
-        Past::Blank(member) => member,
+        DirState::Blank(member) => member,
     };
     let (join, node_id) = match member.me() {
         Some(me) => (names_of(&member.voters), Some(me.replica.node)),
@@ -100,12 +100,12 @@ pub(crate) async fn belong(
     };
     let (Some(own), false) = (own, join.is_empty()) else {
         let (dir, wanted) = (dir.clone(), settings.node_id);
-        return on_disk(move || found_alone(&dir, member, wanted)).await;
+        return on_disk(move || form_alone(&dir, member, wanted)).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
         return Err(format!(
-            "{} had begun to found a cluster with another --node-id. Nothing is stored there yet: empty it \
-             to start anew",
+            "{} had begun to form a cluster with another --node-id. Nothing is stored there yet: empty it \
+             to start over",
             dir.display()
         ));
     }
@@ -116,17 +116,17 @@ pub(crate) async fn belong(
         let cluster = id_of(&agreed.members);
         Founded { cluster, ..agreed }
     });
-    let founding = Founding::new(me, agreed);
-    found(dir, member, own, founding, &settings.secret(), board).await
+    let formation = Formation::new(me, agreed);
+    form(dir, member, own, formation, &settings.secret(), board).await
 }
 
 /// A directory that reclaims its place introduces itself as a blank one, under an incarnation that nobody knows.
 fn reclaiming(
     identity: Identity,
     member: Member,
-    own: &Own,
+    own: &PeerAddress,
     cores: u16,
-) -> Result<(Member, Founding), String> {
+) -> Result<(Member, Formation), String> {
     let me = member.me().ok_or("member.json doesn't name this node")?;
     let replica = me.replica.id;
     let all: Vec<Peer> = member.all().cloned().collect();
@@ -137,20 +137,20 @@ fn reclaiming(
     let me = introduce(own, &blank, &names_of(&all), cores);
     Ok((
         blank,
-        Founding::reclaiming(me, Former { identity, replica }),
+        Formation::reclaiming(me, FormerPlace { identity, replica }),
     ))
 }
 
 /// Where the name of this node has led last; see [`locate`].
-pub(crate) fn last(past: &Past) -> Option<IpAddr> {
-    let (Past::Blank(member) | Past::Member(_, member)) = past;
+pub(crate) fn last(past: &DirState) -> Option<IpAddr> {
+    let (DirState::Blank(member) | DirState::Member(_, member)) = past;
     Some(member.me()?.address?.ip())
 }
 
 /// Finds where the names of all members lead. One that leads nowhere at the moment keeps the address that it had.
 async fn locate(member: &mut Member) {
     let looks = member.all().map(|peer| {
-        let name = peer.name.parse::<Name>();
+        let name = peer.name.parse::<PeerName>();
         // All at once: each waits for a name server that may be silent.
         tokio::spawn(async move {
             let name = name?;
@@ -160,25 +160,25 @@ async fn locate(member: &mut Member) {
     });
     let looks: Vec<_> = looks.collect();
     for (peer, look) in member.all_mut().zip(looks) {
-        if let Ok(Ok(found)) = look.await {
-            peer.address = Some(found);
+        if let Ok(Ok(form)) = look.await {
+            peer.address = Some(form);
         }
     }
 }
 
 /// What the cores need to reach other nodes. `listen` is where each does. `member` learns where its names lead.
-pub(crate) async fn ways(
+pub(crate) async fn transport_plan(
     settings: &Settings,
     identity: Identity,
     member: &mut Member,
-    own: &Own,
+    own: &PeerAddress,
     listen: Vec<SocketAddr>,
-) -> Result<Ways, String> {
+) -> Result<TransportPlan, String> {
     let before = member.clone();
     locate(member).await;
     // Where names lead is looked up at each start: a disk without room can do without the note.
     if *member != before
-        && let Err(why) = member.write_down(&settings.data).await
+        && let Err(why) = member.persist(&settings.data).await
     {
         tracing::warn!("{why}");
     }
@@ -201,7 +201,7 @@ pub(crate) async fn ways(
         ..introduce(own, member, &join, cores)
     });
     let [a, b, c, ..] = entropy().to_le_bytes();
-    Ok(Ways {
+    Ok(TransportPlan {
         listen,
         incarnation: member.incarnation,
         process: [a, b, c],
@@ -209,7 +209,7 @@ pub(crate) async fn ways(
         secret: settings.secret(),
         known,
         directories,
-        look_up: LookUp::start()?,
+        resolver: Resolver::start()?,
     })
 }
 
@@ -240,7 +240,7 @@ mod tests {
         made
     }
 
-    fn check(past: &Past, join: &str, expected: Result<&str, &str>) {
+    fn check(past: &DirState, join: &str, expected: Result<&str, &str>) {
         let mut settings = Settings::default();
         if !join.is_empty() {
             settings.set("join", join).unwrap();
@@ -248,23 +248,23 @@ mod tests {
         match (names(&settings, past), expected) {
             (Ok(names), Ok(expected)) => assert_eq!(list(&names), expected),
             (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
-            (found, expected) => panic!("{found:?}, not {expected:?}"),
+            (form, expected) => panic!("{form:?}, not {expected:?}"),
         }
     }
 
     #[test]
     fn a_blank_node_does_what_join_says() {
-        let blank = Past::Blank(Member::new());
+        let blank = DirState::Blank(Member::new());
         check(&blank, "", Ok(""));
         check(&blank, "b:1,a:1", Ok("a:1,b:1"));
-        // It was killed before it had founded what it had agreed to.
-        let agreed = Past::Blank(founder(&["a:1", "b:1"]));
+        // It was killed before it had formed what it had agreed to.
+        let agreed = DirState::Blank(founder(&["a:1", "b:1"]));
         check(&agreed, "", Ok("a:1"));
         check(&agreed, "B:1,a:1", Ok("a:1"));
-        check(&agreed, "a:1,c:1", Err("empty it to start anew"));
+        check(&agreed, "a:1,c:1", Err("empty it to start over"));
         let mut back = founder(&["a:1", "b:1"]);
         back.replaces = true;
-        check(&Past::Blank(back), "b:1", Ok("a:1"));
+        check(&DirState::Blank(back), "b:1", Ok("a:1"));
     }
 
     #[test]
@@ -273,12 +273,12 @@ mod tests {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let member = Past::Member(identity, founder(&["a:1", "b:1", "c:1"]));
+        let member = DirState::Member(identity, founder(&["a:1", "b:1", "c:1"]));
         check(&member, "", Ok("a:1"));
         check(&member, "c:1,b:1,a:1", Ok("a:1"));
         // Members have come and gone since.
         check(&member, "d:1,e:1", Ok("a:1"));
-        let alone = Past::Member(identity, Member::new().alone(NodeId(1)));
+        let alone = DirState::Member(identity, Member::new().alone(NodeId(1)));
         check(&alone, "", Ok(""));
         check(&alone, "a:1,b:1", Ok(""));
     }
@@ -299,12 +299,12 @@ mod tests {
         let lost = member.voters[1].incarnation;
         member.voters[1].incarnation = successor(lost, 1);
         let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-        let own = Own {
+        let own = PeerAddress {
             name: "127.0.0.1:1".parse().unwrap(),
             listen,
         };
-        let ways = ways(&settings, identity, &mut member, &own, vec![listen]);
-        let directories = ways.await.unwrap().directories;
+        let transport_plan = transport_plan(&settings, identity, &mut member, &own, vec![listen]);
+        let directories = transport_plan.await.unwrap().directories;
         assert!(!directories.replace(NodeId(2), lost));
         assert!(directories.replace(NodeId(2), member.voters[1].incarnation));
     }

@@ -7,13 +7,13 @@ use corelog_peers::Founded;
 pub(crate) enum Decision {
     /// Ask again. The words say what is missing.
     Wait(String),
-    /// Write down that this is the cluster to found, then call [`crate::found::Founding::agree`].
+    /// Write down that this is the cluster to form, then call [`crate::membership::formation::Formation::agree`].
     Agree(Founded),
     /// This node is a member of this cluster from now on.
-    Found(Founded),
+    Enter(Founded),
     /// This node was a member, and has lost the data directory `lost`. Draw an incarnation that succeeds
-    /// that one, then call [`crate::found::Founding::come_back`].
-    ComeBack { cluster: [u8; 16], lost: u64 },
+    /// that one, then call [`crate::membership::formation::Formation::rejoin`].
+    Rejoin { cluster: [u8; 16], lost: u64 },
     /// Call this member of a cluster until it lets this node in. The words say what is missing.
     Call { member: String, why: String },
     /// Another start with the same settings and data would end here too.

@@ -7,63 +7,63 @@ use std::time::Duration;
 use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced, Refusal};
 
-use crate::Settings;
-use crate::belong::last;
-use crate::decision::waits_for;
-use crate::founding::{Unanswered, ask};
-use crate::identity::{Identity, Past};
-use crate::member::Member;
-use crate::name::Name;
-use crate::own::{self, Found, Own};
+use crate::config::Settings;
+use crate::config::peer_name::PeerName;
+use crate::data_dir::identity::{DirState, Identity};
+use crate::data_dir::member::Member;
+use crate::host::peer_address::{self, Match, PeerAddress};
+use crate::membership::bootstrap::last;
+use crate::membership::decision::waits_for;
+use crate::membership::query::{Unanswered, ask};
 
 /// Between two rounds of questions, while no node of `--join` answers from a cluster.
 const SEEK_EVERY: Duration = Duration::from_millis(500);
 
-/// Whether only other nodes may be able to say who this one is. Then [`place`] waits for them.
-pub(crate) fn seeks(past: &Past, names: &[Name]) -> bool {
-    matches!(past, Past::Blank(member) if member.voters.is_empty()) && !names.is_empty()
+/// Whether only other nodes may be able to say who this one is. Then [`locate`] waits for them.
+pub(crate) fn seeks(past: &DirState, names: &[PeerName]) -> bool {
+    matches!(past, DirState::Blank(member) if member.voters.is_empty()) && !names.is_empty()
 }
 
-/// As [`own::place`]. If `--join` names other members only, it names all of them and this node from now on. That
+/// As [`peer_address::locate`]. If `--join` names other members only, it names all of them and this node from now on. That
 /// takes until one of them answers; `say` is told again and again for whom this node waits.
 ///
 /// # Errors
 /// What to add to the command line, or why this node can't belong to the cluster.
-pub(crate) async fn place(
+pub(crate) async fn locate(
     settings: &mut Settings,
-    past: &Past,
-    names: &[Name],
+    past: &DirState,
+    names: &[PeerName],
     mut say: impl FnMut(String),
-) -> Result<Option<Own>, String> {
+) -> Result<Option<PeerAddress>, String> {
     match past {
-        Past::Blank(_) if seeks(past, names) => loop {
+        DirState::Blank(_) if seeks(past, names) => loop {
             match seek(settings, names).await? {
-                Found::Here(own) => return Ok(Some(own)),
-                Found::Elsewhere(waits) => say(waits),
+                Match::Here(own) => return Ok(Some(own)),
+                Match::Elsewhere(waits) => say(waits),
             }
             tokio::time::sleep(SEEK_EVERY).await;
         },
-        Past::Member(identity, member) => {
+        DirState::Member(identity, member) => {
             check_cluster(settings, *identity, member).await?;
             let join = settings.join.clone();
             // It was a cluster of one so far, and others are to join it.
             if member.name.is_none()
                 && !join.is_empty()
-                && let Found::Here(own) = own::among(settings, &join).await?
+                && let Match::Here(own) = peer_address::find_among(settings, &join).await?
             {
                 return Ok(Some(own));
             }
-            own::place(settings, names, last(past)).await
+            peer_address::locate(settings, names, last(past)).await
         }
-        Past::Blank(_) => own::place(settings, names, last(past)).await,
+        DirState::Blank(_) => peer_address::locate(settings, names, last(past)).await,
     }
 }
 
 /// One round of questions. Each round looks the names up anew, because this node's own one may resolve late.
-async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> {
-    let why = match own::among(settings, names).await? {
-        Found::Here(own) => return Ok(Found::Here(own)),
-        Found::Elsewhere(why) => why,
+async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, String> {
+    let why = match peer_address::find_among(settings, names).await? {
+        Match::Here(own) => return Ok(Match::Here(own)),
+        Match::Elsewhere(why) => why,
     };
     let (mut silent, mut is_wrong) = (Vec::new(), true);
     for name in &each_address(names).await {
@@ -82,17 +82,17 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
             }
         };
         let mut members = names_of(&members, name);
-        let own = match own::among(settings, &members).await? {
-            Found::Here(own) => own,
-            Found::Elsewhere(_) => own::beside(settings, name).await?,
+        let own = match peer_address::find_among(settings, &members).await? {
+            Match::Here(own) => own,
+            Match::Elsewhere(_) => peer_address::facing(settings, name).await?,
         };
         if !members.contains(&own.name) {
             members.push(own.name.clone());
         }
         settings.join = members;
-        return Ok(Found::Here(own));
+        return Ok(Match::Here(own));
     }
-    // No waiting mends that.
+    // Waiting would not help.
     if let Some((name, why)) = silent.first().filter(|_| is_wrong) {
         return Err(format!(
             "this node can't join {name}: {why}. Name a member's port for peers in --join, and give all nodes the \
@@ -101,18 +101,18 @@ async fn seek(settings: &mut Settings, names: &[Name]) -> Result<Found, String> 
     }
     let silent = silent.iter().map(|(name, why)| (name, &**why));
     let waits = waits_for(silent).expect("there are names, and none has led to a cluster");
-    Ok(Found::Elsewhere(format!(
-        "{waits}: it joins once a member answers. If it is to be a founder instead: {why}"
+    Ok(Match::Elsewhere(format!(
+        "{waits}: it joins once a member answers. If it is to form a new cluster instead: {why}"
     )))
 }
 
 /// A name with several addresses may stand for several nodes: then each address is asked.
-async fn each_address(names: &[Name]) -> Vec<Name> {
+async fn each_address(names: &[PeerName]) -> Vec<PeerName> {
     let mut all = Vec::new();
     for name in names {
-        let mut addresses = own::resolve(name).await.unwrap_or_default();
+        let mut addresses = peer_address::resolve(name).await.unwrap_or_default();
         addresses.retain(|address| !address.is_loopback());
-        let at = |address| Name::of(SocketAddr::new(address, name.port));
+        let at = |address| PeerName::of(SocketAddr::new(address, name.port));
         match addresses.len() {
             0 | 1 => all.push(name.clone()),
             _ => all.extend(addresses.into_iter().map(at)),
@@ -122,11 +122,11 @@ async fn each_address(names: &[Name]) -> Vec<Name> {
 }
 
 /// The members' names, as the node called `asked` tells them.
-fn names_of(members: &[Introduced], asked: &Name) -> Vec<Name> {
+fn names_of(members: &[Introduced], asked: &PeerName) -> Vec<PeerName> {
     let names = members.iter().filter_map(|member| member.name.parse().ok());
-    let mut names: Vec<Name> = names.collect();
+    let mut names: Vec<PeerName> = names.collect();
     // It was alone so far, and is still starting: it doesn't know its own name yet. Without any name, this node
-    // would found a cluster of its own.
+    // would form a cluster of its own.
     if names.is_empty() {
         names.push(asked.clone());
     }
@@ -146,7 +146,7 @@ async fn check_cluster(
         .all()
         .filter(|peer| peer.incarnation != member.incarnation);
     let others: Vec<&str> = others.map(|peer| &*peer.name).collect();
-    let names = settings.join.iter().map(Name::to_string);
+    let names = settings.join.iter().map(PeerName::to_string);
     // Whoever names another member means this cluster. Where a name was a member's earlier, anybody may be now.
     if names.clone().any(|name| others.contains(&&*name)) {
         return Ok(());
@@ -188,8 +188,8 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
     use tokio::sync::watch;
 
-    use crate::answers::answer_all;
-    use crate::founding::introduce;
+    use crate::membership::formation_driver::introduce;
+    use crate::membership::responder::answer_all;
 
     #[tokio::test]
     async fn a_blank_node_waits_until_a_member_answers() {
@@ -197,7 +197,7 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let listen = socket.local_addr().unwrap();
-        let names = [Name::of(listen)];
+        let names = [PeerName::of(listen)];
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let (say, mut said) = watch::channel(String::new());
@@ -213,7 +213,7 @@ mod tests {
             let mut member = Member::new();
             member.name = Some(name.to_string());
             let (tell, about) =
-                watch::channel(introduce(&Own { name, listen }, &member, &names, 1));
+                watch::channel(introduce(&PeerAddress { name, listen }, &member, &names, 1));
             tokio::spawn(answer_all(
                 socket.listen(8).unwrap(),
                 Secret::default(),
@@ -225,10 +225,10 @@ mod tests {
             tell.send_modify(|about| about.founded = Some(founded));
             std::future::pending::<()>().await;
         };
-        let past = Past::Blank(Member::new());
+        let past = DirState::Blank(Member::new());
         let say = |why| drop(say.send_replace(why));
         let own = tokio::select! {
-            own = place(&mut settings, &past, &names, say) => own.unwrap().unwrap(),
+            own = locate(&mut settings, &past, &names, say) => own.unwrap().unwrap(),
             () = member => unreachable!("it is pending"),
         };
         assert_eq!(settings.join, [names[0].clone(), own.name]);
@@ -238,8 +238,8 @@ mod tests {
     async fn a_blank_node_with_another_secret_does_not_wait() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listen = listener.local_addr().unwrap();
-        let (names, name) = ([Name::of(listen)], Name::of(listen));
-        let about = introduce(&Own { name, listen }, &Member::new(), &names, 1);
+        let (names, name) = ([PeerName::of(listen)], PeerName::of(listen));
+        let about = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
         let (_tell, about) = watch::channel(about);
         tokio::spawn(answer_all(
             listener,
@@ -249,15 +249,15 @@ mod tests {
         ));
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
-        let (past, say) = (Past::Blank(Member::new()), |why| panic!("{why}"));
-        let placed = place(&mut settings, &past, &names, say).await;
+        let (past, say) = (DirState::Blank(Member::new()), |why| panic!("{why}"));
+        let placed = locate(&mut settings, &past, &names, say).await;
         let why = placed.map(drop).unwrap_err();
         assert!(why.contains("different values of cluster.secret"), "{why}");
     }
 
     #[test]
     fn a_lone_node_that_starts_is_asked_by_the_name_that_it_was_found_under() {
-        let asked: Name = "a:1".parse().unwrap();
+        let asked: PeerName = "a:1".parse().unwrap();
         let mut alone = Member::new().alone(NodeId(1));
         let members = |member: &Member| names_of(&member.founded([7; 16]).members, &asked);
         assert_eq!(members(&alone), std::slice::from_ref(&asked));

@@ -1,16 +1,16 @@
-//! Decides whether and which cluster this node founds with others. Pure: answers of other nodes go in,
-//! and what to do next comes out. [`crate::founding`] asks, answers and writes.
+//! Decides whether and which cluster this node forms with others. Pure: answers of other nodes go in,
+//! and what to do next comes out. [`crate::membership::formation_driver`] asks, answers and writes.
 //!
 //! There is no leader. All nodes that `join` lists compute the same cluster out of their incarnations,
 //! in two steps:
 //!
-//! 1. Once a node has seen all others, it *agrees*: it writes down which cluster it founds, and tells the
+//! 1. Once a node has seen all others, it *agrees*: it writes down which cluster it forms, and tells the
 //!    others. It never agrees to another one.
-//! 2. Once it has heard from all others that they have agreed to the same cluster, it founds it. A node that
-//!    finds itself in a founded cluster joins that one.
+//! 2. Once it has heard from all others that they have agreed to the same cluster, it forms it. A node that
+//!    finds itself in a formed cluster joins that one.
 //!
 //! So two clusters would need a node that has agreed to both. Answers may be lost, late or repeated,
-//! nodes may be killed at any moment, and somebody may empty a directory in between: at worst nobody founds.
+//! nodes may be killed at any moment, and somebody may empty a directory in between: at worst nobody forms.
 //!
 //! A node that names only itself has nobody to ask. It may be a member of a cluster that has lost its data directory.
 //! So it listens first: the other members dial its address, and call it once it answers.
@@ -21,9 +21,9 @@ use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced, Introduction};
 use sha2::{Digest, Sha256};
 
-use crate::decision::{Decision, waits_for};
-use crate::reclaim::Former;
-use crate::rejoin::{Answers, cluster, come_back, named};
+use crate::membership::decision::{Decision, waits_for};
+use crate::membership::reclamation::FormerPlace;
+use crate::membership::replacement::{Answers, cluster, named, rejoin};
 
 /// From this version on, a member answers those that call it.
 const LETS_NODES_IN: u16 = 3;
@@ -32,21 +32,21 @@ const CALLERS_MAX: usize = 5;
 
 /// A node that looks for its cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Founding {
+pub(crate) struct Formation {
     me: Introduction,
     agreed: Option<Founded>,
     /// Who has agreed to the same. Nobody ever takes that back.
     others: BTreeSet<String>,
     heard: Answers,
     /// It was a member, and has lost its data directory.
-    comes_back: bool,
+    is_rejoining: bool,
     /// Members that have called this node, which names only itself.
     callers: BTreeSet<String>,
     /// Its directory has data, and may take this place and no other: see [`crate::reclaim()`].
-    former: Option<Former>,
+    former: Option<FormerPlace>,
 }
 
-impl Founding {
+impl Formation {
     /// `me.join` has at least `me.name`. `agreed` is what an earlier start has written down.
     pub(crate) fn new(mut me: Introduction, agreed: Option<Founded>) -> Self {
         me.join.sort();
@@ -57,14 +57,14 @@ impl Founding {
             agreed,
             others: BTreeSet::new(),
             heard: Answers::new(),
-            comes_back: false,
+            is_rejoining: false,
             callers: BTreeSet::new(),
             former: None,
         }
     }
 
     /// For a directory that reclaims its place. `me.join` has the members that it knows.
-    pub(crate) fn reclaiming(me: Introduction, former: Former) -> Self {
+    pub(crate) fn reclaiming(me: Introduction, former: FormerPlace) -> Self {
         Self {
             former: Some(former),
             ..Self::new(me, None)
@@ -108,20 +108,20 @@ impl Founding {
     pub(crate) fn agree(&mut self, founded: Founded) {
         self.me.agreed = Some(founded.cluster);
         self.agreed = Some(founded);
-        self.comes_back = false;
+        self.is_rejoining = false;
         self.count();
     }
 
     /// This node takes its place in a cluster again, with this incarnation.
-    pub(crate) fn come_back(&mut self, cluster: [u8; 16], incarnation: u64) {
+    pub(crate) fn rejoin(&mut self, cluster: [u8; 16], incarnation: u64) {
         self.me.agreed = Some(cluster);
         self.me.incarnation = incarnation;
-        self.comes_back = true;
+        self.is_rejoining = true;
     }
 
     /// Whether it was a member that has lost its data directory.
-    pub(crate) fn comes_back(&self) -> bool {
-        self.comes_back
+    pub(crate) fn is_rejoining(&self) -> bool {
+        self.is_rejoining
     }
 
     fn count(&mut self) {
@@ -139,7 +139,7 @@ impl Founding {
         }
     }
 
-    /// As [`Founding::decide`]. `listens` is why a node that names only itself forms no cluster yet.
+    /// As [`Formation::decide`]. `listens` is why a node that names only itself forms no cluster yet.
     pub(crate) fn decide_unless(&self, listens: Option<String>) -> Decision {
         match (self.decide(), listens) {
             (Decision::Agree(_), Some(why)) if self.is_alone() => Decision::Wait(why),
@@ -156,7 +156,7 @@ impl Founding {
         if let Some(agreed) = &self.agreed {
             let mut others = agreed.members.iter().map(|member| &member.name);
             if others.all(|name| *name == self.me.name || self.others.contains(name)) {
-                return Decision::Found(agreed.clone());
+                return Decision::Enter(agreed.clone());
             }
         }
         let names = self.names();
@@ -200,18 +200,18 @@ impl Founding {
         let mine = same.max_by_key(|member| member.is_new);
         // One that comes back waits until all others have written that down, unless it was removed meanwhile and
         // let in as a new node.
-        if let Some(mine) = mine.filter(|mine| !self.comes_back || mine.is_new) {
+        if let Some(mine) = mine.filter(|mine| !self.is_rejoining || mine.is_new) {
             let mut founded = founded.clone();
             let is_me = |member: &Introduced| member.incarnation == mine.incarnation;
             founded
                 .members
                 .retain(|member| member == mine || !is_me(member));
-            return Decision::Found(founded);
+            return Decision::Enter(founded);
         }
         match named(founded, &self.me.name) {
-            Some(mine) if !mine.is_new => match come_back(&self.me, mine, founded, &self.heard) {
+            Some(mine) if !mine.is_new => match rejoin(&self.me, mine, founded, &self.heard) {
                 decision if self.former.is_some() => decision,
-                Decision::Wait(why) if !self.comes_back => self.enter_instead(name, why),
+                Decision::Wait(why) if !self.is_rejoining => self.enter_instead(name, why),
                 // It might be let in twice if it asked.
                 Decision::Wait(why) => Decision::Wait(format!(
                     "{why}. If somebody has given up its place with `corelog cluster remove`, start this node again"
@@ -247,8 +247,8 @@ impl Founding {
         if self.agreed.is_some() {
             // The others may count on its word.
             return Decision::Refuse(format!(
-                "this node had begun to found another cluster than {cluster}, to which {name} belongs. \
-                 Nothing is stored in its data directory yet: empty it to start anew"
+                "this node had begun to form another cluster than {cluster}, to which {name} belongs. \
+                 Nothing is stored in its data directory yet: empty it to start over"
             ));
         }
         let member = self.heard.get(name).and_then(|answer| answer.as_ref().ok());
@@ -314,7 +314,7 @@ impl Founding {
     /// Somebody has changed a node between the two steps.
     fn stuck(&self) -> String {
         format!(
-            "the nodes {} had begun to found a cluster when one of them got another data directory or \
+            "the nodes {} had begun to form a cluster when one of them got another data directory or \
              --node-id. Nothing is stored in them yet: stop all, empty their data directories, and start \
              them again",
             self.me.join.join(",")
@@ -382,5 +382,5 @@ pub(crate) fn id_of(members: &[Introduced]) -> [u8; 16] {
 }
 
 #[cfg(test)]
-#[path = "found_test.rs"]
+#[path = "formation_test.rs"]
 mod tests;

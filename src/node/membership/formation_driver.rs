@@ -1,50 +1,46 @@
-//! Nodes that name each other in `--join` look for each other and found their cluster, on the
-//! housekeeping thread and before any core runs. [`crate::found`] decides; here it is asked, answered
+//! Nodes that name each other in `--join` look for each other and form their cluster, on the
+//! housekeeping thread and before any core runs. [`crate::membership::formation`] decides; here it is asked, answered
 //! and written. A start of a member looks for the others in the same way, to tell whom it waits for.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use corelog_base::{Random, entropy, successor};
+use corelog_base::{entropy, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
-use corelog_peers::{HEAD_BYTES, Introduction, Question, Refusal, Secret};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use corelog_peers::{Introduction, Secret};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::answers::{Knocker, Listening, answer_all};
-use crate::decision::{Decision, waits_for};
-use crate::disk::on_disk;
-use crate::found::Founding;
-use crate::identity::{self, Identity};
-use crate::member::Member;
-use crate::name::Name;
-use crate::own::{Own, resolve};
-use crate::recover::{SAVE, went_on};
+use crate::config::peer_name::PeerName;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::{self, Identity};
+use crate::data_dir::member::Member;
+use crate::host::peer_address::PeerAddress;
+use crate::membership::decision::{Decision, waits_for};
+use crate::membership::formation::Formation;
+use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
+use crate::membership::responder::{Contact, QuietPeriod, answer_all};
+use crate::membership::secession::{SAVE, seceded_to};
 
-/// How long after an answer the same node is asked again.
-pub(crate) const ASK_EVERY: Duration = Duration::from_millis(200);
-/// A node that takes longer for its answer is silent.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Connections that wait for an answer at a time.
-pub(crate) const ASKERS_MAX: usize = 64;
 /// How often the log repeats what the start waits for.
 const SAY_EVERY: Duration = Duration::from_secs(5);
 /// What is over sooner is not worth a line.
 const SAY_AFTER: Duration = Duration::from_millis(500);
 
-/// What this node tells others about itself before and after the founding.
-pub(crate) fn introduce(own: &Own, member: &Member, join: &[Name], cores: u16) -> Introduction {
+/// What this node tells others about itself before and after the cluster is formed.
+pub(crate) fn introduce(
+    own: &PeerAddress,
+    member: &Member,
+    join: &[PeerName],
+    cores: u16,
+) -> Introduction {
     Introduction {
         incarnation: member.incarnation,
         name: own.name.to_string(),
-        join: join.iter().map(Name::to_string).collect(),
+        join: join.iter().map(PeerName::to_string).collect(),
         node_id: None,
         cores,
         versions: LEVELS,
@@ -55,107 +51,111 @@ pub(crate) fn introduce(own: &Own, member: &Member, join: &[Name], cores: u16) -
     }
 }
 
-/// Founds a cluster with all nodes that `founding` names, and returns once this node belongs to it. What is
+/// Forms a cluster with all nodes that `formation` names, and returns once this node belongs to it. What is
 /// on the disk then decides about all later starts.
 ///
 /// # Errors
 /// Why this node cannot belong to that cluster, or what could not be written.
-pub(crate) async fn found(
+pub(crate) async fn form(
     dir: &Path,
     mut member: Member,
-    own: &Own,
-    mut founding: Founding,
+    own: &PeerAddress,
+    mut formation: Formation,
     secret: &Secret,
     board: &Board,
 ) -> Result<(Identity, Member), String> {
-    member.name = Some(founding.about().name.clone());
+    member.name = Some(formation.about().name.clone());
     let listener = corelog_front::listen(own.listen);
     let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
-    let (about, told) = watch::channel(founding.about().clone());
+    let (about, told) = watch::channel(formation.about().clone());
     let mut tasks = JoinSet::new();
     let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
     // A member that is not heard knocks again.
-    let knocked = move |knocker| drop(knock.try_send(knocker));
+    let knocked = move |contact| drop(knock.try_send(contact));
     tasks.spawn(answer_all(listener, secret.clone(), told, knocked));
-    let mut listening = Listening::new(Instant::now());
+    let mut listening = QuietPeriod::new(Instant::now());
     let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
     let (call, called) = watch::channel(None);
     let mut asked = BTreeSet::new();
     let mut waiting = Waiting::new(board);
     loop {
-        hear_knocks(&mut knocks, &mut listening, &mut founding);
-        for name in founding.names() {
+        hear_contacts(&mut knocks, &mut listening, &mut formation);
+        for name in formation.names() {
             if asked.insert(name.clone()) {
                 let (secret, heard, called) = (secret.clone(), heard.clone(), called.clone());
                 tasks.spawn(ask_again(name, secret, heard, called));
             }
         }
-        match founding.decide_unless(listening.waits(Instant::now())) {
+        match formation.decide_unless(listening.waits(Instant::now())) {
             Decision::Wait(why) => waiting.say(why),
             Decision::Call { member, why } => {
                 call.send_replace(Some(Call {
                     member,
-                    me: founding.about().name.clone(),
+                    me: formation.about().name.clone(),
                 }));
                 waiting.say(why);
             }
             Decision::Agree(founded) => {
                 member = member.of(&founded);
-                member.write_down(dir).await?;
-                founding.agree(founded);
-                about.send_replace(founding.about().clone());
+                member.persist(dir).await?;
+                formation.agree(founded);
+                about.send_replace(formation.about().clone());
                 continue;
             }
-            Decision::ComeBack { cluster, lost } => {
+            Decision::Rejoin { cluster, lost } => {
                 // Nothing is written yet: after a kill, the next start succeeds this incarnation.
                 member.incarnation = successor(lost, entropy());
                 call.send_replace(None);
-                founding.come_back(cluster, member.incarnation);
-                about.send_replace(founding.about().clone());
+                formation.rejoin(cluster, member.incarnation);
+                about.send_replace(formation.about().clone());
                 continue;
             }
-            Decision::Found(founded) => {
+            Decision::Enter(founded) => {
                 let mut members = founded.members.iter();
                 let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
-                member.replaces |= founding.comes_back() && !is_new;
+                member.replaces |= formation.is_rejoining() && !is_new;
                 let (dir, member) = (dir.to_owned(), member.of(&founded));
-                return on_disk(move || settle(&dir, member, founded.cluster)).await;
+                return on_disk(move || store_membership(&dir, member, founded.cluster)).await;
             }
             Decision::Refuse(why) => return Err(why),
         }
         // Without an answer it is still time to say for whom this node waits.
         if let Ok(Some((name, answer))) = timeout(SAY_AFTER, answers.recv()).await {
-            founding.hear(&name, answer);
+            formation.hear(&name, answer);
         }
     }
 }
 
-fn hear_knocks(
-    knocks: &mut mpsc::Receiver<Knocker>,
-    listening: &mut Listening,
-    founding: &mut Founding,
+fn hear_contacts(
+    knocks: &mut mpsc::Receiver<Contact>,
+    listening: &mut QuietPeriod,
+    formation: &mut Formation,
 ) {
-    while let Ok(knocker) = knocks.try_recv() {
-        listening.hear(&knocker, Instant::now());
-        if let Knocker::Named(name) = knocker {
-            founding.called_by(name);
+    while let Ok(contact) = knocks.try_recv() {
+        listening.hear(&contact, Instant::now());
+        if let Contact::Named(name) = contact {
+            formation.called_by(name);
         }
     }
 }
 
 /// Writes down that this directory belongs to a cluster.
-fn settle(dir: &Path, member: Member, cluster: [u8; 16]) -> Result<(Identity, Member), String> {
+fn store_membership(
+    dir: &Path,
+    member: Member,
+    cluster: [u8; 16],
+) -> Result<(Identity, Member), String> {
     let mine = member.me().expect("it is a member itself").replica;
     let identity = Identity {
         node: mine.node,
         cluster: ClusterId(cluster),
     };
-    identity::found(dir, identity, &member)?;
+    identity::store(dir, identity, &member)?;
     let is_learner = member.learners.iter().any(|peer| peer.replica == mine);
     let what = match (member.replaces, is_learner) {
         (true, _) => "back in the cluster, without the state that this node had",
         (false, true) => "joined the cluster",
-        (false, false) => "founded",
+        (false, false) => "formed a new cluster",
     };
     tracing::info!(cluster = %identity.cluster, node = identity.node.0, "{what}");
     Ok((identity, member))
@@ -221,74 +221,6 @@ async fn ask_again(
     }
 }
 
-/// Why a node doesn't say who it is. It is shown in a few words.
-#[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Unanswered {
-    Refused(Refusal),
-    Silent(String),
-}
-
-impl fmt::Display for Unanswered {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(why) => why.fmt(f),
-            Self::Silent(why) => why.fmt(f),
-        }
-    }
-}
-
-pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, Unanswered> {
-    put(name, secret, |question| question.encode().to_vec()).await
-}
-
-/// Tells the node at `name` that it can ask this node, under the name `me`.
-pub(crate) async fn call(
-    name: &str,
-    secret: &Secret,
-    me: &str,
-) -> Result<Introduction, Unanswered> {
-    put(name, secret, |question| question.call(me)).await
-}
-
-/// Asks with the bytes that the question is written in.
-async fn put(
-    name: &str,
-    secret: &Secret,
-    write: impl FnOnce(&Question) -> Vec<u8>,
-) -> Result<Introduction, Unanswered> {
-    let name: Name = name.parse().map_err(Unanswered::Silent)?;
-    let address = resolve(&name).await.map_err(Unanswered::Silent)?[0];
-    let mut nonce = [0; 16];
-    Random::new(entropy()).fill(&mut nonce);
-    let question = Question::new(nonce, secret.clone());
-    let asked = put_at(
-        SocketAddr::new(address, name.port),
-        &question,
-        write(&question),
-    );
-    let answered = timeout(ANSWER_MAX, asked).await;
-    answered.unwrap_or_else(|_| Err(Unanswered::Silent("no answer".into())))
-}
-
-async fn put_at(
-    address: SocketAddr,
-    question: &Question,
-    written: Vec<u8>,
-) -> Result<Introduction, Unanswered> {
-    let told = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::ConnectionRefused => Unanswered::Silent("not started".to_owned()),
-        _ => Unanswered::Silent(error.to_string()),
-    };
-    let mut stream = TcpStream::connect(address).await.map_err(told)?;
-    stream.write_all(&written).await.map_err(told)?;
-    let mut head = [0; HEAD_BYTES];
-    stream.read_exact(&mut head).await.map_err(told)?;
-    let length = question.length(&head).map_err(Unanswered::Refused)?;
-    let mut json = vec![0; length];
-    stream.read_exact(&mut json).await.map_err(told)?;
-    question.read(&head, &json).map_err(Unanswered::Refused)
-}
-
 /// A member starts, and cannot be ready before a majority of the metadata's voters is there. `waits` is told who is
 /// missing. Runs until it is dropped, unless this data has nothing to do with the nodes that run.
 pub(crate) async fn look_for_others(
@@ -336,7 +268,7 @@ fn words(identity: Identity, member: &Member, others: &[Heard]) -> String {
         let why = match answer {
             Err(why) => why.clone(),
             Ok(says) => {
-                let cluster = went_on(identity, member, says)?;
+                let cluster = seceded_to(identity, member, says)?;
                 format!("went on without this node as cluster {cluster}: {SAVE}")
             }
         };
@@ -360,7 +292,7 @@ fn stranger(identity: Identity, member: &Member, others: &[Heard]) -> Option<Str
         return None;
     }
     let says = |(name, answer): &Heard| {
-        let cluster = went_on(identity, member, answer.as_ref().ok()?)?;
+        let cluster = seceded_to(identity, member, answer.as_ref().ok()?)?;
         Some(format!(
             "{name} went on without this node as cluster {cluster}: {SAVE}"
         ))

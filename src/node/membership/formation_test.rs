@@ -15,7 +15,7 @@ struct Node {
     node_id: Option<i32>,
     disk: Disk,
     /// None while it is down, or once it belongs to a cluster.
-    running: Option<Founding>,
+    running: Option<Formation>,
     refused: Option<String>,
 }
 
@@ -39,7 +39,7 @@ impl Node {
         if self.disk.founded.is_none() {
             let mut me = about(&self.name, join, self.disk.incarnation);
             me.node_id = self.node_id;
-            self.running = Some(Founding::new(me, self.disk.agreed.clone()));
+            self.running = Some(Formation::new(me, self.disk.agreed.clone()));
         }
     }
 
@@ -64,11 +64,11 @@ impl Node {
                 self.disk.agreed = Some(founded.clone());
                 running.agree(founded);
             }
-            Decision::Found(founded) => {
+            Decision::Enter(founded) => {
                 self.disk.founded = Some(founded);
                 self.running = None;
             }
-            Decision::ComeBack { .. } | Decision::Call { .. } => {
+            Decision::Rejoin { .. } | Decision::Call { .. } => {
                 unreachable!("these nodes let nobody else in")
             }
             Decision::Refuse(why) => {
@@ -240,11 +240,11 @@ const JOIN: &[&str] = &["a:1", "b:1", "c:1"];
 
 /// What `a:1` does once it has heard these.
 fn decide(answers: &[Introduction]) -> Decision {
-    let mut founding = Founding::new(about("a:1", JOIN, 1), None);
+    let mut formation = Formation::new(about("a:1", JOIN, 1), None);
     for (name, answer) in JOIN[1..].iter().zip(answers) {
-        founding.hear(name, Ok(answer.clone()));
+        formation.hear(name, Ok(answer.clone()));
     }
-    founding.decide()
+    formation.decide()
 }
 
 #[track_caller]
@@ -266,19 +266,19 @@ fn nobody_founds_before_all_are_there_and_agree() {
     };
     let ids: Vec<(i32, &str)> = founded.members.iter().map(|m| (m.node, &*m.name)).collect();
     assert_eq!(ids, [(1, "a:1"), (2, "b:1"), (3, "c:1")]);
-    let mut founding = Founding::new(about("a:1", JOIN, 1), None);
-    founding.hear("b:1", Ok(b.clone()));
-    founding.hear("c:1", Ok(c.clone()));
-    founding.agree(founded.clone());
-    assert!(matches!(founding.decide(), Decision::Wait(_)));
+    let mut formation = Formation::new(about("a:1", JOIN, 1), None);
+    formation.hear("b:1", Ok(b.clone()));
+    formation.hear("c:1", Ok(c.clone()));
+    formation.agree(founded.clone());
+    assert!(matches!(formation.decide(), Decision::Wait(_)));
     for mut other in [b, c] {
         other.agreed = Some(founded.cluster);
-        founding.hear(&other.name.clone(), Ok(other));
+        formation.hear(&other.name.clone(), Ok(other));
     }
-    assert_eq!(founding.decide(), Decision::Found(founded.clone()));
+    assert_eq!(formation.decide(), Decision::Enter(founded.clone()));
     // What others have agreed to stays true while they are down.
-    founding.hear("b:1", Err("silent".into()));
-    assert_eq!(founding.decide(), Decision::Found(founded));
+    formation.hear("b:1", Err("silent".into()));
+    assert_eq!(formation.decide(), Decision::Enter(founded));
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn a_node_joins_a_cluster_that_is_there() {
     waits(&[older], &["b:1 runs a version", "lets no nodes into"]);
     // It was let in.
     let decision = decide(&[member(&[("a:1", 1), ("b:1", 2)])]);
-    assert!(matches!(decision, Decision::Found(_)), "{decision:?}");
+    assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
     // Its data directory was emptied before it had taken part: nobody counts on the old one.
     let mut anew = member(&[("a:1", 9), ("b:1", 2)]);
     for known in &mut anew.founded.as_mut().unwrap().members {
@@ -358,21 +358,21 @@ fn a_node_joins_a_cluster_that_is_there() {
     }
     calls(&anew);
     // It was coming back when it was removed, and then it was let in.
-    let mut founding = Founding::new(about("a:1", JOIN, 1), None);
-    founding.come_back([5; 16], 9);
-    founding.hear("b:1", Ok(anew));
-    let decision = founding.decide();
-    assert!(matches!(decision, Decision::Found(_)), "{decision:?}");
+    let mut formation = Formation::new(about("a:1", JOIN, 1), None);
+    formation.rejoin([5; 16], 9);
+    formation.hear("b:1", Ok(anew));
+    let decision = formation.decide();
+    assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
     // It has given its word to others.
     let agreed = b.founded.clone().map(|founded| Founded {
         cluster: [6; 16],
         ..founded
     });
-    let mut founding = Founding::new(about("a:1", JOIN, 1), agreed);
-    founding.hear("b:1", Ok(b));
-    let decision = founding.decide();
+    let mut formation = Formation::new(about("a:1", JOIN, 1), agreed);
+    formation.hear("b:1", Ok(b));
+    let decision = formation.decide();
     assert!(
-        matches!(&decision, Decision::Refuse(why) if why.contains("empty it to start anew")),
+        matches!(&decision, Decision::Refuse(why) if why.contains("empty it to start over")),
         "{decision:?}"
     );
 }
@@ -411,7 +411,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
         ..members[0].clone()
     });
     let decision = decide(std::slice::from_ref(&b));
-    assert!(matches!(decision, Decision::Found(_)), "{decision:?}");
+    assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
     // It loses that directory, too. Somebody may still count on the first one, until that has left.
     let members = &mut b.founded.as_mut().unwrap().members;
     members[3].is_new = false;
@@ -426,7 +426,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     }
     let decision = decide(&all);
     assert!(
-        matches!(decision, Decision::ComeBack { lost: 8, .. }),
+        matches!(decision, Decision::Rejoin { lost: 8, .. }),
         "{decision:?}"
     );
 }
@@ -436,11 +436,11 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
 fn a_node_that_is_coming_back_says_how_it_becomes_a_new_one() {
     let mut b = member(&[("a:1", 7), ("b:1", 2), ("c:1", 3)]);
     b.hears = Some(vec![2]);
-    let mut founding = Founding::new(about("a:1", JOIN, 1), None);
-    founding.come_back([5; 16], successor(7, 1));
-    founding.hear("b:1", Ok(b));
-    founding.hear("c:1", Err("not started".into()));
-    let decision = founding.decide();
+    let mut formation = Formation::new(about("a:1", JOIN, 1), None);
+    formation.rejoin([5; 16], successor(7, 1));
+    formation.hear("b:1", Ok(b));
+    formation.hear("c:1", Err("not started".into()));
+    let decision = formation.decide();
     let Decision::Wait(why) = &decision else {
         panic!("{decision:?}");
     };

@@ -1,7 +1,6 @@
-//! The roll of the cluster's nodes, as the metadata has it. Core 0 tells it to the housekeeping thread, and asks
-//! the cluster for that thread to let nodes in.
+//! The housekeeping thread's link to the metadata. Core 0 publishes the list of members, and passes that thread's
+//! requests to admit nodes on to the controller.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Broker};
@@ -10,27 +9,16 @@ use corelog_peers::Introduced;
 use corelog_rt::Runtime;
 use tokio::sync::{oneshot, watch};
 
-use crate::cores::Plan;
+use crate::data_dir::member::MemberList;
 
 /// Between two looks at the metadata.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long the cluster may take to let a node in. It is asked again.
 const ADMIT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Nodes that wait for it.
-const ENTRANTS_MAX: usize = 16;
+const JOIN_REQUESTS_MAX: usize = 16;
 
-/// All nodes of the cluster.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Roll {
-    /// A founder that has not registered yet has neither a name nor an incarnation here.
-    pub(crate) members: Vec<Introduced>,
-    /// Every replica's id below was given out.
-    pub(crate) next_replica: u64,
-    /// Of the records in the metadata.
-    pub(crate) level: u16,
-}
-
-impl Roll {
+impl MemberList {
     fn of(image: &Image) -> Self {
         let learners = image.learners();
         let member = |keeper: Keeper| Introduced {
@@ -50,56 +38,58 @@ impl Roll {
 }
 
 /// A node that may become a member.
-pub(crate) struct Entrant {
+pub(crate) struct JoinRequest {
     pub(crate) admission: Admission,
     /// Gets a sentence if the cluster does not let it in.
     pub(crate) answer: oneshot::Sender<Result<(), String>>,
 }
 
 /// Core 0's end.
-pub(crate) struct Clerk {
-    roll: watch::Sender<Roll>,
-    entrants: flume::Receiver<Entrant>,
+#[derive(Clone)]
+pub(crate) struct CoreEnd {
+    member_list: watch::Sender<MemberList>,
+    join_requests: flume::Receiver<JoinRequest>,
 }
 
 /// The end of the housekeeping thread.
-pub(crate) struct Desk {
+pub(crate) struct MetadataLink {
     /// Empty until this node has the metadata.
-    pub(crate) roll: watch::Receiver<Roll>,
-    pub(crate) entrants: flume::Sender<Entrant>,
+    pub(crate) member_list: watch::Receiver<MemberList>,
+    pub(crate) join_requests: flume::Sender<JoinRequest>,
 }
 
-pub(crate) fn open() -> (Clerk, Desk) {
-    let (told, roll) = watch::channel(Roll::default());
-    let (asked, entrants) = flume::bounded(ENTRANTS_MAX);
-    let clerk = Clerk {
-        roll: told,
-        entrants,
+pub(crate) fn open() -> (CoreEnd, MetadataLink) {
+    let (told, member_list) = watch::channel(MemberList::default());
+    let (asked, join_requests) = flume::bounded(JOIN_REQUESTS_MAX);
+    let core_end = CoreEnd {
+        member_list: told,
+        join_requests,
     };
-    let desk = Desk {
-        roll,
-        entrants: asked,
+    let link = MetadataLink {
+        member_list,
+        join_requests: asked,
     };
-    (clerk, desk)
+    (core_end, link)
 }
 
 /// Runs on core 0 from when it has the metadata until it ends.
-pub(crate) fn keep<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
-    let (look, told) = (broker.clone(), Arc::clone(plan));
+pub(crate) fn run_on_core<R: Runtime>(broker: &Broker<R>, core_end: &CoreEnd) {
+    let (look, told) = (broker.clone(), core_end.clone());
     broker.runtime().spawn(async move {
         loop {
-            let roll = look.image(Roll::of);
-            told.clerk.roll.send_if_modified(|known| {
-                let is_news = *known != roll;
-                *known = roll;
+            let member_list = look.image(MemberList::of);
+            told.member_list.send_if_modified(|known| {
+                let is_news = *known != member_list;
+                *known = member_list;
                 is_news
             });
             look.runtime().sleep(LOOK_EVERY).await;
         }
     });
-    let (asked, plan) = (broker.clone(), Arc::clone(plan));
+    let (asked, core_end) = (broker.clone(), core_end.clone());
     broker.runtime().spawn(async move {
-        while let Ok(Entrant { admission, answer }) = plan.clerk.entrants.recv_async().await {
+        while let Ok(JoinRequest { admission, answer }) = core_end.join_requests.recv_async().await
+        {
             // Who asked may have given up.
             let _ = answer.send(admit(&asked, admission).await);
         }

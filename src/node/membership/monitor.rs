@@ -1,11 +1,11 @@
 //! A member keeps up with who else is one, and looks after those that it doesn't hear. One may come back with an
-//! empty data directory: see [`crate::rejoin`]. Or this node itself has another directory by now, or was removed
+//! empty data directory: see [`crate::membership::replacement`]. Or this node itself has another directory by now, or was removed
 //! from the cluster, and this directory is out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, succeeds};
@@ -15,16 +15,17 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use crate::callers::{attend, knows};
-use crate::cores::Plan;
+use crate::data_dir::identity::Identity;
+use crate::data_dir::member::{Member, MemberList, Peer};
+use crate::data_dir::removal;
 use crate::end::End;
-use crate::founding::{ask, call};
-use crate::identity::Identity;
-use crate::member::{Member, Peer};
-use crate::recover::went_on;
-use crate::roll::{Desk, Roll};
-use crate::way::Ways;
-use crate::{removal, rival};
+use crate::membership::admission::{attend, knows};
+use crate::membership::metadata_link::MetadataLink;
+use crate::membership::query::{ask, call};
+use crate::membership::secession::seceded_to;
+use crate::membership::split_brain;
+use crate::membership::staleness::Staleness;
+use crate::membership::transport::TransportPlan;
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -43,7 +44,7 @@ struct Heard {
 
 /// What follows from that.
 #[derive(PartialEq, Eq, Debug)]
-enum News {
+enum Event {
     Nothing,
     /// The member has lost its data directory, and comes back with this incarnation.
     Back(u64),
@@ -59,50 +60,67 @@ enum News {
     Alone,
 }
 
+/// What the monitor shares with the rest of the node.
+pub(crate) struct Context<'a> {
+    pub(crate) dir: &'a Path,
+    /// By which others know this node.
+    pub(crate) name: Option<String>,
+    /// None in a cluster of one that other nodes can't join.
+    pub(crate) transport_plan: Option<&'a TransportPlan>,
+    /// Gets the reason why this node takes no more writes.
+    pub(crate) split_brain: &'a OnceLock<String>,
+    pub(crate) staleness: &'a Staleness,
+}
+
 /// Runs until it is dropped, unless this data directory is out; then it says so.
-pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, desk: Desk) -> End {
-    let Some(Ways {
+pub(crate) async fn monitor(
+    context: Context<'_>,
+    identity: Identity,
+    member: Member,
+    link: MetadataLink,
+) -> End {
+    let Some(TransportPlan {
         secret,
         directories,
         ..
-    }) = &plan.ways
+    }) = context.transport_plan
     else {
         return pending().await;
     };
-    let mut roll = desk.roll.clone();
+    let mut member_list = link.member_list.clone();
     let (caller, mut callers) = mpsc::channel(1);
     // A member that is not heard calls again.
-    let attending = attend(directories, secret, &desk, |says| {
+    let attending = attend(directories, secret, &link, |says| {
         drop(caller.try_send(says))
     });
     let (told, mut heard) = mpsc::channel(1);
-    let mut watch = Watch {
-        dir: &plan.dir,
-        name: plan.node.peers.as_ref().map(ToString::to_string),
+    let mut watch = Monitor {
+        dir: context.dir,
+        name: context.name,
         directories,
         secret,
         identity,
         member,
-        roll: Roll::default(),
+        member_list: MemberList::default(),
         told,
         tasks: JoinSet::new(),
         looks: BTreeMap::new(),
-        went_on: BTreeSet::new(),
+        seceded_to: BTreeSet::new(),
         older: BTreeMap::new(),
     };
-    watch.look_after_all();
+    watch.poll_all();
     // One piece of news at a time: the next one waits until the last one is written down.
     let watching = async {
         loop {
             let out = tokio::select! {
                 Some(heard) = heard.recv() => watch.hear(heard).await,
                 Some(says) = callers.recv() => {
-                    watch.called_by(&says, &plan.rival).await;
+                    watch.called_by(&says, context.split_brain).await;
                     None
                 }
-                Ok(()) = roll.changed() => {
-                    let roll = roll.borrow_and_update().clone();
-                    watch.keep_up(roll).await
+                Ok(()) = member_list.changed() => {
+                    let member_list = member_list.borrow_and_update().clone();
+                    watch.update_from(member_list).await
                 }
             };
             if let Some(why) = out {
@@ -112,12 +130,12 @@ pub(crate) async fn watch(plan: Arc<Plan>, identity: Identity, member: Member, d
     };
     tokio::select! {
         why = watching => why,
-        why = plan.outdated.restart() => why,
+        why = context.staleness.restart() => why,
         () = attending => pending().await,
     }
 }
 
-struct Watch<'a> {
+struct Monitor<'a> {
     dir: &'a Path,
     /// By which others know this node.
     name: Option<String>,
@@ -126,19 +144,19 @@ struct Watch<'a> {
     identity: Identity,
     member: Member,
     /// What the metadata has said last.
-    roll: Roll,
+    member_list: MemberList,
     told: mpsc::Sender<Heard>,
     tasks: JoinSet<()>,
     /// Who looks after each other member, and under which name.
     looks: BTreeMap<NodeId, (String, AbortHandle)>,
     /// Members that have left for a cluster of their own.
-    went_on: BTreeSet<NodeId>,
+    seceded_to: BTreeSet<NodeId>,
     /// Members that can't come back because of their version, and the directories with which that was logged.
     older: BTreeMap<NodeId, u64>,
 }
 
-impl Watch<'_> {
-    fn look_after_all(&mut self) {
+impl Monitor<'_> {
+    fn poll_all(&mut self) {
         let others = self
             .member
             .all()
@@ -155,8 +173,7 @@ impl Watch<'_> {
         for (node, name) in others {
             if !self.looks.contains_key(&node) {
                 let (secret, directories) = (self.secret.clone(), self.directories.clone());
-                let looking =
-                    look_after(node, name.clone(), secret, directories, self.told.clone());
+                let looking = poll(node, name.clone(), secret, directories, self.told.clone());
                 let task = self.tasks.spawn(looking);
                 self.looks.insert(node, (name.clone(), task));
             }
@@ -167,11 +184,11 @@ impl Watch<'_> {
     /// Gives why this directory is out, if it is.
     async fn hear(&mut self, heard: Heard) -> Option<End> {
         match news(self.identity, &self.member, &heard) {
-            News::Nothing => {
+            Event::Nothing => {
                 self.meet(&heard.says);
                 None
             }
-            News::Back(incarnation) => {
+            Event::Back(incarnation) => {
                 // From here on the old directory is out, so that nothing comes of it while this is written.
                 if self.directories.replace(heard.node, incarnation) {
                     let noted = note(self.dir, &mut self.member, heard.node, incarnation).await;
@@ -185,17 +202,17 @@ impl Watch<'_> {
                 }
                 None
             }
-            News::Older(incarnation) => {
+            Event::Older(incarnation) => {
                 if self.older.insert(heard.node, incarnation) != Some(incarnation) {
                     let (level, name) = (self.member.level, heard.says.name);
                     tracing::warn!(
-                        "the cluster has reached level {level}, and {name} comes back without its data and with an \
+                        "the cluster has reached feature level {level}, and {name} comes back without its data and with an \
                          older version of corelog, which doesn't know it: start a newer one there"
                     );
                 }
                 None
             }
-            News::Out => Some(End::Failed(format!(
+            Event::Out => Some(End::Failed(format!(
                 "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
                  the only replica of some partitions. If the other one came from a start without the disk, run \
                  `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
@@ -203,7 +220,7 @@ impl Watch<'_> {
                 self.identity.cluster,
                 dir = self.dir.display()
             ))),
-            News::Alone => {
+            Event::Alone => {
                 if let Some(me) = self.name.clone() {
                     let secret = self.secret.clone();
                     // It is called again after the next look.
@@ -213,9 +230,9 @@ impl Watch<'_> {
                 }
                 None
             }
-            News::Removed => Some(self.removed().await),
-            News::WentOn(cluster) => {
-                if self.went_on.insert(heard.node) {
+            Event::Removed => Some(self.removed().await),
+            Event::WentOn(cluster) => {
+                if self.seceded_to.insert(heard.node) {
                     let (node, name) = (heard.node.0, heard.says.name);
                     tracing::warn!(
                         node,
@@ -233,11 +250,11 @@ impl Watch<'_> {
     async fn called_by(&self, says: &Introduction, noted: &OnceLock<String>) {
         let me = (self.identity, &self.member);
         let name = self.name.as_deref();
-        if let Some(why) = name.and_then(|name| rival::judge(self.dir, me, name, says))
+        if let Some(why) = name.and_then(|name| split_brain::judge(self.dir, me, name, says))
             && noted.set(why.clone()).is_ok()
         {
             tracing::error!("{why}");
-            rival::note(self.dir, why).await;
+            split_brain::note(self.dir, why).await;
         }
     }
 
@@ -246,28 +263,31 @@ impl Watch<'_> {
     fn meet(&mut self, says: &Introduction) {
         let founded = says.founded.as_ref();
         let founded = founded.filter(|founded| founded.cluster == self.identity.cluster.0);
-        if let Some(founded) = founded.filter(|_| self.roll.members.is_empty()) {
+        if let Some(founded) = founded.filter(|_| self.member_list.members.is_empty()) {
             let met = self.member.clone().meet(founded);
             if met != self.member {
                 self.member = met;
-                self.look_after_all();
+                self.poll_all();
                 self.tell();
             }
         }
     }
 
     /// Takes over what the metadata says of the members. Gives why this directory is out, if it is.
-    async fn keep_up(&mut self, roll: Roll) -> Option<End> {
+    async fn update_from(&mut self, member_list: MemberList) -> Option<End> {
         let me = self.identity.node.0;
-        if roll.members.iter().all(|member| member.node != me) {
+        if member_list.members.iter().all(|member| member.node != me) {
             // Metadata from before this node was let in lack it too, and a removal is for good.
             let me = self.member.me();
-            if me.is_some_and(|me| me.replica.id >= roll.next_replica) {
+            if me.is_some_and(|me| me.replica.id >= member_list.next_replica) {
                 return None;
             }
             return Some(self.removed().await);
         }
-        let next = self.member.clone().keep_up(&roll, self.name.clone());
+        let next = self
+            .member
+            .clone()
+            .update_from(&member_list, self.name.clone());
         if next != self.member {
             for (one, other, what) in [
                 (&next, &self.member, "a node has joined the cluster"),
@@ -285,13 +305,13 @@ impl Watch<'_> {
             {
                 self.directories.admit(peer.replica.node, peer.incarnation);
             }
-            if let Err(why) = next.write_down(self.dir).await {
+            if let Err(why) = next.persist(self.dir).await {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }
             self.member = next;
-            self.look_after_all();
+            self.poll_all();
         }
-        self.roll = roll;
+        self.member_list = member_list;
         self.tell();
         None
     }
@@ -299,9 +319,9 @@ impl Watch<'_> {
     /// What others are answered from now on.
     fn tell(&self) {
         let mut founded = self.member.founded(self.identity.cluster.0);
-        founded.next_replica = self.roll.next_replica;
+        founded.next_replica = self.member_list.next_replica;
         for member in &mut founded.members {
-            let mut known = self.roll.members.iter();
+            let mut known = self.member_list.members.iter();
             member.is_new = known.any(|known| known.node == member.node && known.is_new);
         }
         self.directories.found(founded);
@@ -313,7 +333,7 @@ impl Watch<'_> {
     }
 }
 
-async fn look_after(
+async fn poll(
     node: NodeId,
     name: String,
     secret: Secret,
@@ -340,7 +360,7 @@ async fn look_after(
     }
 }
 
-fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
+fn news(identity: Identity, member: &Member, heard: &Heard) -> Event {
     let Heard { node, says, silent } = heard;
     let cluster = Some(identity.cluster.0);
     if let Some(founded) = &says.founded
@@ -354,13 +374,13 @@ fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
             .is_some_and(|(known, me)| known.replica < me.replica.id);
         match (me, member.me()) {
             _ if is_earlier => {}
-            (Some(me), _) if succeeds(me.incarnation, member.incarnation) => return News::Out,
-            (None, Some(me)) if me.replica.id < founded.next_replica => return News::Removed,
+            (Some(me), _) if succeeds(me.incarnation, member.incarnation) => return Event::Out,
+            (None, Some(me)) if me.replica.id < founded.next_replica => return Event::Removed,
             _ => {}
         }
     }
-    if let Some(cluster) = went_on(identity, member, says) {
-        return News::WentOn(cluster);
+    if let Some(cluster) = seceded_to(identity, member, says) {
+        return Event::WentOn(cluster);
     }
     let is_here = says.agreed == cluster || says.founded.as_ref().map(|f| f.cluster) == cluster;
     let known = member.all().find(|peer| peer.replica.node == *node);
@@ -369,7 +389,7 @@ fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
         None => says.join.len() == 1,
     };
     if is_alone && !is_here && known.is_some_and(|known| known.name == says.name) {
-        return News::Alone;
+        return Event::Alone;
     }
     // It may have become a new member, because its old directory was given up.
     let founded = says.founded.as_ref();
@@ -379,9 +399,9 @@ fn news(identity: Identity, member: &Member, heard: &Heard) -> News {
         !is_another && known.name == says.name && succeeds(says.incarnation, known.incarnation)
     });
     match is_here && is_later && *silent >= SILENCE_MIN {
-        true if knows(says, member.level) => News::Back(says.incarnation),
-        true => News::Older(says.incarnation),
-        false => News::Nothing,
+        true if knows(says, member.level) => Event::Back(says.incarnation),
+        true => Event::Older(says.incarnation),
+        false => Event::Nothing,
     }
 }
 
@@ -398,15 +418,15 @@ async fn note(
             peer.incarnation = incarnation;
         }
     }
-    noted.write_down(dir).await?;
+    noted.persist(dir).await?;
     *member = noted;
     Ok(())
 }
 
 #[cfg(test)]
-#[path = "watch_test.rs"]
+#[path = "monitor_test.rs"]
 mod tests;
 
 #[cfg(test)]
-#[path = "watch_disk_test.rs"]
+#[path = "monitor_disk_test.rs"]
 mod disk_tests;

@@ -8,14 +8,14 @@ use futures_lite::future::poll_once;
 use tempfile::TempDir;
 
 use super::*;
-use crate::disk::hung::Hung;
-use crate::founding::introduce;
-use crate::own::Own;
+use crate::data_dir::blocking::hung::Hung;
+use crate::host::peer_address::PeerAddress;
+use crate::membership::formation_driver::introduce;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
 /// Each node has its number as its replica's id and as its incarnation.
-fn roll(nodes: &[u8], next_replica: u64) -> Roll {
+fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
     let member = |node: &u8| Introduced {
         node: (*node).into(),
         name: format!("127.0.0.1:{node}"),
@@ -24,7 +24,7 @@ fn roll(nodes: &[u8], next_replica: u64) -> Roll {
         is_learner: false,
         is_new: false,
     };
-    Roll {
+    MemberList {
         members: nodes.iter().map(member).collect(),
         next_replica,
         level: Member::new().level,
@@ -33,7 +33,7 @@ fn roll(nodes: &[u8], next_replica: u64) -> Roll {
 
 fn about(node: u8, incarnation: u64) -> Introduction {
     let name = format!("127.0.0.1:{node}");
-    let own = Own {
+    let own = PeerAddress {
         name: name.parse().unwrap(),
         listen: name.parse().unwrap(),
     };
@@ -60,15 +60,15 @@ impl Node {
         }
     }
 
-    fn watch(&self) -> Watch<'_> {
+    fn watch(&self) -> Monitor<'_> {
         let mut member = Member::new().of(&Founded {
             cluster: CLUSTER,
-            members: roll(&[1, 2], 3).members,
+            members: member_list(&[1, 2], 3).members,
             next_replica: 0,
         });
         member.incarnation = 2;
         self.directories.introduce(about(2, 2));
-        let watch = Watch {
+        let watch = Monitor {
             dir: self.dir.path(),
             name: None,
             directories: &self.directories,
@@ -78,11 +78,11 @@ impl Node {
                 cluster: ClusterId(CLUSTER),
             },
             member,
-            roll: Roll::default(),
+            member_list: MemberList::default(),
             told: mpsc::channel(1).0,
             tasks: JoinSet::new(),
             looks: BTreeMap::new(),
-            went_on: BTreeSet::new(),
+            seceded_to: BTreeSet::new(),
             older: BTreeMap::new(),
         };
         watch.tell();
@@ -115,7 +115,8 @@ impl Node {
 async fn a_disk_that_hangs_while_a_node_joins_does_not_hold_the_thread() {
     let node = Node::new();
     let mut watch = node.watch();
-    node.hangs_in(watch.keep_up(roll(&[1, 2, 3], 4))).await;
+    node.hangs_in(watch.update_from(member_list(&[1, 2, 3], 4)))
+        .await;
     // The metadata has the new member, whatever became of the file.
     assert_eq!(node.answers(), [1, 2, 3]);
 }
@@ -142,10 +143,10 @@ async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
 async fn a_removal_is_a_planned_end_and_is_written_down() {
     let node = Node::new();
     let mut watch = node.watch();
-    let before_it_joined = roll(&[1], 2);
-    assert_eq!(watch.keep_up(before_it_joined).await, None);
+    let before_it_joined = member_list(&[1], 2);
+    assert_eq!(watch.update_from(before_it_joined).await, None);
     assert!(!removal::is_noted(node.dir.path(), watch.identity));
-    let end = watch.keep_up(roll(&[1], 3)).await;
+    let end = watch.update_from(member_list(&[1], 3)).await;
     assert!(matches!(end, Some(End::Removed(_))), "{end:?}");
     assert!(removal::is_noted(node.dir.path(), watch.identity));
 }

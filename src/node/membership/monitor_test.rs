@@ -5,8 +5,8 @@ use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced};
 
 use super::*;
-use crate::decision::Decision;
-use crate::found::Founding;
+use crate::membership::decision::Decision;
+use crate::membership::formation::Formation;
 
 const CLUSTER: [u8; 16] = [7; 16];
 const NAMES: [&str; 5] = ["a:1", "b:1", "c:1", "d:1", "e:1"];
@@ -23,7 +23,7 @@ enum State {
     Down,
     /// It has said that its directory is out.
     Refused,
-    Looks(Box<Founding>),
+    Looks(Box<Formation>),
     Serves,
 }
 
@@ -119,7 +119,7 @@ impl Run {
         let member = &self.nodes[at].disk.member;
         match &self.nodes[at].state {
             State::Down | State::Refused => None,
-            State::Looks(founding) => Some(founding.about().clone()),
+            State::Looks(formation) => Some(formation.about().clone()),
             State::Serves => Some(Introduction {
                 founded: Some(member.founded(CLUSTER)),
                 hears: Some(hears.map(|other| id(other).0).collect()),
@@ -149,13 +149,15 @@ impl Run {
         let is_connected = self.is_connected(to, from);
         let node = &mut self.nodes[to];
         match (&mut node.state, message) {
-            (State::Looks(founding), Message::Answer(says)) => founding.hear(NAMES[from], Ok(says)),
+            (State::Looks(formation), Message::Answer(says)) => {
+                formation.hear(NAMES[from], Ok(says))
+            }
             (State::Serves, Message::Heard(heard)) => {
                 match news(identity(to), &node.disk.member, &heard) {
-                    News::Back(incarnation) if !is_connected => {
+                    Event::Back(incarnation) if !is_connected => {
                         node.disk.member.voters[from].incarnation = incarnation;
                     }
-                    News::Out => node.state = State::Refused,
+                    Event::Out => node.state = State::Refused,
                     _ => {}
                 }
             }
@@ -170,7 +172,7 @@ impl Run {
             let me = about(at, node.disk.member.incarnation, count);
             node.state = match node.disk.is_member {
                 true => State::Serves,
-                false => State::Looks(Box::new(Founding::new(me, None))),
+                false => State::Looks(Box::new(Formation::new(me, None))),
             };
         }
     }
@@ -178,17 +180,17 @@ impl Run {
     fn step(&mut self, at: usize) {
         let random = self.random.next_u64();
         let Node { disk, state, .. } = &mut self.nodes[at];
-        let State::Looks(founding) = state else {
+        let State::Looks(formation) = state else {
             return;
         };
-        match founding.decide() {
+        match formation.decide() {
             Decision::Wait(_) => {}
-            Decision::ComeBack { cluster, lost } => {
-                founding.come_back(cluster, successor(lost, random));
+            Decision::Rejoin { cluster, lost } => {
+                formation.rejoin(cluster, successor(lost, random));
             }
-            Decision::Found(founded) => {
-                assert!(founding.comes_back());
-                disk.member.incarnation = founding.about().incarnation;
+            Decision::Enter(founded) => {
+                assert!(formation.is_rejoining());
+                disk.member.incarnation = formation.about().incarnation;
                 disk.member = disk.member.clone().of(&founded);
                 disk.is_member = true;
                 *state = State::Serves;
@@ -251,7 +253,7 @@ impl Run {
             State::Down => "down".to_owned(),
             State::Refused => "refused".to_owned(),
             State::Serves => format!("serves and knows {:x?}", node.disk.member.voters),
-            State::Looks(founding) => format!("{:?}", founding.decide()),
+            State::Looks(formation) => format!("{:?}", formation.decide()),
         };
         self.nodes.iter().map(state).collect()
     }
@@ -360,7 +362,7 @@ fn a_member_comes_back_only_with_a_version_that_knows_the_clusters_level() {
         },
         silent: SILENCE_MIN,
     };
-    for (level, expected) in [(3, News::Back(later)), (4, News::Older(later))] {
+    for (level, expected) in [(3, Event::Back(later)), (4, Event::Older(later))] {
         member.level = level;
         assert_eq!(news(identity(0), &member, &heard), expected);
     }
@@ -392,7 +394,7 @@ fn what_is_said_of_an_earlier_node_with_this_id_is_no_reason_to_end() {
             },
             silent: SILENCE_MIN,
         };
-        matches!(news(identity(0), &member, &heard), News::Out)
+        matches!(news(identity(0), &member, &heard), Event::Out)
     };
     let later = successor(70, 1);
     assert!(hear(later, 9));

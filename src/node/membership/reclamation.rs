@@ -1,7 +1,7 @@
 //! A data directory whose place another one has taken gets that place back, on an operator's word.
 //!
 //! That happens when a node has started while its disk wasn't mounted. The real directory may have the only replica
-//! of some partitions. It comes back by the steps of an empty one (see [`crate::rejoin`]), under a new incarnation. Its
+//! of some partitions. It comes back by the steps of an empty one (see [`crate::membership::replacement`]), under a new incarnation. Its
 //! replicas keep their logs, and start as ones that have lost their state.
 //!
 //! `reclaim` in the data directory, sealed like `node.json`: `{"version":1,"cluster_id":"<22 characters>",
@@ -17,11 +17,11 @@ use corelog_cluster::ClusterId;
 use corelog_peers::Founded;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::on_disk;
-use crate::identity::{Identity, known, lock};
-use crate::member::{Member, write};
-use crate::rejoin::named;
-use crate::sealed::unseal_at;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::{Identity, known, lock};
+use crate::data_dir::member::Member;
+use crate::data_dir::sealed::{unseal_at, write};
+use crate::membership::replacement::named;
 
 const NAME: &str = "reclaim";
 const VERSION: u32 = 1;
@@ -44,7 +44,7 @@ pub(crate) enum Reclaim {
 
 /// The place that a directory had.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Former {
+pub(crate) struct FormerPlace {
     pub(crate) identity: Identity,
     /// Its id in the metadata's group. A node that has joined anew has another one.
     pub(crate) replica: u64,
@@ -119,7 +119,7 @@ pub(crate) fn finish(dir: &Path) -> Result<(), String> {
     }
 }
 
-impl Former {
+impl FormerPlace {
     /// Why the node called `name` can't have this place in the cluster that others tell of.
     pub(crate) fn gone(self, name: &str, founded: &Founded) -> Option<String> {
         let Identity { node, cluster } = self.identity;
@@ -138,7 +138,7 @@ impl Former {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::found;
+    use crate::data_dir::identity::store;
 
     const IDENTITY: Identity = Identity {
         node: NodeId(1),
@@ -156,7 +156,7 @@ mod tests {
     async fn a_start_goes_on_where_the_last_one_was_killed() {
         let dir = tempfile::tempdir().unwrap();
         let (dir, mut member) = (dir.path(), member());
-        found(dir, IDENTITY, &member).unwrap();
+        store(dir, IDENTITY, &member).unwrap();
         assert_eq!(
             Reclaim::of(dir, IDENTITY, &member).await,
             Ok(Reclaim::NotAsked)
@@ -184,7 +184,7 @@ mod tests {
     fn only_the_same_place_in_the_same_cluster_is_taken() {
         let is_gone = |replica, name, cluster| {
             let identity = IDENTITY;
-            let former = Former { identity, replica };
+            let former = FormerPlace { identity, replica };
             former
                 .gone(name, &member().founded([cluster; 16]))
                 .is_some()

@@ -1,12 +1,12 @@
 //! Decides whether a node with an empty data directory takes its place in its cluster again. Pure, as
-//! [`crate::found`], which asks this once a node has answered that belongs to a cluster.
+//! [`crate::membership::formation`], which asks this once a node has answered that belongs to a cluster.
 //!
 //! The node keeps its id and the ids of its replicas. So the old directory must never take part again,
 //! because others would count the promises of both as those of one. The node gets in like this:
 //!
 //! 1. It waits until all other members answer, and none of them hears the old directory.
 //! 2. It takes an incarnation that succeeds the old one, and tells it to those that ask.
-//! 3. Each member writes that incarnation down, and hears no other one from then on: see [`crate::watch`].
+//! 3. Each member writes that incarnation down, and hears no other one from then on: see [`crate::membership::monitor`].
 //! 4. Once all of them have done so, the node is a member again.
 //!
 //! It must be all and not a majority: the old directory and a member that knows nothing could be a majority
@@ -20,7 +20,7 @@ use corelog_base::succeeds;
 use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced, Introduction};
 
-use crate::decision::{Decision, waits_for};
+use crate::membership::decision::{Decision, waits_for};
 
 /// The latest from each name, or why there is no answer.
 pub(crate) type Answers = BTreeMap<String, Result<Introduction, String>>;
@@ -137,7 +137,7 @@ impl<'a> Others<'a> {
             ),
         };
         Some(format!(
-            "{who} the majority that decides on the metadata of cluster {}: start one of them from its old \
+            "{who} the controller quorum of cluster {}: start one of them from its old \
              directory. If none is left, stop a member that has its data, and let it go on alone with `corelog log \
              recover`",
             ClusterId(founded.cluster)
@@ -146,7 +146,7 @@ impl<'a> Others<'a> {
 }
 
 /// What a blank node does that has the name of the member `mine` of this cluster.
-pub(crate) fn come_back(
+pub(crate) fn rejoin(
     me: &Introduction,
     mine: &Introduced,
     founded: &Founded,
@@ -191,7 +191,7 @@ pub(crate) fn come_back(
     }
     let is_later = me.incarnation == mine.incarnation || succeeds(me.incarnation, mine.incarnation);
     if me.agreed != Some(founded.cluster) || !is_later {
-        return Decision::ComeBack {
+        return Decision::Rejoin {
             cluster: founded.cluster,
             lost: mine.incarnation,
         };
@@ -200,7 +200,7 @@ pub(crate) fn come_back(
     let unaware = others.members.iter().filter(|(_, _, f)| !knows_me(f));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
     match unaware.is_empty() {
-        true => Decision::Found(founded.clone()),
+        true => Decision::Enter(founded.clone()),
         false => Decision::Wait(format!(
             "waits for {} to let this node come back without its data",
             unaware.join(" and ")
@@ -209,5 +209,5 @@ pub(crate) fn come_back(
 }
 
 #[cfg(test)]
-#[path = "rejoin_test.rs"]
+#[path = "replacement_test.rs"]
 mod tests;

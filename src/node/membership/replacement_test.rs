@@ -46,7 +46,7 @@ fn decide(me: &Introduction, a: Introduction, b: Result<Introduction, &str>) -> 
     let b = b.map_err(str::to_owned);
     let heard = Answers::from([("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), b)]);
     let (_, founded) = cluster(&heard).unwrap().unwrap();
-    come_back(me, &founded.members[2], &founded, &heard)
+    rejoin(me, &founded.members[2], &founded, &heard)
 }
 
 #[track_caller]
@@ -61,7 +61,7 @@ fn waits(a: Introduction, b: Result<Introduction, &str>, says: &str) {
 #[test]
 fn a_node_comes_back_once_all_others_know() {
     let (a, b) = (member("a:1", 11, LOST), member("b:1", 22, LOST));
-    let lost = Decision::ComeBack {
+    let lost = Decision::Rejoin {
         cluster: [5; 16],
         lost: LOST,
     };
@@ -84,10 +84,10 @@ fn a_node_comes_back_once_all_others_know() {
     }
     let founded = a_knows.founded.clone().unwrap();
     let decision = decide(&me, a_knows.clone(), Ok(b_knows.clone()));
-    assert_eq!(decision, Decision::Found(founded));
+    assert_eq!(decision, Decision::Enter(founded));
     // An earlier start had come so far, and was killed.
     let decision = decide(&about("c:1", 9), a_knows, Ok(b));
-    assert!(matches!(decision, Decision::ComeBack { lost, .. } if lost == now));
+    assert!(matches!(decision, Decision::Rejoin { lost, .. } if lost == now));
 }
 
 #[test]
@@ -122,11 +122,11 @@ fn it_waits_and_says_for_what() {
     let heard = [("a:1".to_owned(), Ok(a)), ("b:1".to_owned(), Ok(elsewhere))];
     let trouble = cluster(&heard.into()).unwrap().unwrap_err();
     // The names may be right: a member may have gone on alone, see [`crate::recover()`].
-    for way in [
+    for transport in [
         "correct the names in --join",
         "stop the nodes of the cluster",
     ] {
-        assert!(trouble.contains(way), "{trouble}");
+        assert!(trouble.contains(transport), "{trouble}");
     }
 }
 
@@ -141,17 +141,11 @@ fn only_those_that_decide_are_a_majority_and_only_those_that_take_part_must_know
     let mut a = change(1, |b| b.is_learner = true);
     a.founded.as_mut().unwrap().members[2].is_learner = true;
     let decision = decide(&about("c:1", 9), a, Ok(about("b:1", 7)));
-    assert!(
-        matches!(decision, Decision::ComeBack { .. }),
-        "{decision:?}"
-    );
+    assert!(matches!(decision, Decision::Rejoin { .. }), "{decision:?}");
     // b:1 has been let in and never came.
     let a = change(1, |b| b.is_new = true);
     let decision = decide(&about("c:1", 9), a, Err("not started"));
-    assert!(
-        matches!(decision, Decision::ComeBack { .. }),
-        "{decision:?}"
-    );
+    assert!(matches!(decision, Decision::Rejoin { .. }), "{decision:?}");
 }
 
 #[test]

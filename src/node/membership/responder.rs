@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::founding::{ANSWER_MAX, ASK_EVERY, ASKERS_MAX};
+use crate::membership::query::{ANSWER_MAX, ASK_EVERY, ASKERS_MAX};
 
 /// If no member has dialed this node for so long, none is running.
 const QUIET_MIN: Duration = REDIAL_MAX.saturating_mul(2);
 
 /// A node that expects a member of its cluster here.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Knocker {
+pub(crate) enum Contact {
     /// It has dialed this address. That doesn't say where it can be asked.
     Dialing {
         cluster: ClusterId,
@@ -32,12 +32,12 @@ pub(crate) enum Knocker {
 }
 
 /// The time for which a node that names only itself listens before it forms a cluster.
-pub(crate) struct Listening {
+pub(crate) struct QuietPeriod {
     until: Instant,
     why: String,
 }
 
-impl Listening {
+impl QuietPeriod {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             until: now + QUIET_MIN,
@@ -46,13 +46,13 @@ impl Listening {
     }
 
     /// The time starts again.
-    pub(crate) fn hear(&mut self, knocker: &Knocker, now: Instant) {
+    pub(crate) fn hear(&mut self, contact: &Contact, now: Instant) {
         self.until = now + QUIET_MIN;
-        if let Knocker::Dialing {
+        if let Contact::Dialing {
             cluster,
             node,
             from,
-        } = knocker
+        } = contact
         {
             self.why = format!(
                 "forms no new cluster, because node {node} of cluster {cluster} expects a member here and dials it from \
@@ -72,7 +72,7 @@ pub(crate) async fn answer_all(
     listener: TcpListener,
     secret: Secret,
     about: watch::Receiver<Introduction>,
-    knocked: impl Fn(Knocker) + Clone + Send + Sync + 'static,
+    knocked: impl Fn(Contact) + Clone + Send + Sync + 'static,
 ) {
     let mut askers = JoinSet::new();
     loop {
@@ -97,12 +97,12 @@ async fn answer_one(
     mut stream: TcpStream,
     secret: &Secret,
     about: &Introduction,
-    knocked: impl Fn(Knocker),
+    knocked: impl Fn(Contact),
 ) -> io::Result<()> {
     let mut head = [0; HEAD_BYTES];
     stream.read_exact(&mut head).await?;
     match Knock::of(&head) {
-        Some(Knock::Hello { cluster, node }) => knocked(Knocker::Dialing {
+        Some(Knock::Hello { cluster, node }) => knocked(Contact::Dialing {
             cluster: ClusterId(cluster),
             node,
             from: stream.peer_addr()?.ip(),
@@ -111,7 +111,7 @@ async fn answer_one(
             let mut name = vec![0; name_bytes];
             stream.read_exact(&mut name).await?;
             if let Ok(name) = caller(&head, &name, secret) {
-                knocked(Knocker::Named(name.to_owned()));
+                knocked(Contact::Named(name.to_owned()));
             }
         }
         None => {}
@@ -130,15 +130,15 @@ mod tests {
     #[test]
     fn a_node_listens_until_no_member_has_dialed_it_for_two_intervals() {
         let start = Instant::now();
-        let mut listening = Listening::new(start);
+        let mut listening = QuietPeriod::new(start);
         assert!(listening.waits(start + REDIAL_MAX).is_some());
         assert_eq!(listening.waits(start + 2 * REDIAL_MAX), None);
-        let knocker = Knocker::Dialing {
+        let contact = Contact::Dialing {
             cluster: ClusterId([7; 16]),
             node: NodeId(2),
             from: [10, 0, 0, 2].into(),
         };
-        listening.hear(&knocker, start + REDIAL_MAX);
+        listening.hear(&contact, start + REDIAL_MAX);
         let why = listening.waits(start + 2 * REDIAL_MAX).unwrap();
         assert!(why.contains("10.0.0.2: name that node in --join"), "{why}");
         assert_eq!(listening.waits(start + 3 * REDIAL_MAX), None);

@@ -13,9 +13,9 @@ use std::path::Path;
 use corelog_cluster::ClusterId;
 use corelog_peers::Introduction;
 
-use crate::disk::on_disk;
-use crate::identity::Identity;
-use crate::member::Member;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::identity::Identity;
+use crate::data_dir::member::Member;
 
 const NAME: &str = "rival";
 
@@ -33,11 +33,11 @@ pub(crate) fn judge(
     if founded.cluster == identity.cluster.0 || is_recovered || member.all().count() > 1 {
         return None;
     }
-    let (rival, caller) = (ClusterId(founded.cluster), &says.name);
+    let (split_brain, caller) = (ClusterId(founded.cluster), &says.name);
     Some(format!(
         "this node takes no writes: it has formed cluster {} on an empty data directory, but {caller} knows {name} as \
-         node {} of cluster {rival}. Copy the records that you need from here, then start this node with an empty \
-         --data DIR and --join {caller}. If cluster {rival} was given up, stop its nodes, delete {} and restart this node",
+         node {} of cluster {split_brain}. Copy the records that you need from here, then start this node with an empty \
+         --data DIR and --join {caller}. If cluster {split_brain} was given up, stop its nodes, delete {} and restart this node",
         identity.cluster,
         known.node,
         dir.join(NAME).display()
@@ -73,8 +73,8 @@ mod tests {
     use corelog_base::NodeId;
 
     use super::*;
-    use crate::founding::introduce;
-    use crate::own::Own;
+    use crate::host::peer_address::PeerAddress;
+    use crate::membership::formation_driver::introduce;
 
     #[test]
     fn only_a_lone_node_that_another_cluster_knows_with_another_directory_stops() {
@@ -84,7 +84,7 @@ mod tests {
         };
         let (lost, alone) = (named("a:1").alone(NodeId(1)), named("a:1").alone(NodeId(1)));
         let check = |me: &Member, name, known: &Member, cluster| {
-            let own = Own {
+            let own = PeerAddress {
                 name: "b:1".parse().unwrap(),
                 listen: ([127, 0, 0, 1], 1).into(),
             };

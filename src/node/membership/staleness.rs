@@ -1,6 +1,7 @@
 //! What a node does whose data directory is a restored copy. [`AgeKeeper`] finds that out.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,18 +11,17 @@ use corelog_rt::Runtime;
 use futures_lite::future::{or, pending};
 use tokio::sync::Notify;
 
-use crate::cores::Plan;
 use crate::end::End;
-use crate::way::Way;
+use crate::membership::transport::Transport;
 
 /// All threads of the node share it.
 #[derive(Default)]
-pub(crate) struct Outdated {
+pub(crate) struct Staleness {
     at_start: AtomicBool,
     later: Notify,
 }
 
-impl Outdated {
+impl Staleness {
     /// Whether all replicas start as ones that have lost their state. Known before any core starts them.
     pub(crate) fn is_set(&self) -> bool {
         self.at_start.load(Ordering::Relaxed)
@@ -51,16 +51,18 @@ impl Outdated {
 }
 
 /// On core 0: compares with a quorum, and counts on from then on.
-pub(crate) async fn compare<R: Runtime>(rt: &R, way: &Way<R>, plan: &Arc<Plan>) {
-    let quorum = Quorum {
-        voters: plan.voters.len(),
-        is_voter: plan.voters.iter().any(|voter| voter.node == plan.node.id),
-    };
+pub(crate) async fn compare<R: Runtime>(
+    rt: &R,
+    transport: &Transport<R>,
+    dir: &Path,
+    quorum: Quorum,
+    staleness: &Arc<Staleness>,
+) {
     let meeting = async {
-        way.meet().await;
+        transport.meet().await;
         pending().await
     };
-    let keeper: AgeKeeper<R> = or(way.prove_age(&plan.dir, quorum), meeting).await;
+    let keeper: AgeKeeper<R> = or(transport.prove_age(dir, quorum), meeting).await;
     if keeper.was_outdated() {
         tracing::warn!(
             "the data directory is older than what the other nodes have heard from this node, as a backup or a \
@@ -68,12 +70,12 @@ pub(crate) async fn compare<R: Runtime>(rt: &R, way: &Way<R>, plan: &Arc<Plan>) 
              controllers or more say this, all nodes wait: start these from their latest directories, or let the \
              node with the newest one go on alone with `corelog log recover`"
         );
-        plan.outdated.set();
+        staleness.set();
     }
-    let plan = Arc::clone(plan);
+    let staleness = Arc::clone(staleness);
     rt.spawn(async move {
         if keeper.run().await {
-            plan.outdated.later.notify_one();
+            staleness.later.notify_one();
         }
     });
 }

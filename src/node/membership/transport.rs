@@ -1,4 +1,4 @@
-//! One core's way to other nodes: the broker speaks, the transport carries.
+//! One core's connections to other nodes: adapts `corelog-peers` to the broker, and resolves the nodes' names.
 //!
 //! The transport opens before the broker, because the broker sends from its first moment. Other nodes
 //! are let in once the broker hears them: news is told only once.
@@ -19,17 +19,17 @@ use corelog_peers::{
 };
 use corelog_rt::{Runtime, Shared};
 
-use crate::look_up::LookUp;
-use crate::name::Name;
+use crate::config::peer_name::PeerName;
+use crate::host::resolver::Resolver;
 
 /// How often a node that isn't reached is looked for under its name.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 /// How often a node that waits for the metadata looks for members that it doesn't know.
 const MEET_EVERY: Duration = Duration::from_millis(500);
 
-/// What all cores of a node know of the way to others.
+/// What all cores of a node know about reaching other nodes.
 #[derive(Clone)]
-pub(crate) struct Ways {
+pub(crate) struct TransportPlan {
     /// Where each core listens for other nodes.
     pub(crate) listen: Vec<SocketAddr>,
     pub(crate) incarnation: u64,
@@ -42,15 +42,15 @@ pub(crate) struct Ways {
     /// With which data directories they take part, and what this node answers to those that look for their
     /// cluster.
     pub(crate) directories: Directories,
-    pub(crate) look_up: LookUp,
+    pub(crate) resolver: Resolver,
 }
 
-/// Clones are the same way.
-pub(crate) struct Way<R: Runtime> {
+/// Clones share the connections.
+pub(crate) struct Transport<R: Runtime> {
     rt: R,
     me: NodeId,
     peers: Peers<R>,
-    look_up: LookUp,
+    resolver: Resolver,
     directories: Directories,
     /// As they were told last.
     nodes: Shared<BTreeMap<NodeId, Node>>,
@@ -58,13 +58,13 @@ pub(crate) struct Way<R: Runtime> {
     age_keeper: Shared<Option<AgeKeeper<R>>>,
 }
 
-impl<R: Runtime> Clone for Way<R> {
+impl<R: Runtime> Clone for Transport<R> {
     fn clone(&self) -> Self {
         Self {
             rt: self.rt.clone(),
             me: self.me,
             peers: self.peers.clone(),
-            look_up: self.look_up.clone(),
+            resolver: self.resolver.clone(),
             directories: self.directories.clone(),
             nodes: self.nodes.clone(),
             age_keeper: self.age_keeper.clone(),
@@ -72,14 +72,14 @@ impl<R: Runtime> Clone for Way<R> {
     }
 }
 
-impl<R: Runtime> Way<R> {
+impl<R: Runtime> Transport<R> {
     /// Listens for other nodes, and knows those that were there last.
     ///
     /// # Errors
     /// If this core's address cannot be listened on.
     pub(crate) async fn open(
         rt: &R,
-        ways: &Ways,
+        transport_plan: &TransportPlan,
         cluster: ClusterId,
         node: &Node,
     ) -> io::Result<Self> {
@@ -87,33 +87,33 @@ impl<R: Runtime> Way<R> {
         let me = Me {
             cluster: cluster.0,
             node: node.id,
-            incarnation: ways.incarnation,
+            incarnation: transport_plan.incarnation,
             core,
             cores: node.cores,
-            process: ways.process,
-            versions: ways.versions.clone(),
-            secret: ways.secret.clone(),
+            process: transport_plan.process,
+            versions: transport_plan.versions.clone(),
+            secret: transport_plan.secret.clone(),
         };
-        let listen = ways.listen[usize::from(core.0)];
+        let listen = transport_plan.listen[usize::from(core.0)];
         let options = corelog_peers::Options::default();
         let peers = Peers::open(rt.clone(), me, listen, options).await?;
-        peers.share(&ways.directories);
-        let way = Self {
+        peers.share(&transport_plan.directories);
+        let transport = Self {
             rt: rt.clone(),
             me: node.id,
             peers,
-            look_up: ways.look_up.clone(),
-            directories: ways.directories.clone(),
+            resolver: transport_plan.resolver.clone(),
+            directories: transport_plan.directories.clone(),
             nodes: Shared::new(BTreeMap::new()),
             age_keeper: Shared::new(None),
         };
-        for (node, last) in &ways.known {
+        for (node, last) in &transport_plan.known {
             if let Some(address) = last {
-                way.peers.know(node.id, place(node, *address));
+                transport.peers.know(node.id, place(node, *address));
             }
-            corelog_broker::Peers::know(&way, node);
+            corelog_broker::Peers::know(&transport, node);
         }
-        Ok(way)
+        Ok(transport)
     }
 
     /// Tells the transport where a node is, and again when it has moved: machines that start together get
@@ -126,7 +126,7 @@ impl<R: Runtime> Way<R> {
         let mut known = None;
         while is_latest() {
             if (known.is_none() || self.peers.fails(node.id))
-                && let Some(found) = self.look_up.address(host).await
+                && let Some(found) = self.resolver.address(host).await
                 && known != Some(found)
                 && is_latest()
             {
@@ -167,7 +167,7 @@ impl<R: Runtime> Way<R> {
 
     /// From now on the broker hears what comes.
     pub(crate) fn attach(&self, broker: &Broker<R>) {
-        self.peers.attach(Ear(broker.clone()));
+        self.peers.attach(BrokerReceiver(broker.clone()));
     }
 
     pub(crate) async fn close(&self) {
@@ -178,7 +178,7 @@ impl<R: Runtime> Way<R> {
     }
 }
 
-impl<R: Runtime> corelog_broker::Peers for Way<R> {
+impl<R: Runtime> corelog_broker::Peers for Transport<R> {
     fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Vec<Bytes>) -> bool {
         let lane = match traffic {
             Traffic::Urgent => Lane::Urgent,
@@ -193,15 +193,15 @@ impl<R: Runtime> corelog_broker::Peers for Way<R> {
         }
         let before = self.nodes.with(|nodes| nodes.insert(node.id, node.clone()));
         if before.as_ref() != Some(node) {
-            let (way, node) = (self.clone(), node.clone());
-            self.rt.spawn(async move { way.find(&node).await });
+            let (transport, node) = (self.clone(), node.clone());
+            self.rt.spawn(async move { transport.find(&node).await });
         }
     }
 }
 
 /// What is known of a member without the metadata; None if its name leads nowhere.
 pub(crate) fn reached(id: NodeId, name: &str, incarnation: u64) -> Option<Node> {
-    let Name { host, port } = name.parse().ok()?;
+    let PeerName { host, port } = name.parse().ok()?;
     Some(Node {
         id,
         // The metadata is on the first core. What else there is, it tells itself.
@@ -221,9 +221,9 @@ fn place(node: &Node, address: SocketAddr) -> Place {
 }
 
 /// What the transport tells.
-struct Ear<R: Runtime>(Broker<R>);
+struct BrokerReceiver<R: Runtime>(Broker<R>);
 
-impl<R: Runtime> Receiver for Ear<R> {
+impl<R: Runtime> Receiver for BrokerReceiver<R> {
     fn receive(&self, frame: Frame) {
         self.0.peer_frame(frame.from, frame.bytes);
     }
@@ -252,15 +252,15 @@ mod tests {
     /// Far more than it takes on a loaded machine.
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    fn ways(look_up: LookUp) -> Ways {
-        Ways {
+    fn transport_plan(resolver: Resolver) -> TransportPlan {
+        TransportPlan {
             listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
             incarnation: 1,
             process: [1; 3],
             versions: 1..=1,
             secret: Secret::default(),
             known: Vec::new(),
-            look_up,
+            resolver,
             directories: Directories::default(),
         }
     }
@@ -279,29 +279,30 @@ mod tests {
 
     /// Node 1 connects with node 2, which listens `there`, once `know` has told it of that node.
     fn check<F: Future<Output = ()>>(
-        ways: &Ways,
+        transport_plan: &TransportPlan,
         there: TcpListener,
-        know: impl Fn(Way<any::AnyRuntime>) -> F + Clone + Send + Sync + 'static,
+        know: impl Fn(Transport<any::AnyRuntime>) -> F + Clone + Send + Sync + 'static,
     ) {
         let (found, end) = flume::bounded::<()>(1);
-        let ways = ways.clone();
+        let transport_plan = transport_plan.clone();
         let main = move |rt: any::AnyRuntime| {
-            let (ways, end, know) = (ways.clone(), end.clone(), know.clone());
+            let (transport_plan, end, know) = (transport_plan.clone(), end.clone(), know.clone());
             async move {
-                let way = Way::open(&rt, &ways, ClusterId([7; 16]), &node(1, 1)).await;
-                let way = way.unwrap();
+                let transport =
+                    Transport::open(&rt, &transport_plan, ClusterId([7; 16]), &node(1, 1)).await;
+                let transport = transport.unwrap();
                 let seeking = async {
                     while timeout(&rt, RETRY, end.recv_async()).await.is_err() {
-                        way.send(NodeId(2), CoreId(0), Traffic::Urgent, Vec::new());
+                        transport.send(NodeId(2), CoreId(0), Traffic::Urgent, Vec::new());
                     }
                 };
                 let knowing = async {
-                    know(way.clone()).await;
+                    know(transport.clone()).await;
                     pending().await
                 };
                 let found = timeout(&rt, PATIENCE, or(seeking, knowing)).await;
                 assert!(found.is_ok(), "nobody finds the node");
-                way.close().await;
+                transport.close().await;
             }
         };
         let plan = CorePlan {
@@ -327,9 +328,9 @@ mod tests {
             false => Ok(IpAddr::from([127, 0, 0, 1])),
             true => Ok(IpAddr::from([127, 0, 0, 2])),
         };
-        let ways = ways(LookUp::start_with(Duration::ZERO, find).unwrap());
-        check(&ways, there, move |way| async move {
-            way.know(&node(2, port));
+        let transport_plan = transport_plan(Resolver::start_with(Duration::ZERO, find).unwrap());
+        check(&transport_plan, there, move |transport| async move {
+            transport.know(&node(2, port));
         });
     }
 
@@ -338,14 +339,17 @@ mod tests {
         let there = TcpListener::bind("127.0.0.1:0").unwrap();
         let name = there.local_addr().unwrap().to_string();
         let find = |_: &str| Ok(IpAddr::from([127, 0, 0, 1]));
-        let ways = ways(LookUp::start_with(Duration::ZERO, find).unwrap());
+        let transport_plan = transport_plan(Resolver::start_with(Duration::ZERO, find).unwrap());
         let about = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,
             [7; 16]
         );
-        ways.directories
+        transport_plan
+            .directories
             .introduce(serde_json::from_str(&about).unwrap());
-        check(&ways, there, |way| async move { way.meet().await });
+        check(&transport_plan, there, |transport| async move {
+            transport.meet().await
+        });
     }
 }

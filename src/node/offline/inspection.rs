@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use corelog_log::JournalId;
 
-use crate::identity;
-use crate::placement::{self, Placement};
+use crate::data_dir::identity;
+use crate::data_dir::placement::{self, Placement};
 
 /// One of the node's own files that keeps it from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,7 +32,7 @@ pub(crate) fn inspect(dir: &Path) -> io::Result<Vec<Flaw>> {
     match Placement::load(dir) {
         Err(error) => flaws.push(Flaw {
             path,
-            what: format!("is damaged ({error})"),
+            what: format!("is corrupt ({error})"),
         }),
         Ok(Some(placement)) => {
             let is_lost = |id: &&JournalId| !present.contains(id);
@@ -52,14 +52,14 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::identity::{Past, past};
+    use crate::data_dir::identity::{DirState, read_state};
 
     fn check(change: impl Fn(&Path), expected: &[&str]) {
         let dir = tempfile::tempdir().unwrap();
-        let Ok(Past::Blank(member)) = past(dir.path(), None) else {
+        let Ok(DirState::Blank(member)) = read_state(dir.path(), None) else {
             panic!("a new directory is blank");
         };
-        identity::found_alone(dir.path(), member, None).unwrap();
+        identity::form_alone(dir.path(), member, None).unwrap();
         let placement = Placement::for_cores(None, 1);
         let journal = format!("journal/{:016x}", placement.journals[0].0);
         fs::create_dir_all(dir.path().join(journal)).unwrap();
@@ -72,7 +72,7 @@ mod tests {
             .map(|path| path.to_str().unwrap().split('/').next().unwrap())
             .collect();
         assert_eq!(names, expected);
-        let refused = past(dir.path(), None).is_err();
+        let refused = read_state(dir.path(), None).is_err();
         let own = ["node.json", "member.json"];
         assert_eq!(refused, own.iter().any(|name| expected.contains(name)));
     }

@@ -9,7 +9,7 @@ use corelog_log::{Finding, Salvaged};
 use corelog_rt::any::{self, AnyRuntime};
 use corelog_rt::{CorePlan, Options, RuntimeKind};
 
-use crate::inspect::inspect;
+use crate::offline::inspection::inspect;
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -54,7 +54,7 @@ pub fn dump(dir: &Path) -> Result<Vec<String>, String> {
     })?
 }
 
-/// Copies every sound batch to plain Kafka segments in `out`, and tells what is lost. Of `dir` it
+/// Copies every intact batch to plain Kafka segments in `out`, and tells what is lost. Of `dir` it
 /// only reads.
 ///
 /// # Errors

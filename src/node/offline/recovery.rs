@@ -3,7 +3,7 @@
 //!
 //! It does so as a cluster of its own, which has another id. So the nodes that were given up can neither join it by
 //! mistake nor harm it, nor it them, if they are there after all. Their data directories may hold records that this
-//! one lacks, and they say so: see [`went_on`].
+//! one lacks, and they say so: see [`crate::membership::secession`].
 //!
 //! From the first change on, `member.json` says that this is under way, and the node doesn't start. Each step may be
 //! repeated. The last one writes `node.json` and `member.json` of the new cluster.
@@ -21,11 +21,11 @@ use corelog_peers::{Introduction, Secret};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::founding::ask;
-use crate::identity::{Identity, found_again, known, lock, new_cluster};
-use crate::member::{self, Member, Peer};
-use crate::placement::Placement;
-use crate::stopped::on_core;
+use crate::data_dir::identity::{Identity, known, lock, new_cluster, store_recovered};
+use crate::data_dir::member::{self, Member, Peer};
+use crate::data_dir::placement::Placement;
+use crate::membership::query::ask;
+use crate::offline::log_tools::on_core;
 
 /// How long another node has to take a connection.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -103,7 +103,7 @@ pub async fn recover(dir: &Path, lost: Option<&[i32]>) -> Result<Remains, String
             ..member
         };
         let node = identity.node;
-        found_again(dir, Identity { node, cluster }, &member)?;
+        store_recovered(dir, Identity { node, cluster }, &member)?;
         alone = Some(cluster.to_string());
     }
     let others = others.into_iter();
@@ -134,14 +134,14 @@ fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
     let left = voters - member.voters.iter().filter(is_lost).count();
     if 2 * left > voters {
         return Err(format!(
-            "the nodes that are left can decide without the lost ones: start them all. `corelog cluster recover` lets \
-             partitions go on that have lost their majority, and `corelog cluster remove N` removes a lost node. A copy \
+            "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster recover` lets \
+             partitions go on that have lost their quorum, and `corelog cluster remove N` removes a lost node. A copy \
              of this directory may be recovered while the node runs ({NEEDS_SECRET})"
         ));
     }
     let all: Vec<String> = others.iter().map(|p| p.replica.node.to_string()).collect();
     Err(format!(
-        "this node can only go on without all others, because no majority is left. See first which of the nodes that \
+        "this node can only go on without all others, because no controller quorum is left. See first which of the nodes that \
          are left has the most, and say --lost {} there",
         all.join(",")
     ))
@@ -272,28 +272,10 @@ fn go_on_alone(
     })?
 }
 
-/// What a node says that was given up.
-pub(crate) const SAVE: &str = "somebody has given this one up with `corelog log recover`. Keep this data directory: it \
-    may have records that are missing there, and `corelog log salvage` takes them out";
-
-/// The cluster in which another member goes on since it was recovered without this one. It has kept its data
-/// directory, and with it that one's random number.
-pub(crate) fn went_on(
-    identity: Identity,
-    member: &Member,
-    says: &Introduction,
-) -> Option<ClusterId> {
-    let cluster = ClusterId(says.founded.as_ref()?.cluster);
-    let mut others = member
-        .all()
-        .filter(|peer| peer.replica.node != identity.node);
-    let is_known = others.any(|peer| peer.incarnation == says.incarnation);
-    (cluster != identity.cluster && is_known).then_some(cluster)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::secession::seceded_to;
     use corelog_peers::{Founded, Introduced};
     use tokio::net::TcpListener;
 
@@ -335,11 +317,11 @@ mod tests {
         check((2, 2), &[2], Ok(()));
         check((3, 5), &[2, 3, 4, 5], Ok(()));
         check((1, 2), &[2], Ok(()));
-        check((3, 3), &[2], Err("can decide without"));
-        check((3, 5), &[4, 5], Err("can decide without"));
+        check((3, 3), &[2], Err("have a controller quorum without"));
+        check((3, 5), &[4, 5], Err("have a controller quorum without"));
         check((5, 5), &[3, 4, 5], Err("say --lost 2,3,4,5 there"));
         check((3, 3), &[1, 2, 3], Err("node 1 is no other member"));
-        check((3, 3), &[], Err("can decide without"));
+        check((3, 3), &[], Err("have a controller quorum without"));
     }
 
     /// Somebody is at each other member's name, and says nothing.
@@ -400,12 +382,13 @@ mod tests {
             hears: None,
             refuses: None,
         };
-        let went_on = |cluster, incarnation| went_on(identity, &mine, &says(cluster, incarnation));
+        let seceded_to =
+            |cluster, incarnation| seceded_to(identity, &mine, &says(cluster, incarnation));
         let other = || Some(cluster(8, 1, 1));
-        assert_eq!(went_on(other(), 102), Some(ClusterId([8; 16])));
+        assert_eq!(seceded_to(other(), 102), Some(ClusterId([8; 16])));
         // It has another disk, and has joined another cluster with it.
-        assert_eq!(went_on(other(), 99), None);
-        assert_eq!(went_on(Some(founded.clone()), 102), None);
-        assert_eq!(went_on(None, 102), None);
+        assert_eq!(seceded_to(other(), 99), None);
+        assert_eq!(seceded_to(Some(founded.clone()), 102), None);
+        assert_eq!(seceded_to(None, 102), None);
     }
 }

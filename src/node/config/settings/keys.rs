@@ -82,7 +82,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "join",
-        "nodes that found a cluster, this one among them, or any of one to join: HOST:PORT,… (none, a cluster of one)",
+        "nodes that form a cluster, this one among them, or any of one to join: HOST:PORT,… (none, a cluster of one)",
         |s, v| {
             s.join = names(v)?;
             Ok(())
@@ -92,7 +92,7 @@ pub const KEYS: &[Key] = &[
         "peers.listen",
         "address of core 0 for other nodes, others at the ports after it (this node's in join; alone, beside kafka.listen at 9292 if that is free)",
         |s, v| {
-            s.peers_listen = Some(Place::one(v)?);
+            s.peers_listen = Some(HostPort::one(v)?);
             Ok(())
         }
     ),
@@ -124,7 +124,7 @@ pub const KEYS: &[Key] = &[
         "kafka.listen",
         "address, or several as NAME://HOST:PORT,… (127.0.0.1:9092; with join, this node's address there)",
         |s, v| {
-            s.kafka_listen = Place::listeners(v)?;
+            s.kafka_listen = HostPort::listeners(v)?;
             Ok(())
         }
     ),
@@ -132,7 +132,7 @@ pub const KEYS: &[Key] = &[
         "kafka.advertise",
         "HOST:PORT that clients are told, or one for each listener as NAME://HOST:PORT,… (the listen address)",
         |s, v| {
-            s.kafka_advertise = Place::advertised(v)?;
+            s.kafka_advertise = HostPort::advertised(v)?;
             Ok(())
         }
     ),
@@ -142,7 +142,7 @@ pub const KEYS: &[Key] = &[
         |s, v| {
             s.native = match v.eq_ignore_ascii_case("off") {
                 true => Native::Off,
-                false => Native::At(Place::one(v)?),
+                false => Native::At(HostPort::one(v)?),
             };
             Ok(())
         }
@@ -157,7 +157,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "kafka.connections_max",
-        "connections a core, fewer if memory or descriptors are short (16384)",
+        "connections per core, fewer if memory or descriptors are short (16384)",
         |s, v| {
             s.connections_max = number(v, 1, 1_000_000)?;
             Ok(())
@@ -173,7 +173,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "kafka.request_wait_seconds",
-        "a request must arrive in this, and 1 s a MiB (30)",
+        "a request must arrive in this, and 1 s per MiB (30)",
         |s, v| {
             s.request_wait = seconds(v)?;
             Ok(())
@@ -199,7 +199,7 @@ pub const KEYS: &[Key] = &[
         "http.listen",
         "address of /live, /ready, /metrics (127.0.0.1:9644)",
         |s, v| {
-            s.http_listen = Place::one(v)?;
+            s.http_listen = HostPort::one(v)?;
             Ok(())
         }
     ),
@@ -215,7 +215,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "log.journal_files_max",
-        "journal files a core (4)",
+        "journal files per core (4)",
         |s, v| {
             s.log.journal.files_max = number(v, 2, 1024)?;
             Ok(())
@@ -255,7 +255,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "log.scrub_bytes_per_second",
-        "what each core reads to look for damage on disk, 0 for nothing (8 MiB)",
+        "what each core reads to scrub its disk for corrupt data, 0 for no scrubbing (8 MiB)",
         |s, v| {
             s.log.scrub.bytes_per_second = bytes(v, 0)?;
             Ok(())

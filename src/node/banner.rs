@@ -1,0 +1,82 @@
+//! What a node prints once it is ready.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use corelog_rt::RuntimeKind;
+
+use crate::config::Settings;
+use crate::cores::plan::Plan;
+use crate::host::peer_address::PeerAddress;
+
+/// What people see who start a broker. Nobody may listen, and the broker serves all the same.
+pub(crate) fn print_banner(
+    settings: &Settings,
+    plan: &Plan,
+    own: Option<&PeerAddress>,
+    took: Duration,
+) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    let (node, cluster, cores) = (plan.node.id, plan.cluster, plan.node.cores);
+    writeln!(
+        out,
+        "corelog {} is ready after {} ms",
+        env!("CARGO_PKG_VERSION"),
+        took.as_millis()
+    )?;
+    writeln!(
+        out,
+        "  node        {node} of cluster {cluster}, {cores} cores, {}",
+        match settings.runtime {
+            RuntimeKind::Ring => "ring runtime",
+            RuntimeKind::Glommio => "glommio runtime",
+        }
+    )?;
+    writeln!(out, "  data        {}", settings.data.display())?;
+    for listener in &plan.listeners {
+        let name = match plan.listeners.len() {
+            1 => String::new(),
+            _ => format!("{}: ", listener.name),
+        };
+        writeln!(
+            out,
+            "  kafka       {name}{} (clients are told {}:{})",
+            listener.at, listener.host, listener.port
+        )?;
+    }
+    if let Ok(Some(listen)) = settings.native_listen() {
+        let last = listen.port().saturating_add(cores - 1);
+        let told = settings.native_host(listen);
+        writeln!(
+            out,
+            "  native      {listen} to {last}, one port per core (clients are told {told})"
+        )?;
+    }
+    if let Some(PeerAddress { name, listen }) = own {
+        let last = listen.port().saturating_add(cores - 1);
+        writeln!(
+            out,
+            "  peers       {listen} to {last}, one port per core (other nodes are told {name})"
+        )?;
+    }
+    writeln!(
+        out,
+        "  http        {} (/live /ready /metrics)",
+        settings.http_listen
+    )?;
+    writeln!(out, "  durability  {}", durability(settings))?;
+    if let Some(first) = plan.listeners.first() {
+        let told = format!("{}:{}", first.host, first.port);
+        writeln!(out, "Try: echo hello | corelog produce greetings -b {told}")?;
+    }
+    out.flush()
+}
+
+/// What a flush is worth here.
+fn durability(settings: &Settings) -> &'static str {
+    if corelog_rt::is_memory(&settings.data).unwrap_or(false) {
+        "NONE: the data directory is in memory (tmpfs), and is gone when the host stops"
+    } else {
+        "disk: flushed before acknowledged (a topic may choose written or memory)"
+    }
+}

@@ -1,0 +1,10 @@
+//! The cores of a running node: the stages that each goes through, the supervisor that orders them, and what they
+//! report to `/ready`, `/metrics` and `corelog cluster health`.
+
+pub(crate) mod findings;
+pub(crate) mod metrics;
+pub(crate) mod plan;
+pub(crate) mod stages;
+pub(crate) mod startup_status;
+pub(crate) mod supervisor;
+pub(crate) mod watchdog;

@@ -1,0 +1,69 @@
+//! What the start has decided, shared by all cores.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+
+use corelog_base::Member;
+use corelog_cluster::{ClusterId, Local, Node};
+use corelog_front::kafka::Listener;
+use corelog_front::native::Address;
+use corelog_peers::Quorum;
+
+use crate::cores::findings::Reporter;
+use crate::membership::metadata_link::CoreEnd;
+use crate::membership::monitor::Context;
+use crate::membership::staleness::Staleness;
+use crate::membership::transport::TransportPlan;
+
+/// What all cores know.
+pub(crate) struct Plan {
+    pub(crate) dir: PathBuf,
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: Node,
+    /// The members of the controller quorum.
+    pub(crate) voters: Vec<Member>,
+    /// All other members.
+    pub(crate) learners: Vec<Member>,
+    /// This data directory took the place of a lost one.
+    pub(crate) is_replaced: bool,
+    pub(crate) staleness: Arc<Staleness>,
+    /// None in a cluster of one that other nodes can't join.
+    pub(crate) transport_plan: Option<TransportPlan>,
+    pub(crate) core_end: CoreEnd,
+    /// Why this node takes no writes: see [`crate::membership::split_brain`].
+    pub(crate) split_brain: OnceLock<String>,
+    pub(crate) findings: Reporter,
+    pub(crate) local: Arc<Local>,
+    pub(crate) log: corelog_log::Options,
+    pub(crate) door: corelog_front::Options,
+    /// For Kafka's protocol; at least one.
+    pub(crate) listeners: Vec<Listener>,
+    /// Where each core listens for the native protocol, and what its clients are told; none if it
+    /// is off.
+    pub(crate) native: Option<(Vec<SocketAddr>, Address)>,
+    /// Journal bytes that the start has read.
+    pub(crate) recovered_bytes: AtomicU64,
+    /// All of them are read: from now on the start may wait for other nodes.
+    pub(crate) recovered: AtomicBool,
+}
+
+impl Plan {
+    pub(crate) fn monitor_context(&self) -> Context<'_> {
+        Context {
+            dir: &self.dir,
+            name: self.node.peers.as_ref().map(ToString::to_string),
+            transport_plan: self.transport_plan.as_ref(),
+            split_brain: &self.split_brain,
+            staleness: &self.staleness,
+        }
+    }
+
+    pub(super) fn quorum(&self) -> Quorum {
+        Quorum {
+            voters: self.voters.len(),
+            is_voter: self.voters.iter().any(|voter| voter.node == self.node.id),
+        }
+    }
+}

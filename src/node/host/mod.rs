@@ -1,0 +1,10 @@
+//! The machine under the node: CPUs, memory, descriptors, ports, addresses, name resolution and systemd.
+//! Nothing here knows about a cluster.
+
+pub(crate) mod checks;
+pub(crate) mod latency;
+pub(crate) mod memory;
+pub(crate) mod peer_address;
+pub(crate) mod resolver;
+pub(crate) mod signals;
+pub(crate) mod systemd;

@@ -1,0 +1,47 @@
+//! The signals that stop a node.
+
+use std::future::pending;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+pub(crate) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    hang_up: Signal,
+}
+
+impl Signals {
+    pub(crate) fn new() -> Result<Self, String> {
+        let hear = |kind| signal(kind).map_err(|e| format!("hear signals: {e}"));
+        Ok(Self {
+            terminate: hear(SignalKind::terminate())?,
+            interrupt: hear(SignalKind::interrupt())?,
+            hang_up: hear(SignalKind::hangup())?,
+        })
+    }
+
+    /// What comes of this part of the start, unless a signal ends the broker first.
+    pub(crate) async fn unless<O>(&mut self, part: impl Future<Output = O>) -> Result<O, String> {
+        tokio::select! {
+            done = part => Ok(done),
+            () = self.next() => Err("stopped while starting".into()),
+        }
+    }
+
+    /// A signal that ends the broker. SIGHUP is none: it comes from terminals that close, and from
+    /// people who want settings to be read again. Cancel-safe.
+    pub(crate) async fn next(&mut self) {
+        let heard = loop {
+            tokio::select! {
+                heard = self.terminate.recv() => break heard,
+                heard = self.interrupt.recv() => break heard,
+                Some(()) = self.hang_up.recv() => {
+                    tracing::info!("SIGHUP changes nothing: settings are read at the start");
+                }
+            }
+        };
+        if heard.is_none() {
+            pending::<()>().await;
+        }
+    }
+}
