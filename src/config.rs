@@ -8,7 +8,7 @@ use corelog_cli::{Failure, Format, print, print_json, run_command, table};
 use corelog_node::explain;
 use serde_json::json;
 
-use crate::server::{Flags, refused};
+use crate::serve::{Flags, refused};
 
 /// Check and explain the settings of a broker, without starting it.
 #[derive(Args)]

@@ -99,11 +99,7 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
     );
     assert_eq!(said.matches("NO REPLICA IS HERE").count(), 2, "{said}");
     is_refused(&nodes[0], &["--lost", "4"], "no other member");
-    is_refused(
-        &nodes[0],
-        &["--lost", "2"],
-        "have a controller quorum without",
-    );
+    is_refused(&nodes[0], &["--lost", "2"], "quorum without");
     assert!(bytes(nodes[0].data()) == files, "a listing changes nothing");
     // One that was replaced already is not there.
     nodes[1].join(&join);
