@@ -13,27 +13,27 @@ use corelog_partition::Aside;
 use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
 use crate::items::FetchItem;
 use crate::message::ReplyTo;
-use crate::remote::HistoryPart;
+use crate::remote::SegmentPart;
 use crate::{Outcomes, Result};
 
 pub(crate) enum Job {
     Fetch(FetchJob),
     Offsets(OffsetsJob),
     Remove(RemoveJob),
-    Catchup(CatchupJob),
+    CatchUp(CatchUpJob),
     Load(LoadJob),
     Mark(MarkJob),
     Aside(AsideJob),
     Flush(FlushJob),
     Rescue(RescueJob),
-    Offer(OfferJob),
-    Begin(BeginJob),
-    History(HistoryJob),
+    SendSnapshot(SendSnapshotJob),
+    InstallSnapshot(InstallSnapshotJob),
+    ServeSegment(ServeSegmentJob),
     Ids(IdsJob),
     /// Damaged records of a partition that other nodes have too.
-    Mend(GroupId),
-    /// A replica is read whole.
-    Read(GroupId),
+    RepairBlocks(GroupId),
+    /// All segments of a replica are read and verified.
+    Scrub(GroupId),
 }
 
 /// A batch waits until this node knows all producer ids that were given out.
@@ -44,15 +44,15 @@ pub(crate) struct IdsJob {
     pub(crate) number: u64,
 }
 
-/// A member must begin its log anew: it is told where.
-pub(crate) struct OfferJob {
+/// The leader sends a snapshot to a follower whose log cannot be continued.
+pub(crate) struct SendSnapshotJob {
     pub(crate) group: GroupId,
     /// The member's replica id.
     pub(crate) to: u64,
 }
 
-/// The log of this copy begins anew.
-pub(crate) struct BeginJob {
+/// This replica is rebuilt from its leader's snapshot.
+pub(crate) struct InstallSnapshotJob {
     pub(crate) group: GroupId,
     /// As consensus knows it.
     pub(crate) number: u64,
@@ -62,12 +62,12 @@ pub(crate) struct BeginJob {
     pub(crate) forgot: Forgot,
     pub(crate) beginning: Beginning,
     /// Consensus has let go of the group, and the new log is about to take its place.
-    pub(crate) has_ended: bool,
+    pub(crate) is_detached: bool,
     /// The leader's compacted segments that are here already.
     pub(crate) copied: Vec<SegmentFile>,
 }
 
-impl BeginJob {
+impl InstallSnapshotJob {
     /// The end of what the new log's entries follow.
     pub(crate) fn settled(&self) -> Position {
         let Beginning {
@@ -81,11 +81,11 @@ impl BeginJob {
     }
 }
 
-/// Another node copies what compaction has left here.
-pub(crate) struct HistoryJob {
+/// Another node fetches a part of a segment, for a snapshot or a repair.
+pub(crate) struct ServeSegmentJob {
     pub(crate) reply_to: ReplyTo,
     pub(crate) group: GroupId,
-    pub(crate) part: HistoryPart,
+    pub(crate) part: SegmentPart,
 }
 
 /// A fetch of which some parts are on disk.
@@ -159,7 +159,7 @@ pub(crate) struct OffsetsJob {
 }
 
 /// Entries that a follower needs and that the replica no longer holds.
-pub(crate) struct CatchupJob {
+pub(crate) struct CatchUpJob {
     pub(crate) group: GroupId,
     pub(crate) from: LogIndex,
     pub(crate) bytes_max: u32,

@@ -1,13 +1,26 @@
-//! The broker: a shard a core, and the handle by which the doors of a core reach all of them.
+//! The broker: one shard per core, and the handle by which the listeners of a core reach all of them.
 //!
-//! A [`Broker`] is the handle of one core. It plans an operation by the cores that own the
-//! partitions, sends each at most one message over the mesh, and gathers the answers. The shard
-//! behind it owns its groups alone: it checks, assigns offsets, proposes to the replicas, appends
-//! to the log, and answers when Raft has committed. No shard sees a socket or Kafka's protocol.
+//! A [`Broker`] is the handle of one core. It plans an operation by the cores that own the partitions, sends each at most
+//! one message over the mesh, and gathers the answers. A shard owns its groups alone: it checks batches, assigns offsets,
+//! proposes to Raft, appends to the log, and answers once Raft has committed. No shard sees a socket or Kafka's protocol.
+//!
+//! A folder uses only those below it in this table.
+//!
+//! | folder | job |
+//! |---|---|
+//! | `handle` | what the listeners call |
+//! | `core` | loops, effects and jobs; messages to other cores and nodes |
+//! | `shard` | owns the state of a core, and routes each event to the part that it concerns |
+//! | `health` | derives findings from that state |
+//! | `repair` | block repair, snapshots, forced reconfiguration |
+//! | `replication` | catch-up, throttle, ISR, leader transfer, reassignment |
+//! | `metadata`, `coordinators` | the controller and the start of a core; group, transaction and share coordinators |
+//! | `replica` | one partition's replica: append, commit, read, retention |
+//! | `remote` | the frames between nodes |
 
 mod admin;
 mod api;
-mod condition;
+
 mod coordinators;
 mod core;
 mod effects;
@@ -17,20 +30,19 @@ mod handle;
 mod health;
 mod items;
 mod job;
+mod leaders;
 mod message;
 mod metadata;
 mod numbered;
-mod reads;
-mod recover;
 mod remote;
+mod repair;
 mod replica;
-mod requests;
-mod returns;
+mod replication;
 mod shard;
 mod site;
-mod survey;
+mod status;
+mod view;
 mod visits;
-mod waits;
 
 pub use admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::{
@@ -39,9 +51,11 @@ pub use api::{
     Outcomes, PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo,
     Quorum, Source, Standing, StandingPart, TrimPart, Verified,
 };
-pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, aside_files, lanes};
+pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};
 pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
-pub use handle::{Broker, Leaderless, Stats, SubmittedProduce};
-pub use recover::{Left, Remains};
-pub use survey::{Behind, ClusterHealth, Lacking, NodeHealth};
+pub use handle::{Broker, Stats, SubmittedProduce};
+pub use repair::leaderless::Leaderless;
+pub use repair::recovery::{Left, Remains};
+pub use shard::aside_files;
+pub use status::{Behind, ClusterHealth, Lacking, NodeHealth};

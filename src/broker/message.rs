@@ -19,9 +19,9 @@ use crate::findings::Summary;
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
 };
-use crate::remote::{Answer, HistoryPart, HistoryPiece, Question};
-use crate::survey::CopiesNews;
-use crate::survey::Reached;
+use crate::remote::{Answer, Question, SegmentPart, SegmentPiece};
+use crate::status::IsrNews;
+use crate::status::Reached;
 use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.
@@ -66,7 +66,7 @@ pub(crate) enum Message {
     Leaders(Vec<(GroupId, Leadership)>),
     /// Which copies are behind, as this leader says. Dropped: this core reports an old state until the next
     /// change.
-    Copies(NodeId, CopiesNews),
+    Isr(NodeId, IsrNews),
     /// A node leads these groups no more. Dropped: as above.
     Resigned(NodeId, Vec<GroupId>),
     /// Whether a node can be reached. Dropped: as above.
@@ -127,7 +127,7 @@ pub(crate) enum Request {
     Remains(GroupId),
     Inspect(GroupId, Inspection),
     /// Only from another broker.
-    History(GroupId, HistoryPart),
+    Segment(GroupId, SegmentPart),
 }
 
 impl Request {
@@ -157,7 +157,7 @@ impl Request {
             }]),
             Question::Remains(group) => Request::Remains(group),
             Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
-            Question::History(group, part) => Request::History(group, part),
+            Question::Segment(group, part) => Request::Segment(group, part),
         }
     }
 }
@@ -188,7 +188,7 @@ pub(crate) enum Reply {
     Remains(Result<Option<CopyLeft>>),
     Inspected(Option<Inspected>),
     /// For another broker.
-    History(Result<HistoryPiece>),
+    Segment(Result<SegmentPiece>),
 }
 
 /// For the coordinator that lives in a group. Members may wait for each other for minutes, so the

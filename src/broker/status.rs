@@ -24,7 +24,7 @@ pub struct Behind {
 }
 
 /// The copies that are behind, of partitions where that has changed.
-pub(crate) type CopiesNews = Vec<(GroupId, Vec<Behind>)>;
+pub(crate) type IsrNews = Vec<(GroupId, Vec<Behind>)>;
 
 /// Whether another node can be reached from this one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Reached {
 }
 
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(crate) struct ClusterStatus {
     behind: BTreeMap<GroupId, Vec<Behind>>,
     nodes: BTreeMap<NodeId, Reached>,
 }
@@ -76,7 +76,7 @@ pub struct Lacking {
     pub behind: Vec<Behind>,
 }
 
-impl Survey {
+impl ClusterStatus {
     /// A leader says which copies are behind. True if that is news.
     pub(crate) fn hear(&mut self, group: GroupId, behind: &[Behind]) -> bool {
         let same = |one: &Behind, other: &Behind| {
@@ -254,5 +254,5 @@ impl Survey {
 }
 
 #[cfg(test)]
-#[path = "survey_test.rs"]
+#[path = "status_test.rs"]
 mod tests;

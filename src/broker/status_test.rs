@@ -55,7 +55,7 @@ fn behind(node: i32) -> Behind {
 
 #[test]
 fn a_healthy_cluster_lacks_nothing() {
-    let health = Survey::default().report(&cluster(), |_| led_by(2));
+    let health = ClusterStatus::default().report(&cluster(), |_| led_by(2));
     assert_eq!((health.partitions, health.leaderless), (3, 0));
     assert_eq!((health.under_replicated, health.lacking.len()), (0, 0));
     let counts = health
@@ -68,16 +68,16 @@ fn a_healthy_cluster_lacks_nothing() {
 
 #[test]
 fn a_lost_node_lacks_copies_and_leads_nothing() {
-    let mut survey = Survey::default();
+    let mut status = ClusterStatus::default();
     let lost = |is_reachable, since| Reached {
         at: Monotonic(0),
         is_reachable,
         since,
     };
-    survey.reach(NodeId(3), lost(false, THEN));
+    status.reach(NodeId(3), lost(false, THEN));
     // Told again: it is away since the first time.
-    survey.reach(NodeId(3), lost(false, TimestampMs(9_000)));
-    let health = survey.report(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
+    status.reach(NodeId(3), lost(false, TimestampMs(9_000)));
+    let health = status.report(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
     assert_eq!((health.leaderless, health.under_replicated), (1, 3));
     let nobody = health.lacking.iter().filter(|lacks| lacks.leader.is_none());
     assert_eq!(nobody.count(), 1);
@@ -88,47 +88,47 @@ fn a_lost_node_lacks_copies_and_leads_nothing() {
             .all(|lacks| lacks.behind == [behind(3)])
     );
     assert_eq!(health.nodes[2].since, Some(THEN));
-    survey.reach(NodeId(3), lost(true, TimestampMs(9_500)));
-    let health = survey.report(&cluster(), |_| led_by(3));
+    status.reach(NodeId(3), lost(true, TimestampMs(9_500)));
+    let health = status.report(&cluster(), |_| led_by(3));
     assert_eq!((health.leaderless, health.under_replicated), (0, 0));
 }
 
 #[test]
 fn a_copy_is_behind_until_its_leader_says_otherwise() {
-    let (mut survey, image) = (Survey::default(), cluster());
+    let (mut status, image) = (ClusterStatus::default(), cluster());
     let topic = image.topic_named("orders").unwrap();
     let group = topic.partitions()[0].group;
-    assert!(survey.hear(group, &[behind(2)]));
-    assert!(!survey.hear(group, &[behind(2)]), "that was no news");
-    let health = survey.report(&image, |_| led_by(1));
+    assert!(status.hear(group, &[behind(2)]));
+    assert!(!status.hear(group, &[behind(2)]), "that was no news");
+    let health = status.report(&image, |_| led_by(1));
     assert_eq!((health.under_replicated, health.leaderless), (1, 0));
     assert_eq!(health.lacking[0].partition, PartitionIndex(0));
-    assert!(survey.hear(group, &[]) && survey.behind.is_empty());
+    assert!(status.hear(group, &[]) && status.behind.is_empty());
     // A node that has no copy any more lacks nothing.
-    survey.hear(group, &[behind(9)]);
-    assert_eq!(survey.report(&image, |_| led_by(1)).under_replicated, 0);
+    status.hear(group, &[behind(9)]);
+    assert_eq!(status.report(&image, |_| led_by(1)).under_replicated, 0);
 }
 
 /// A leader that has lost its majority notices that a while later.
 #[test]
 fn nobody_leads_without_a_majority() {
-    let mut survey = Survey::default();
+    let mut status = ClusterStatus::default();
     let lost = Reached {
         at: Monotonic(0),
         is_reachable: false,
         since: THEN,
     };
-    survey.reach(NodeId(3), lost);
-    assert_eq!(survey.report(&cluster(), |_| led_by(1)).leaderless, 0);
-    survey.reach(NodeId(2), lost);
-    let health = survey.report(&cluster(), |_| led_by(1));
+    status.reach(NodeId(3), lost);
+    assert_eq!(status.report(&cluster(), |_| led_by(1)).leaderless, 0);
+    status.reach(NodeId(2), lost);
+    let health = status.report(&cluster(), |_| led_by(1));
     assert_eq!((health.leaderless, health.nodes[0].leads), (3, 0));
 }
 
 /// A partition goes on with one copy, and two others are made.
 #[test]
 fn a_partition_lacks_something_until_as_many_copies_acknowledge_as_are_asked_for() {
-    let (mut survey, mut image) = (Survey::default(), cluster());
+    let (mut status, mut image) = (ClusterStatus::default(), cluster());
     let topic = image.topic_named("orders").unwrap();
     let (topic, partition) = (topic.id, topic.partitions()[0].clone());
     let (group, replicas) = (partition.group, partition.replicas);
@@ -153,8 +153,8 @@ fn a_partition_lacks_something_until_as_many_copies_acknowledge_as_are_asked_for
     }
     let [left, one, other] = [0, 1, 2].map(|at: usize| replicas[at].node.0);
     let mut lacks = |without_vote: &[Behind]| {
-        survey.hear(group, without_vote);
-        let health = survey.report(&image, |_| led_by(left));
+        status.hear(group, without_vote);
+        let health = status.report(&image, |_| led_by(left));
         assert_eq!(health.leaderless, 0);
         health.under_replicated
     };

@@ -5,17 +5,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
-use corelog_cluster::{Kind, Silence};
+use corelog_cluster::Kind;
 use corelog_rt::Runtime;
 
-use super::follow::caught_up;
 use super::peers::Unanswered;
 use super::{Core, peers};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
 use crate::message::{METADATA_CORE, Reply, Request};
-use crate::metadata::again;
+use crate::metadata::retry;
 use crate::remote::{Answer, Question};
+use crate::shard::lifecycle::caught_up;
 use crate::{Error, Result};
 
 /// Between two looks for a controller while none is known.
@@ -43,9 +43,7 @@ pub(crate) async fn admin<R: Runtime>(
     limit: Duration,
 ) -> Result<AdminReply> {
     let mut until = here.rt.now() + limit;
-    let open = here
-        .shard
-        .with(|shard| again::open_parts(&request, &shard.image));
+    let open = here.view(|view| retry::open_parts(&request, view.image));
     let mut is_again = false;
     loop {
         let left = until.since(here.rt.now());
@@ -71,12 +69,9 @@ pub(crate) async fn admin<R: Runtime>(
             }
             _ => false,
         };
-        let has_peers = here.shard.with(|shard| shard.has_peers());
+        let has_peers = here.view(|view| view.has_peers());
         if !is_early || !has_peers || here.stopping() || here.rt.now() >= until {
-            let judge = |reply| {
-                here.shard
-                    .with(|shard| again::judge(reply, &request, &open, &shard.image))
-            };
+            let judge = |reply| here.view(|view| retry::judge(reply, &request, &open, view.image));
             return match reply {
                 // Nobody could say what came of the first try.
                 Err(Error::NotController { .. }) if is_again => Err(Error::TimedOut),
@@ -88,50 +83,9 @@ pub(crate) async fn admin<R: Runtime>(
     }
 }
 
-/// A node that is silent for this long is replaced where others can do its work.
-const LOST_AFTER: Duration = Duration::from_secs(600);
-
-/// Lets the cluster do what it does by itself, if this node decides about the metadata. Called by the clock.
-pub(super) fn look_after<R: Runtime>(here: &Rc<Core<R>>) {
-    let mut silence = Silence::default();
-    let now = here.rt.now();
-    here.survey.with(|survey| {
-        for (node, at) in survey.lost() {
-            silence.now.insert(node);
-            if now.since(at) >= LOST_AFTER {
-                silence.long.insert(node);
-            }
-        }
-    });
-    here.run(|shard, fx| {
-        if let Some(roster) = shard.consensus.roster(GroupId::METADATA) {
-            // Until all have heard of the last change, one that has lost its vote by it may be needed.
-            let needed = match roster.is_final {
-                true => roster.voters.clone(),
-                false => roster.members(),
-            };
-            silence.votes = needed.iter().map(|member| member.node).collect();
-        }
-        let is_led = |group| {
-            let leader = shard.leadership(group).leader;
-            leader.is_some_and(|leader| !silence.now.contains(&leader))
-        };
-        if shard.controller.is_some()
-            && shard.leadership(GroupId::METADATA).leader == Some(here.node)
-        {
-            let partitions = shard.image.topics().flat_map(|topic| topic.partitions());
-            let groups = partitions.map(|partition| partition.group);
-            silence.leaderless = groups.filter(|group| !is_led(*group)).collect();
-        }
-        if let Some(controller) = &mut shard.controller {
-            controller.look_after(now, silence, fx);
-        }
-    });
-}
-
 /// Another node that decides on metadata, as far as this core has heard.
 fn controller_elsewhere<R: Runtime>(here: &Core<R>) -> Option<NodeId> {
-    let leadership = here.shard.with(|shard| shard.leadership(GroupId::METADATA));
+    let leadership = here.view(|view| view.leadership(GroupId::METADATA));
     leadership.leader.filter(|leader| *leader != here.node)
 }
 
@@ -191,7 +145,7 @@ async fn follow<R: Runtime>(here: &Rc<Core<R>>, index: LogIndex, limit: Duration
 
 /// What this node doesn't know as a topic has been deleted. False if that can't be said.
 pub(crate) async fn knows_all_topics<R: Runtime>(here: &Rc<Core<R>>) -> bool {
-    !here.shard.with(|shard| shard.has_peers()) || catch_up_metadata(here).await
+    !here.view(|view| view.has_peers()) || catch_up_metadata(here).await
 }
 
 /// Waits until this node has applied all metadata that was committed when it was called. False
@@ -212,7 +166,7 @@ pub(super) async fn follow_quorum<R: Runtime>(here: &Rc<Core<R>>, quorum: &Quoru
 /// A node that follows at its start knows all metadata once it has what its leader had. Where
 /// this node leads, its first committed entry says so.
 pub(super) async fn catch_up<R: Runtime>(here: &Rc<Core<R>>) {
-    while !here.shard.with(|shard| shard.boot.is_complete()) && !here.stopping() {
+    while !here.view(|view| view.boot.is_complete()) && !here.stopping() {
         if controller_elsewhere(here).is_some() && catch_up_metadata(here).await {
             here.run(|shard, fx| caught_up(shard, fx));
         } else {

@@ -19,18 +19,20 @@ use corelog_rt::Runtime;
 use corelog_sim::SimRuntime;
 
 use super::core::LANE_CREDITS;
+use super::jobs::{markers, rescue};
 use super::testing::{Bench, check, grows, moved};
-use super::{Core, begin, markers, peers, rescue, write_markers};
+use super::{Core, inbox, write_markers};
 use crate::api::{
     Acks, EndMarker, FetchPart, FetchRequest, Isolation, Leadership, MarkerEpoch, MarkerPart,
     PartitionKey, ProducePart, ProduceRequest, Source,
 };
-use crate::condition::{Condition, Event};
 use crate::effects::Effects;
-use crate::job::{BeginJob, FlushJob, Flushed, Job, MarkJob};
+use crate::job::{FlushJob, Flushed, InstallSnapshotJob, Job, MarkJob};
 use crate::message::{Reply, Request};
 use crate::metadata::Fresh;
 use crate::remote::{Frame, LeaderNews};
+use crate::repair::{Driver, snapshot};
+use crate::replica::condition::{Condition, Event};
 use crate::shard::Shard;
 use crate::{Broker, Error};
 
@@ -61,7 +63,7 @@ fn a_node_that_starts_does_not_say_that_it_has_nothing() {
             }
         };
         assert_eq!(remains(GroupId(100)).await, Err(Error::TimedOut));
-        let (_, Spec { group, .. }) = bench.raise("t");
+        let (_, Spec { group, .. }) = bench.create_replicated("t");
         assert_eq!(remains(group).await, Ok(true));
         assert_eq!(remains(GroupId(102)).await, Ok(false));
         // Another core's, now that this node has more of them than before.
@@ -78,8 +80,8 @@ fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
                 node: NodeId(node),
                 id: node as u64,
             };
-            let _ = Arc::make_mut(&mut shard.image).apply(&Record::Voters(vec![member(1)]));
-            let _ = Arc::make_mut(&mut shard.image).apply(&Record::Learners(vec![member(2)]));
+            let _ = shard.image_mut().apply(&Record::Voters(vec![member(1)]));
+            let _ = shard.image_mut().apply(&Record::Learners(vec![member(2)]));
             let mut fx = Effects::default();
             shard.fail(GroupId::METADATA, "a disk", &mut fx);
             assert!(fx.fatal.is_some());
@@ -155,7 +157,7 @@ fn whoever_waits_for_a_flush_hears_that_the_node_stops() {
 #[test]
 fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
     check(3, |bench| async move {
-        let (key, spec) = bench.raise(Kind::Groups.topic());
+        let (key, spec) = bench.create_replicated(Kind::Groups.topic());
         let mut peer = Consensus::new(2, NodeId(2));
         let restored = Restored::default();
         let now = bench.here.rt.now();
@@ -182,7 +184,7 @@ fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
 #[test]
 fn a_leader_that_nobody_follows_does_not_say_where_the_log_ends() {
     check(3, |bench| async move {
-        let (key, spec) = bench.raise("t");
+        let (key, spec) = bench.create_replicated("t");
         let mut peer = Consensus::new(2, NodeId(2));
         let restored = Restored::default();
         let now = bench.here.rt.now();
@@ -257,7 +259,7 @@ fn a_share_groups_place_is_soon_asked_for_again() {
 #[test]
 fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
     check(3, |bench| async move {
-        let (_, spec) = bench.raise("t");
+        let (_, spec) = bench.create_replicated("t");
         let (here, group) = (&bench.here, spec.group);
         let node = Node {
             id: NodeId(3),
@@ -277,7 +279,7 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
             peer
         };
         let (mut second, mut third) = (peer(2), peer(3));
-        let behind = || here.survey.with(|survey| survey.behind(group).to_vec());
+        let behind = || here.view(|view| view.status.behind(group).to_vec());
         for _ in 0..3_000 {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             here.rt.sleep(SHORT).await;
@@ -298,7 +300,7 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
 #[test]
 fn copies_that_are_being_added_hold_up_no_coordinator() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.raise_lone(Kind::Groups.topic());
+        let (key, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
         bench.hear([Fresh::Records(vec![grows()])]);
         bench.here.rt.sleep(Duration::from_secs(2)).await;
         assert_eq!(copies(&bench, group), 3);
@@ -312,7 +314,7 @@ fn copies_that_are_being_added_hold_up_no_coordinator() {
 #[test]
 fn copies_that_are_being_added_hold_up_no_producer() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.raise_lone("t");
+        let (key, Spec { group, .. }) = bench.create_lone("t");
         bench.here.rt.sleep(Duration::from_secs(1)).await;
         write_in_sync(&bench, key).await;
         bench.hear([Fresh::Records(vec![grows()])]);
@@ -345,7 +347,7 @@ async fn write_in_sync(bench: &Bench, key: PartitionKey) {
 
 /// How many members the group has, by its log.
 fn copies(bench: &Bench, group: GroupId) -> usize {
-    let roster = |shard: &mut Shard<SimRuntime>| shard.consensus.roster(group).cloned();
+    let roster = |shard: &mut Shard<SimRuntime>| shard.view().consensus.roster(group).cloned();
     let roster = bench.here.shard.with(roster);
     roster.map_or(0, |roster| roster.members().len())
 }
@@ -353,21 +355,18 @@ fn copies(bench: &Bench, group: GroupId) -> usize {
 #[test]
 fn a_copy_that_comes_back_takes_entries_though_the_one_before_had_failed() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise("t");
+        let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
         here.shard
-            .with(|shard| shard.conditions.note(group, Event::Failed));
+            .with(|shard| shard.conditions_mut().note(group, Event::Failed));
         bench.hear([Fresh::Records(vec![moved([4, 2, 3])])]);
         here.rt.sleep(Duration::from_secs(1)).await;
-        assert!(!here.shard.with(|shard| shard.replicas.contains_key(&group)));
+        assert!(!here.view(|view| view.replicas.contains_key(&group)));
         bench.hear([Fresh::Records(vec![moved([11, 2, 3])])]);
         here.rt.sleep(Duration::from_secs(1)).await;
+        assert_eq!(here.view(|view| view.replicas[&group].assigned.me), 11);
         assert_eq!(
-            here.shard.with(|shard| shard.replicas[&group].assigned.me),
-            11
-        );
-        assert_eq!(
-            here.shard.with(|shard| shard.conditions.of(group)),
+            here.view(|view| view.conditions.of(group)),
             Condition::Serving
         );
     });
@@ -375,21 +374,18 @@ fn a_copy_that_comes_back_takes_entries_though_the_one_before_had_failed() {
 
 /// The log that it would replace is another replica's, which is in use.
 #[test]
-fn a_copy_that_comes_back_is_left_alone_by_the_one_that_was_to_begin_anew() {
+fn a_copy_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapshot() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise("t");
+        let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        begin_anew(here, group, 0, Forgot::Nothing);
+        install_snapshot(here, group, 0, Forgot::Nothing);
         here.rt.sleep(Duration::from_millis(500)).await;
         for members in [[4, 2, 3], [11, 2, 3]] {
             bench.hear([Fresh::Records(vec![moved(members)])]);
             here.rt.sleep(Duration::from_secs(1)).await;
         }
         here.rt.sleep(Duration::from_secs(10)).await;
-        assert_eq!(
-            here.shard.with(|shard| shard.replicas[&group].assigned.me),
-            11
-        );
+        assert_eq!(here.view(|view| view.replicas[&group].assigned.me), 11);
         assert_eq!(bench.asked(), [NodeId(2)]);
     });
 }
@@ -397,9 +393,9 @@ fn a_copy_that_comes_back_is_left_alone_by_the_one_that_was_to_begin_anew() {
 #[test]
 fn a_move_is_heard_of_by_a_snapshot_of_the_metadata_too() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise_lone("t");
+        let (_, Spec { group, .. }) = bench.create_lone("t");
         let mut later = Image::default();
-        let _ = later.apply(&bench.here.shard.with(|shard| shard.image.snapshot()));
+        let _ = later.apply(&bench.here.view(|view| view.image.snapshot()));
         let _ = later.apply(&grows());
         bench.hear([Fresh::Records(vec![later.snapshot()])]);
         bench.here.rt.sleep(Duration::from_secs(1)).await;
@@ -410,7 +406,7 @@ fn a_move_is_heard_of_by_a_snapshot_of_the_metadata_too() {
 #[test]
 fn a_partition_that_is_written_anew_still_gets_its_copies() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise_lone(Kind::Groups.topic());
+        let (_, Spec { group, .. }) = bench.create_lone(Kind::Groups.topic());
         bench.hear([Fresh::Records(vec![grows()])]);
         rescue::renew(&bench.here, group, Term(9)).await.unwrap();
         bench.here.rt.sleep(Duration::from_secs(1)).await;
@@ -419,8 +415,8 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
 }
 
 /// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
-fn begin_anew(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: Forgot) {
-    let job = BeginJob {
+fn install_snapshot(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: Forgot) {
+    let job = InstallSnapshotJob {
         group,
         number: 1,
         leader: NodeId(2),
@@ -440,25 +436,22 @@ fn begin_anew(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: 
             state: Producers::default().checkpoint(),
             members: None,
         },
-        has_ended: true,
+        is_detached: true,
         copied: Vec::new(),
     };
     here.run(|_, fx| fx.inputs.push(In::Remove { group }));
-    here.run(|shard, fx| begin::begin(shard, job, fx));
+    here.repair(|cx| snapshot::receive(cx, job));
 }
 
 /// What it has acknowledged lies behind the begin of its new log, too.
 #[test]
 fn a_copy_that_begins_anew_still_lacks_what_it_has_forgotten() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise("t");
+        let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        begin_anew(here, group, 50, Forgot::Records);
+        install_snapshot(here, group, 50, Forgot::Records);
         here.rt.sleep(Duration::from_secs(1)).await;
-        assert!(
-            here.shard
-                .with(|shard| shard.conditions.of(group).is_recovering())
-        );
+        assert!(here.view(|view| view.conditions.of(group).is_recovering()));
     });
 }
 
@@ -466,13 +459,13 @@ fn a_copy_that_begins_anew_still_lacks_what_it_has_forgotten() {
 #[test]
 fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise("t");
+        let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        begin_anew(here, group, 0, Forgot::Nothing);
+        install_snapshot(here, group, 0, Forgot::Nothing);
         here.rt.sleep(Duration::from_millis(500)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
         assert_eq!(
-            here.shard.with(|shard| shard.conditions.of(group)),
+            here.view(|view| view.conditions.of(group)),
             Condition::Serving
         );
         let leadership = Leadership {
@@ -480,12 +473,12 @@ fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
             epoch: LeaderEpoch::of(Term(4)),
         };
         let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-        peers::peer_frame(here, NodeId(3), news.encode().concat().into());
+        inbox::peer_frame(here, NodeId(3), news.encode().concat().into());
         here.rt.sleep(Duration::from_secs(10)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
         // It takes nothing until it hears where its log begins.
         assert_eq!(
-            here.shard.with(|shard| shard.conditions.of(group)),
+            here.view(|view| view.conditions.of(group)),
             Condition::Corrupt
         );
     });

@@ -7,9 +7,11 @@ use corelog_base::{CoreId, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::{Runtime, timeout};
 
-use super::peers::{self, Traffic};
-use super::{Core, layout};
+use super::core::Core;
+use super::peers;
+use super::transport::Traffic;
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
+use crate::health::cluster;
 use crate::message::{METADATA_CORE, Reply, Request};
 use crate::remote::Frame;
 
@@ -27,7 +29,7 @@ const ASK_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) async fn of_cluster<R: Runtime>(here: &Rc<Core<R>>) -> Vec<Summary> {
     let mut all = of_node(here).await;
     all.extend(of_others(here).await);
-    all.extend(layout::find(here));
+    all.extend(here.view(cluster::find));
     merge(all)
 }
 
@@ -69,8 +71,8 @@ async fn of_node<R: Runtime>(here: &Rc<Core<R>>) -> Vec<Summary> {
 /// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without findings.
 async fn of_others<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
     let until = here.rt.now() + NODES_MAX;
-    let is_there = |node: &NodeId| here.survey.with(|s| s.lost_since(*node).is_none());
-    let mut open = peers::other_nodes(here);
+    let is_there = |node: &NodeId| here.can_reach(*node);
+    let mut open = here.other_nodes();
     open.retain(|node| is_there(node) && peers::knows(here, *node, LEVEL_OF_SAFETY_RULES));
     let mut all = Vec::new();
     while !open.is_empty() && here.rt.now() < until {
@@ -105,6 +107,6 @@ async fn of_others<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
 fn unanswered<R: Runtime>(here: &Core<R>, node: NodeId, why: String) -> Vec<Summary> {
     let mut found = Findings::default();
     found.set(UNANSWERED, Subject::Node, Finding::new(why));
-    let reported = here.shard.with(|shard| found.report(node, &shard.image));
+    let reported = here.view(|view| found.report(node, view.image));
     reported.into_iter().map(Summary::from).collect()
 }

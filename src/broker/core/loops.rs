@@ -1,83 +1,117 @@
-//! The loops of one core: log events, proposals, the clock, and upkeep.
+//! The loops of one core: log events, consensus, the clock, and upkeep.
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::{Runtime, timeout};
 
-use super::{Core, controller, copies, feed, kept, layout, leaders, moves, peers, permit, steps};
+use super::core::Core;
+use super::jobs::kept;
+use super::{announce, controller, permit};
+use crate::health::cluster::level_warning;
 use crate::message::METADATA_CORE;
-use crate::returns::Returns;
+use crate::replication::{Driver, REPORT_EVERY, transfer};
+use crate::shard::{self, timers};
 
 /// How often replicas of more than one voter hear the clock.
 const TICK: Duration = Duration::from_millis(50);
 /// How often retention, expiry and the like are looked after.
 const UPKEEP: Duration = Duration::from_secs(1);
 
-pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
-    if here.rt.core() == METADATA_CORE && here.shard.with(|shard| shard.boot.has_peers()) {
-        let core = Rc::clone(here);
-        here.rt
-            .spawn(async move { controller::catch_up(&core).await });
+pub(super) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
+    let (rt, core) = (&here.rt, || Rc::clone(here));
+    if rt.core() == METADATA_CORE {
+        if here.view(|view| view.boot.has_peers()) {
+            let core = core();
+            rt.spawn(async move { controller::catch_up(&core).await });
+        }
+        rt.spawn(warn_of_level(core()));
     }
-    if here.rt.core() == METADATA_CORE {
-        let core = Rc::clone(here);
-        here.rt
-            .spawn(async move { layout::warn_of_level(&core).await });
+    rt.spawn(log_events(core()));
+    rt.spawn(flushes(core()));
+    rt.spawn(ticks(core()));
+    rt.spawn(scrub_and_sweep(core()));
+    rt.spawn(upkeep(core()));
+}
+
+async fn log_events<R: Runtime>(here: Rc<Core<R>>) {
+    loop {
+        let events = here.log.events().await;
+        here.run(|shard, fx| shard::log_events(shard, events, fx));
     }
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        loop {
-            let events = core.log.events().await;
-            core.run(|shard, fx| steps::log_events(shard, events, fx));
+}
+
+/// Takes the outputs of consensus after every other task that was ready has had its turn.
+async fn flushes<R: Runtime>(here: Rc<Core<R>>) {
+    loop {
+        let notified = here.proposals.notified();
+        match here.shard.with(|shard| shard.flush_due()) {
+            // Whether it was notified or the time is up: something is to be done.
+            Some(due) => drop(timeout(&here.rt, due.since(here.rt.now()), notified).await),
+            None => notified.await,
         }
-    });
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        loop {
-            let notified = core.proposals.notified();
-            match core.shard.with(|shard| shard.flush_due) {
-                // Whether it was notified or the time is up: something is to be done.
-                Some(due) => {
-                    let left = due.since(core.rt.now());
-                    let _ = timeout(&core.rt, left, notified).await;
-                }
-                None => notified.await,
-            }
-            core.run(|shard, fx| steps::flush(shard, fx));
-            feed::go_on(&core);
+        here.run(shard::flush);
+        here.replicate(|cx| cx.state.free_windows(&cx.view));
+    }
+}
+
+async fn ticks<R: Runtime>(here: Rc<Core<R>>) {
+    loop {
+        here.rt.sleep(TICK).await;
+        here.run(timers::tick);
+        let produced_bytes = here.shard.with(|shard| shard.counters_mut().produced_bytes);
+        here.replicate(|cx| cx.state.tick(&cx.view, produced_bytes));
+        announce::tell_missed(&here);
+        for report in here.replicate(|cx| cx.state.reassignment_reports(&cx.view)) {
+            let core = Rc::clone(&here);
+            // A report that fails is made again.
+            here.rt
+                .spawn(async move { drop(controller::admin(&core, report, REPORT_EVERY).await) });
         }
-    });
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        let mut told = moves::Told::default();
-        loop {
-            core.rt.sleep(TICK).await;
-            core.run(|shard, fx| steps::tick(shard, fx));
-            feed::tick(&core);
-            peers::tell_missed(&core);
-            moves::tell_done(&core, &mut told);
+    }
+}
+
+async fn upkeep<R: Runtime>(here: Rc<Core<R>>) {
+    loop {
+        here.rt.sleep(UPKEEP).await;
+        let due = here.run(timers::upkeep);
+        permit::renew(&here, due);
+        here.run(timers::look_after_cluster);
+        announce::tell_isr(&here);
+        elect_preferred(&here);
+    }
+}
+
+fn elect_preferred<R: Runtime>(here: &Rc<Core<R>>) {
+    let Some(pass) = here.gate.enter() else {
+        return;
+    };
+    let given = here.replicate(|cx| cx.state.preferred_transfers(&cx.view));
+    if !given.is_empty() {
+        let core = Rc::clone(here);
+        here.rt.spawn(async move {
+            transfer::run(&core, given).await;
+            drop(pass);
+        });
+    }
+}
+
+async fn scrub_and_sweep<R: Runtime>(here: Rc<Core<R>>) {
+    // A group can't be repaired before its replica has started.
+    while !here.view(|view| view.boot.is_complete()) {
+        here.rt.sleep(UPKEEP).await;
+    }
+    here.log.look_for_damage();
+    kept::sweep(&here).await;
+}
+
+/// Logs once that the feature level is not finalized: at the start, or when a single node gets a second one.
+async fn warn_of_level<R: Runtime>(here: Rc<Core<R>>) {
+    while here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
+        if let Some(warning) = here.view(level_warning) {
+            return tracing::warn!("{warning}");
         }
-    });
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        // Nobody mends a group that has no replica yet.
-        while !core.shard.with(|shard| shard.boot.is_complete()) {
-            core.rt.sleep(UPKEEP).await;
-        }
-        core.log.look_for_damage();
-        kept::sweep(&core).await;
-    });
-    let core = Rc::clone(here);
-    here.rt.spawn(async move {
-        let mut returns = Returns::default();
-        loop {
-            core.rt.sleep(UPKEEP).await;
-            let due = core.run(|shard, fx| steps::upkeep(shard, fx));
-            permit::renew(&core, due);
-            controller::look_after(&core);
-            copies::look_at_copies(&core);
-            leaders::give_back(&core, &mut returns);
-        }
-    });
+        here.rt.sleep(UPKEEP).await;
+    }
 }

@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_millis(10);
 #[test]
 fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
     check(3, |bench| async move {
-        let (key, spec) = bench.raise(Kind::Transactions.topic());
+        let (key, spec) = bench.create_replicated(Kind::Transactions.topic());
         let (rt, restored) = (&bench.here.rt, Restored::default());
         let mut peer = Consensus::new(2, NodeId(2));
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());

@@ -33,7 +33,7 @@ pub(crate) fn route<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Result<(Gr
     if here.stopping() {
         return Err(Error::Stopping);
     }
-    let group = here.shard.with(|shard| shard.group_of(key))?;
+    let group = here.view(|view| view.group_of(key))?;
     Ok((group, here.owner(group)))
 }
 
@@ -78,9 +78,9 @@ pub(crate) struct Elsewhere {
 
 /// None if this node leads the partition, or has not heard who does.
 pub(crate) fn led_elsewhere<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Option<Elsewhere> {
-    let (group, leadership) = here.shard.with(|shard| {
-        let group = shard.group_of(key).ok()?;
-        Some((group, shard.leadership(group)))
+    let (group, leadership) = here.view(|view| {
+        let group = view.group_of(key).ok()?;
+        Some((group, view.leadership(group)))
     })?;
     let node = leadership.leader.filter(|leader| *leader != here.node)?;
     let core = peers::core_there(here, node, group);

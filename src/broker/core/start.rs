@@ -1,6 +1,7 @@
 //! Opening a core's broker, in two steps: its log is opened (after which a changed placement may
 //! be committed), then its groups are brought up and it serves.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -10,20 +11,16 @@ use corelog_log::{DamagedRange, Entries, EntriesPlan, Log, Options, RestoredGrou
 use corelog_rt::mesh::MeshEnd;
 use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
 
-use super::checkpoints::CheckpointSource;
 use super::core::{Core, LANE_CREDITS};
-use super::follow::control;
-use super::jobs::{COPY_TURNS, DISK_TURNS};
-use super::pace::Paces;
-use super::peers::{Peers, Told};
+use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
 use super::pending::Pending;
-use super::tasks;
-use super::window::Windows;
+use super::transport::Peers;
+use super::{effects, inbox, loops};
 use crate::message::{METADATA_CORE, Message};
-use crate::metadata::{Boot, Deleted, Lost, Replay, apply_entry};
-use crate::shard::Shard;
+use crate::metadata::{Boot, Deleted, Lost, ProducerIds, Replay, apply_entry};
+use crate::shard::lifecycle::start_controller;
+use crate::shard::{CheckpointSource, Shard};
 use crate::site::Site;
-use crate::survey::Survey;
 
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
     segments; restore the data directory from a copy, or take what is sound out of it with \
@@ -125,14 +122,13 @@ impl<R: Runtime> Opened<R> {
                 .map(|_| Credits::new(LANE_CREDITS))
                 .collect(),
             peers: setup.peers,
-            told: Shared::new(Told::new()),
-            survey: Shared::new(Survey::default()),
-            paces: Shared::new(Paces::default()),
-            windows: Shared::new(Windows::default()),
+            told: Shared::new(BTreeSet::new()),
+            producer_ids: Shared::new(ProducerIds::default()),
             proposals: Notify::new(),
             disk_turns: Credits::new(DISK_TURNS),
-            copy_turns: Credits::new(COPY_TURNS),
+            replication_turns: Credits::new(REPLICATION_TURNS),
             gate: Gate::new(),
+            carry_out: effects::carry_out,
         });
         Ok(Opened {
             here,
@@ -145,7 +141,7 @@ impl<R: Runtime> Opened<R> {
     /// The data directory is a restored copy: all of its replicas start as ones that have lost their state. Their logs
     /// remember that once [`crate::Broker::ready`] and then [`crate::Broker::flush`] have returned.
     pub fn lose_state(&self) {
-        self.here.shard.with(|shard| shard.boot.lose_state());
+        self.here.shard.with(|shard| shard.boot_mut().lose_state());
     }
 
     /// See [`Opened::start`].
@@ -158,7 +154,7 @@ impl<R: Runtime> Opened<R> {
         } = self;
         let replay = if here.rt.core() == METADATA_CORE {
             let found = metadata.as_deref();
-            let has_peers = here.shard.with(|shard| shard.boot.has_peers());
+            let has_peers = here.view(|view| view.boot.has_peers());
             if found.is_none() && metadata_expected && !has_peers {
                 // Taken for a new cluster, every topic of the old one would be gone.
                 return Err(METADATA_LOST.into());
@@ -167,11 +163,11 @@ impl<R: Runtime> Opened<R> {
                 // The other nodes have it.
                 Some(found) if has_peers && !found.damage.is_empty() => Replay::nothing_of(found),
                 _ => match (replay(&here, found).await, found) {
-                    (Err(Unread::Damaged(why)), Some(found)) if has_peers => {
+                    (Err(Unread::Corrupt(why)), Some(found)) if has_peers => {
                         tracing::error!("the metadata comes from the other nodes anew: {why}");
-                        Replay::nothing_of(&all_damaged(found))
+                        Replay::nothing_of(&all_corrupt(found))
                     }
-                    (Err(Unread::Damaged(why) | Unread::Refused(why)), _) => return Err(why),
+                    (Err(Unread::Corrupt(why) | Unread::Refused(why)), _) => return Err(why),
                     (Ok(replay), _) => replay,
                 },
             })
@@ -179,11 +175,13 @@ impl<R: Runtime> Opened<R> {
             None
         };
         let receiver = Rc::clone(&here);
-        let mesh = mesh.attach(&here.rt, move |from, parcel| receiver.receive(from, parcel));
+        let mesh = mesh.attach(&here.rt, move |from, parcel| {
+            inbox::receive(&receiver, from, parcel)
+        });
         here.mesh.with(|slot| *slot = Some(mesh));
-        tasks::spawn(&here);
+        loops::spawn(&here);
         if let Some(replay) = replay {
-            here.run(|shard, fx| control(shard, &replay, fx));
+            here.run(|shard, fx| start_controller(shard, &replay, fx));
         }
         Ok(here)
     }
@@ -192,13 +190,13 @@ impl<R: Runtime> Opened<R> {
 /// Why a start has no metadata.
 enum Unread {
     /// Some of it can't be read from the disk.
-    Damaged(String),
+    Corrupt(String),
     /// It can, and this version can't go on with it.
     Refused(String),
 }
 
 /// Nobody looks at the segments of a log before they are read.
-fn all_damaged(found: &RestoredGroup) -> RestoredGroup {
+fn all_corrupt(found: &RestoredGroup) -> RestoredGroup {
     let all = DamagedRange {
         first: found.start.index,
         last: LogIndex(u64::MAX),
@@ -238,13 +236,13 @@ async fn replay<R: Runtime>(
         let found = here
             .log
             .entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX);
-        let entries = match found.map_err(|e| Unread::Damaged(e.to_string()))? {
+        let entries = match found.map_err(|e| Unread::Corrupt(e.to_string()))? {
             Entries::Ready(entries) => entries,
             Entries::Disk(plan) => run(plan, &here.log).await?,
         };
         let Some(last) = entries.last() else {
             let why = format!("the metadata's log ends before index {end}");
-            return Err(Unread::Damaged(why));
+            return Err(Unread::Corrupt(why));
         };
         next = last.index.next();
         for entry in &entries {
@@ -264,5 +262,5 @@ async fn run<R: Runtime>(
     log: &Log<R>,
 ) -> Result<Vec<corelog_base::Entry>, Unread> {
     let read = plan.run(log).await;
-    read.map_err(|error| Unread::Damaged(error.to_string()))
+    read.map_err(|error| Unread::Corrupt(error.to_string()))
 }

@@ -13,21 +13,21 @@ use corelog_log::{JournalId, Options, scan};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::{Options as SimOptions, Sim, SimRuntime};
 
-use super::follow::publish;
-use super::{Core, Opened, Peers, Setup, Traffic, lanes, peers};
+use super::{Core, Opened, Peers, Setup, Traffic, inbox, lanes};
 use crate::api::{Leadership, PartitionKey};
 use crate::metadata::{Fresh, Published};
 use crate::remote::{Answer, Frame};
+use crate::shard::lifecycle::publish;
 
 const CORES: u16 = 2;
-pub(super) const NODE: NodeId = NodeId(1);
-pub(super) const TOPIC: TopicId = TopicId([3; 16]);
+pub(crate) const NODE: NodeId = NodeId(1);
+pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 
 /// What was sent to other nodes.
 type Sent = Shared<Vec<(NodeId, Frame)>>;
 
-pub(super) struct Bench {
-    pub(super) here: Rc<Core<SimRuntime>>,
+pub(crate) struct Bench {
+    pub(crate) here: Rc<Core<SimRuntime>>,
     sent: Sent,
 }
 
@@ -44,7 +44,7 @@ impl Peers for Silent {
 }
 
 /// Runs a test in a cluster of so many nodes.
-pub(super) fn check<Fut>(nodes: i32, test: impl FnOnce(Bench) -> Fut + 'static)
+pub(crate) fn check<Fut>(nodes: i32, test: impl FnOnce(Bench) -> Fut + 'static)
 where
     Fut: Future<Output = ()> + 'static,
 {
@@ -89,7 +89,7 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
     Bench { here, sent }
 }
 
-pub(super) fn member(node: i32) -> Member {
+pub(crate) fn member(node: i32) -> Member {
     Member {
         node: NodeId(node),
         id: u64::from(node.unsigned_abs()),
@@ -97,7 +97,7 @@ pub(super) fn member(node: i32) -> Member {
 }
 
 /// That partition's only copy shall be one of three.
-pub(super) fn grows() -> Record {
+pub(crate) fn grows() -> Record {
     Record::Moving {
         topic: TOPIC,
         partition: PartitionIndex(0),
@@ -111,7 +111,7 @@ pub(super) fn grows() -> Record {
 }
 
 /// That partition has these replicas now. The last digit of each is its node.
-pub(super) fn moved(replicas: [u64; 3]) -> Record {
+pub(crate) fn moved(replicas: [u64; 3]) -> Record {
     let member = |id: u64| Member {
         node: NodeId(i32::try_from(id % 10).expect("a digit")),
         id,
@@ -125,7 +125,7 @@ pub(super) fn moved(replicas: [u64; 3]) -> Record {
 
 impl Bench {
     /// This core hears of a topic whose partitions are led by these nodes.
-    pub(super) fn learn(&self, leaders: &[i32]) -> Vec<PartitionKey> {
+    pub(crate) fn learn(&self, leaders: &[i32]) -> Vec<PartitionKey> {
         let partitions = (0i32..).zip(leaders).map(|(index, leader)| Partition {
             index: PartitionIndex(index),
             group: GroupId(100 + index.unsigned_abs() as u64),
@@ -139,7 +139,7 @@ impl Bench {
                     leader: Some(partition.replicas[0].node),
                     epoch: LeaderEpoch(1),
                 };
-                shard.leaders.insert(partition.group, leadership);
+                shard.leaders_mut().set(partition.group, leadership);
             }
             let created = TopicCreated {
                 id: TOPIC,
@@ -147,7 +147,7 @@ impl Bench {
                 partitions: partitions.clone(),
                 configs: Default::default(),
             };
-            let _ = Arc::make_mut(&mut shard.image).apply(&Record::TopicCreated(created));
+            let _ = shard.image_mut().apply(&Record::TopicCreated(created));
         });
         let keys = partitions.iter().map(|partition| PartitionKey {
             topic: TOPIC,
@@ -157,12 +157,12 @@ impl Bench {
     }
 
     /// This core hears of a topic with one partition, of which nodes 1, 2 and 3 have a copy.
-    pub(super) fn raise(&self, name: &str) -> (PartitionKey, Spec) {
+    pub(crate) fn create_replicated(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, (1..=3).map(member).collect())
     }
 
     /// The same, but only node 1 has a copy.
-    pub(super) fn raise_lone(&self, name: &str) -> (PartitionKey, Spec) {
+    pub(crate) fn create_lone(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, vec![member(1)])
     }
 
@@ -193,7 +193,7 @@ impl Bench {
     }
 
     /// The metadata goes on.
-    pub(super) fn hear(&self, news: impl IntoIterator<Item = Fresh>) {
+    pub(crate) fn hear(&self, news: impl IntoIterator<Item = Fresh>) {
         for (version, fresh) in (1_000..).zip(news) {
             let published = vec![Published { version, fresh }];
             self.here.run(|shard, fx| publish(shard, published, fx));
@@ -201,12 +201,12 @@ impl Bench {
     }
 
     /// Node 2 hears what it was sent, stores everything at once, and answers.
-    pub(super) fn answer_as(&self, peer: &mut Consensus) {
+    pub(crate) fn answer_as(&self, peer: &mut Consensus) {
         self.answer_as_all([(NodeId(2), peer)]);
     }
 
     /// The same for several nodes. The others hear nothing.
-    pub(super) fn answer_as_all<const N: usize>(&self, peers: [(NodeId, &mut Consensus); N]) {
+    pub(crate) fn answer_as_all<const N: usize>(&self, peers: [(NodeId, &mut Consensus); N]) {
         let sent = self.sent.with(std::mem::take);
         for (node, peer) in peers {
             let heard = sent.iter().filter_map(|(to, frame)| match frame {
@@ -229,7 +229,7 @@ impl Bench {
                 match done {
                     Out::Send {
                         to: NODE, message, ..
-                    } => self.here.peer(message),
+                    } => inbox::raft_message(&self.here, message),
                     Out::Append {
                         group,
                         entries,
@@ -252,19 +252,19 @@ impl Bench {
     }
 
     /// Other nodes answer what they were asked. Some say nothing.
-    pub(super) fn answer(&self, answer: impl Fn(NodeId) -> Option<Answer>) {
+    pub(crate) fn answer(&self, answer: impl Fn(NodeId) -> Option<Answer>) {
         for (node, frame) in self.sent.with(std::mem::take) {
             if let Frame::Question { slot, .. } = frame
                 && let Some(answer) = answer(node)
             {
                 let frame = Frame::Answer { slot, answer }.encode();
-                peers::peer_frame(&self.here, node, frame.concat().into());
+                inbox::peer_frame(&self.here, node, frame.concat().into());
             }
         }
     }
 
     /// The nodes that were asked something, in this order.
-    pub(super) fn asked(&self) -> Vec<NodeId> {
+    pub(crate) fn asked(&self) -> Vec<NodeId> {
         let is_question = |frame: &Frame| matches!(frame, Frame::Question { .. });
         self.sent.with(|sent| {
             let asked = sent.iter().filter(|(_, frame)| is_question(frame));

@@ -54,14 +54,14 @@ impl<R: Runtime> Broker<R> {
     /// reserves, so most calls wait for nothing; an id is given once, ever.
     pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
         loop {
-            if let Some(id) = self.0.shard.with(|shard| shard.producer_ids.next()) {
+            if let Some(id) = self.0.producer_ids.with(|ids| ids.next()) {
                 return Ok((id, ProducerEpoch(0)));
             }
             let block = self.admin(AdminRequest::ReserveProducerIds, IDS_WAIT_MAX);
             let AdminReply::ProducerIds(block) = block.await? else {
                 unreachable!("a reservation is answered by a block")
             };
-            self.0.shard.with(|shard| shard.producer_ids.add(block));
+            self.0.producer_ids.with(|ids| ids.add(block));
         }
     }
 }

@@ -10,8 +10,9 @@ use corelog_cluster::Image;
 use corelog_rt::{Runtime, timeout};
 
 use crate::api::{Leadership, PartitionKey};
-use crate::core::{Core, Opened, Setup, copies, hand_over, peers};
-use crate::survey::{Behind, ClusterHealth};
+use crate::core::{Core, Opened, Setup, inbox};
+use crate::replication::transfer::hand_over;
+use crate::status::{Behind, ClusterHealth};
 
 /// How often whoever waits for readiness looks for itself.
 const READY_LOOK: Duration = Duration::from_millis(20);
@@ -65,21 +66,21 @@ impl<R: Runtime> Broker<R> {
 
     /// Looks at this core's image of the metadata.
     pub fn image<O>(&self, look: impl FnOnce(&Image) -> O) -> O {
-        self.0.shard.with(|shard| look(&shard.image))
+        self.0.view(|view| look(view.image))
     }
 
     /// Who leads a partition, as far as this core has heard.
     pub fn leadership(&self, key: PartitionKey) -> Leadership {
-        self.0.shard.with(|shard| {
-            let group = shard.group_of(key).ok();
-            group.map_or(Leadership::UNKNOWN, |group| shard.leadership(group))
+        self.0.view(|view| {
+            let group = view.group_of(key).ok();
+            group.map_or(Leadership::UNKNOWN, |group| view.leadership(group))
         })
     }
 
     /// Who leads a partition, if it can be reached together with a majority of the copies. A leader that has lost
     /// its majority doesn't notice at once.
     pub fn led_by(&self, key: PartitionKey) -> Option<NodeId> {
-        copies::led_by(&self.0, key)
+        self.0.view(|view| view.led_by(key))
     }
 
     /// Whether a partition still has a leader then that can be reached. One that has lost its majority notices that after a
@@ -97,34 +98,32 @@ impl<R: Runtime> Broker<R> {
 
     /// How the cluster is, as far as this core has heard.
     pub fn health(&self) -> ClusterHealth {
-        copies::health(&self.0)
+        self.0.view(|view| view.cluster_health())
     }
 
     /// The copies of a partition that lack records or cannot be reached.
     pub fn missing(&self, key: PartitionKey) -> Vec<Behind> {
-        copies::missing(&self.0, key)
+        self.0.view(|view| view.missing(key))
     }
 
     /// Whether a node can be reached, as far as this core has heard.
     pub fn can_reach(&self, node: NodeId) -> bool {
-        self.0
-            .survey
-            .with(|survey| survey.lost_since(node).is_none())
+        self.0.can_reach(node)
     }
 
     /// A frame that another broker has sent with [`crate::Peers::send`].
     pub fn peer_frame(&self, from: NodeId, frame: Bytes) {
-        peers::peer_frame(&self.0, from, frame);
+        inbox::peer_frame(&self.0, from, frame);
     }
 
     /// A connection of this core to another broker came up, or the last one went down.
     pub fn peer_changed(&self, node: NodeId, is_reachable: bool) {
-        peers::peer_changed(&self.0, node, is_reachable);
+        inbox::peer_changed(&self.0, node, is_reachable);
     }
 
     /// What was sent to another broker may not have arrived.
     pub fn peer_lost(&self, node: NodeId) {
-        peers::peer_lost(&self.0, node);
+        inbox::peer_lost(&self.0, node);
     }
 
     /// Requests that wait for an answer from any core; for metrics.
@@ -137,9 +136,9 @@ impl<R: Runtime> Broker<R> {
     /// at a time.
     pub async fn ready(&self) {
         loop {
-            let notify = self.0.shard.with(|shard| match shard.boot.is_ready() {
+            let notify = self.0.view(|view| match view.boot.is_ready() {
                 true => None,
-                false => Some(shard.boot.became_ready.clone()),
+                false => Some(view.boot.became_ready.clone()),
             });
             match notify {
                 None => return,
@@ -177,11 +176,12 @@ impl<R: Runtime> Broker<R> {
     /// What this core's log and shard have done.
     pub fn stats(&self) -> Stats {
         let log = self.0.log.core_stats();
-        self.0.shard.with(|shard| Stats {
+        let shard = self.0.shard.with(|shard| *shard.counters_mut());
+        self.0.view(|view| Stats {
             log,
-            shard: shard.counters,
-            groups: shard.replicas.len() as u64,
-            forgetful: shard.conditions.recovering().count() as u64,
+            shard,
+            groups: view.replicas.len() as u64,
+            forgetful: view.conditions.recovering().count() as u64,
         })
     }
 }

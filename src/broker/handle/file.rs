@@ -38,7 +38,7 @@ pub(super) async fn report<R: Runtime>(here: &Rc<Core<R>>, incarnation: u64) {
 
 /// Reports if that changes anything. True once the cluster has its settings, and nothing more follows from this file.
 async fn is_settled<R: Runtime>(here: &Rc<Core<R>>, report: &FileReport) -> bool {
-    let image = || here.shard.with(|shard| shard.image.clone());
+    let image = || here.shard.with(|shard| shard.image().clone());
     if !plan_file(&image(), report).is_empty() {
         let request = AdminRequest::ReportFile(report.clone());
         // The image tells whether it has happened.

@@ -11,12 +11,12 @@ impl<R: Runtime> Broker<R> {
     pub fn put_finding(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
         self.0
             .shard
-            .with(|shard| shard.findings.put(kind, subject, finding));
+            .with(|shard| shard.findings_mut().put(kind, subject, finding));
     }
 
     /// All findings of this core.
     pub fn findings(&self) -> Vec<Reported> {
-        self.0.shard.with(|shard| crate::health::report(shard))
+        self.0.shard.with(|shard| shard.report())
     }
 
     /// The findings of all cores of all nodes that can be reached, problems first. A core or node that doesn't answer

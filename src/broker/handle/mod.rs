@@ -13,5 +13,5 @@ mod scatter;
 mod transactions;
 
 pub use broker::{Broker, Stats};
-pub use leaderless::Leaderless;
+
 pub use produce::SubmittedProduce;

@@ -49,7 +49,7 @@ impl<R: Runtime> Broker<R> {
         let mut planned: Vec<(Vec<usize>, Vec<ProduceItem>)> = Vec::new();
         planned.resize_with(usize::from(here.cores), Default::default);
         let refusal = here.shard.with(|shard| {
-            let why = shard.findings.why(TAKES_NO_WRITES, Subject::Node);
+            let why = shard.findings_mut().why(TAKES_NO_WRITES, Subject::Node);
             why.map(str::to_owned)
         });
         for (index, part) in request.parts.into_iter().enumerate() {

@@ -34,16 +34,16 @@ impl<R: Runtime> Broker<R> {
     /// The groups whose replicas here have lost their state, each with the nodes of its voters. None if one of them
     /// has a leader, or is the metadata's.
     fn leaderless_without_state(&self) -> Option<Vec<(GroupId, Vec<NodeId>)>> {
-        self.0.shard.with(|shard| {
+        self.0.view(|view| {
             let mut leaderless = Vec::new();
-            for group in shard.conditions.recovering() {
-                let leader = shard.leadership(group).leader;
+            for group in view.conditions.recovering() {
+                let leader = view.leadership(group).leader;
                 if group == GroupId::METADATA || leader.is_some_and(|node| node != self.node()) {
                     return None;
                 }
-                let partition = shard.replicas.get(&group).and_then(|replica| {
+                let partition = view.replicas.get(&group).and_then(|replica| {
                     let key = replica.assigned.key;
-                    shard.image.topic(key.topic)?.partition(key.partition)
+                    view.image.topic(key.topic)?.partition(key.partition)
                 });
                 let voters = partition.map(|p| p.replicas.iter().map(|r| r.node).collect());
                 leaderless.extend(voters.map(|voters| (group, voters)));

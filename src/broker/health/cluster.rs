@@ -2,14 +2,12 @@
 //! is asked makes them alone.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, LEVELS};
-use corelog_rt::Runtime;
 
-use super::Core;
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
+use crate::view::View;
 
 const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
@@ -18,23 +16,19 @@ const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 
 const FINALIZE: &str = "corelog cluster upgrade finalize";
-/// How often a node looks whether it has to log that the level is not finalized.
-const LEVEL_LOOK: Duration = Duration::from_secs(1);
 
-pub(super) fn find<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
+pub(crate) fn find(view: &View<'_>) -> Vec<Summary> {
     let mut found = Findings::default();
-    let lost = quorum_lost(here).map(Finding::new);
+    let lost = quorum_lost(view).map(Finding::new);
     found.put(QUORUM_LOST, Subject::Cluster, lost);
-    let reported = here.shard.with(|shard| {
-        let image = &shard.image;
-        for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
-            found.put(kind, Subject::Cluster, shared_addresses(image, kind));
-        }
-        let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
-        found.put(NOT_FINALIZED, Subject::Cluster, level);
-        two_replicas(image, &mut found);
-        found.report(here.node, image)
-    });
+    let image = view.image;
+    for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
+        found.put(kind, Subject::Cluster, shared_addresses(image, kind));
+    }
+    let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
+    found.put(NOT_FINALIZED, Subject::Cluster, level);
+    two_replicas(image, &mut found);
+    let reported = found.report(view.node, image);
     let summaries = reported.into_iter().map(|reported| Summary {
         node: None,
         ..reported.into()
@@ -43,39 +37,26 @@ pub(super) fn find<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
 }
 
 /// Says what to do, if this node can't reach a majority of the metadata's voters.
-pub(crate) fn quorum_lost<R: Runtime>(here: &Core<R>) -> Option<String> {
-    let voters: Vec<NodeId> = here.shard.with(|shard| {
-        let voters = shard.image.voters().iter();
-        voters.map(|voter| voter.node).collect()
-    });
+fn quorum_lost(view: &View<'_>) -> Option<String> {
+    let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
     let mut lost = voters.clone();
-    here.survey
-        .with(|survey| lost.retain(|node| survey.lost_since(*node).is_some()));
+    lost.retain(|node| !view.can_reach(*node));
     (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
         format!(
             "the controller quorum is lost: of its nodes {}, node {} cannot reach {}. No topic or setting can change \
              until a majority is back. If these nodes are gone for good, stop a node that is left and run \
              'corelog log recover' there",
             listed(&voters),
-            here.node,
+            view.node,
             listed(&lost)
         )
     })
 }
 
-/// Logs once that the level is not finalized: at the start, or when a single node gets a second one.
-pub(super) async fn warn_of_level<R: Runtime>(here: &Core<R>) {
-    let is_open = || here.shard.with(|s| s.image.level()) < LEVEL_OF_SAFETY_RULES;
-    while is_open() {
-        let why = here.shard.with(|shard| {
-            let is_current = shard.boot.is_complete();
-            is_current.then(|| not_finalized(&shard.image)).flatten()
-        });
-        if let Some(why) = why {
-            return tracing::warn!("{why}; run '{FINALIZE}'");
-        }
-        here.rt.sleep(LEVEL_LOOK).await;
-    }
+/// The log line that says that the feature level is not finalized. None while the metadata is not current.
+pub(crate) fn level_warning(view: &View<'_>) -> Option<String> {
+    let why = not_finalized(view.image).filter(|_| view.boot.is_complete())?;
+    Some(format!("{why}; run '{FINALIZE}'"))
 }
 
 /// A single node lacks nothing: its file and its clock are the cluster's, and no peer could know its directory's age.

@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::Runtime;
+use corelog_log::CoreStats;
 
-use crate::condition::Condition;
 use crate::findings::{Finding, FindingKind, Findings, Subject};
+use crate::repair::Repairs;
 use crate::replica::Replica;
-use crate::shard::Shard;
+use crate::replica::condition::Condition;
+use crate::view::View;
 
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");
 const FAILED: FindingKind = FindingKind::problem("replica_failed");
@@ -16,27 +17,25 @@ const FAILED: FindingKind = FindingKind::problem("replica_failed");
 const CORRUPT: FindingKind = FindingKind::problem("corrupt_replica");
 const CORRUPT_ONLY: FindingKind = FindingKind::problem("corrupt_only_replica");
 
-pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
-    if shard.site.log.core_stats().disk_full {
+pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &mut Findings) {
+    if log.disk_full {
         let why = "its disk is full up to its reserve, so it takes no records: free space, delete records or shorten \
                    retention";
         found.set(DISK_FULL, Subject::Node, Finding::new(why));
     }
-    for (group, places) in &shard.damaged {
-        if let Some(Range { start, end }) = places.first() {
-            let why = format!(
-                "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
-            );
-            found.set(CORRUPT, Subject::Group(*group), Finding::new(why));
-        }
+    for (group, Range { start, end }) in repairs.under_way() {
+        let why = format!(
+            "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
+        );
+        found.set(CORRUPT, Subject::Group(group), Finding::new(why));
     }
-    for (group, replica) in &shard.replicas {
-        if let Some(finding) = corrupt_segment(shard, *group, replica) {
+    for (group, replica) in view.replicas {
+        if let Some(finding) = corrupt_segment(view, *group, replica) {
             found.set(CORRUPT_ONLY, Subject::Group(*group), finding);
         }
     }
-    for (group, condition) in shard.conditions.all() {
-        let replica = shard.replicas.get(&group);
+    for (group, condition) in view.conditions.all() {
+        let replica = view.replicas.get(&group);
         let failure = replica.and_then(|replica| replica.check_health().err());
         let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
         let (kind, why) = match condition {
@@ -64,14 +63,10 @@ pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
 }
 
 /// Corrupt records above the log start that no other voter has. The rest of the partition goes on.
-fn corrupt_segment<R: Runtime>(
-    shard: &Shard<R>,
-    group: GroupId,
-    replica: &Replica,
-) -> Option<Finding> {
+fn corrupt_segment(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
     let log_start = replica.partition().log_start();
     let Range { start, end } = replica.upkeep.corrupt_above(log_start)?;
-    let roster = shard.consensus.roster(group);
+    let roster = view.consensus.roster(group);
     if roster.is_some_and(|roster| roster.voters.len() > 1) {
         return None;
     }

@@ -1,8 +1,9 @@
 //! Findings that follow from what a core holds anyway. They are made when somebody asks, and never stored.
 
+pub(crate) mod cluster;
 mod disk;
 mod replicas;
 mod settings;
 mod sources;
 
-pub(crate) use sources::{report, summaries};
+pub(crate) use sources::report;

@@ -1,17 +1,16 @@
 //! Replicas that wait for a person.
 
 use corelog_base::GroupId;
-use corelog_rt::Runtime;
 
 use crate::findings::{Finding, FindingKind, Findings, Subject};
-use crate::shard::Shard;
+use crate::view::View;
 
 const LOST_STATE: FindingKind = FindingKind::problem("lost_state");
 const CONTRADICTED: FindingKind = FindingKind::problem("contradicted");
 
-pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
-    for (group, condition) in shard.conditions.all() {
-        let is_offline = shard.leadership(group).leader.is_none();
+pub(super) fn find(view: &View<'_>, found: &mut Findings) {
+    for (group, condition) in view.conditions.all() {
+        let is_offline = view.leadership(group).leader.is_none();
         if condition.has_lost_state() && is_offline && group != GroupId::METADATA {
             let why = "the replica here has lost its state, and no leader repairs it: the partition waits for a \
                        quorum of replicas that have their state, or for your word";
@@ -19,12 +18,12 @@ pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
             found.set(LOST_STATE, Subject::Group(group), finding);
         }
     }
-    for (group, refused) in shard.consensus.contradicted() {
+    for (group, refused) in view.consensus.contradicted() {
         // With a leader, a quorum shares the history of the replica here.
-        let leader = shard.leadership(group).leader;
+        let leader = view.leadership(group).leader;
         let odd = match leader.is_some_and(|leader| leader != refused.node) {
             true => refused.node,
-            false => shard.site.node,
+            false => view.node,
         };
         let why = format!(
             "node {} has led with other records than the replica here has committed, so this one keeps its log and \

@@ -1,18 +1,16 @@
 //! This node's configuration says something else than the cluster goes by.
 
-use corelog_rt::Runtime;
-
 use crate::findings::{Finding, FindingKind, Findings, Subject};
 use crate::message::METADATA_CORE;
-use crate::shard::Shard;
+use crate::view::View;
 
 const SETTINGS: FindingKind = FindingKind::warning("settings");
 
-pub(super) fn find<R: Runtime>(shard: &Shard<R>, found: &mut Findings) {
-    if shard.site.core() != METADATA_CORE {
+pub(super) fn find(view: &View<'_>, found: &mut Findings) {
+    if view.core != METADATA_CORE {
         return;
     }
-    let overruled = shard.image.overruled();
+    let overruled = view.image.overruled();
     if !overruled.is_empty() {
         found.set(SETTINGS, Subject::Node, Finding::new(overruled.join("; ")));
     }

@@ -1,20 +1,21 @@
 //! All findings of one core.
 
-use corelog_rt::Runtime;
+use corelog_log::CoreStats;
 
-use crate::findings::{Reported, Summary, merge};
-use crate::shard::Shard;
+use crate::findings::{Findings, Reported};
+use crate::repair::Repairs;
+use crate::view::View;
 
-/// Those that were set, and those that are derived. Each source of derived findings has a line here.
-pub(crate) fn report<R: Runtime>(shard: &Shard<R>) -> Vec<Reported> {
-    let mut found = shard.findings.clone();
-    super::disk::find(shard, &mut found);
-    super::replicas::find(shard, &mut found);
-    super::settings::find(shard, &mut found);
-    found.report(shard.site.node, &shard.image)
-}
-
-/// The same, grouped and bounded.
-pub(crate) fn summaries<R: Runtime>(shard: &Shard<R>) -> Vec<Summary> {
-    merge(report(shard).into_iter().map(Summary::from))
+/// The findings that were `set`, and those that are derived. Each source of derived findings has a line here.
+pub(crate) fn report(
+    view: &View<'_>,
+    log: &CoreStats,
+    repairs: &Repairs,
+    set: &Findings,
+) -> Vec<Reported> {
+    let mut found = set.clone();
+    super::disk::find(view, log, repairs, &mut found);
+    super::replicas::find(view, &mut found);
+    super::settings::find(view, &mut found);
+    found.report(view.node, view.image)
 }

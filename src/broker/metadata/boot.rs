@@ -22,7 +22,7 @@ struct Stashed {
 }
 
 /// Groups that an update waits for.
-struct Raising {
+struct Starting {
     groups: BTreeSet<GroupId>,
     /// None waits for them however long it takes.
     until: Option<Monotonic>,
@@ -52,7 +52,7 @@ pub(crate) struct Boot {
     /// replica id that was not given out then. What this directory has lost is no matter of later replicas.
     complete_at: Option<u64>,
     /// By the update's version.
-    raising: BTreeMap<u64, Raising>,
+    starting: BTreeMap<u64, Starting>,
     /// Set when the above two make the core ready.
     pub(crate) became_ready: Notify,
 }
@@ -69,7 +69,7 @@ impl Boot {
             stashed: BTreeMap::new(),
             unflushed: BTreeSet::new(),
             complete_at: None,
-            raising: BTreeMap::new(),
+            starting: BTreeMap::new(),
             became_ready: Notify::new(),
         }
     }
@@ -93,7 +93,7 @@ impl Boot {
     pub(crate) fn checkpoint(&mut self, id: GroupId, now: TimestampMs) -> Option<Checkpoint> {
         let Stashed { found, checkpoint } = self.stashed.get_mut(&id)?;
         // If not all had been flushed, the next start says so itself.
-        let kept = match copies_said(found) {
+        let kept = match replica_count_in_log(found) {
             Some(2..) => Kept::ByOthers,
             _ => Kept::Here,
         };
@@ -164,7 +164,7 @@ impl Boot {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.is_complete() && self.raising.is_empty()
+        self.is_complete() && self.starting.is_empty()
     }
 
     pub(crate) fn check_ready(&self) {
@@ -203,28 +203,29 @@ impl Boot {
     /// an end: no other node has to do with them.
     pub(crate) fn wait_for(&mut self, version: u64, groups: BTreeSet<GroupId>, until: Monotonic) {
         let until = self.is_complete().then_some(until);
-        self.raising.insert(version, Raising { groups, until });
+        self.starting.insert(version, Starting { groups, until });
     }
 
     /// Gives the updates that wait no longer, although some of their groups are not up.
     pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<u64> {
-        let overdue = self.raising.iter();
+        let overdue = self.starting.iter();
         let overdue =
-            overdue.filter(|(_, raising)| raising.until.is_some_and(|until| until <= now));
+            overdue.filter(|(_, starting)| starting.until.is_some_and(|until| until <= now));
         let overdue: Vec<u64> = overdue.map(|(version, _)| *version).collect();
-        self.raising.retain(|version, _| !overdue.contains(version));
+        self.starting
+            .retain(|version, _| !overdue.contains(version));
         overdue
     }
 
     /// A group is up: gives the updates that wait for no other.
-    pub(crate) fn raised(&mut self, id: GroupId) -> Vec<u64> {
+    pub(crate) fn started(&mut self, id: GroupId) -> Vec<u64> {
         let mut done = Vec::new();
-        self.raising.retain(|version, raising| {
-            raising.groups.remove(&id);
-            if raising.groups.is_empty() {
+        self.starting.retain(|version, starting| {
+            starting.groups.remove(&id);
+            if starting.groups.is_empty() {
                 done.push(*version);
             }
-            !raising.groups.is_empty()
+            !starting.groups.is_empty()
         });
         done
     }
@@ -232,7 +233,7 @@ impl Boot {
 
 /// How many members a group has by its log, if that says it. Of changes that may not have been committed, any may
 /// count.
-pub(crate) fn copies_said(found: &RestoredGroup) -> Option<usize> {
+pub(crate) fn replica_count_in_log(found: &RestoredGroup) -> Option<usize> {
     most_said(found, |said| said.members().len())
 }
 
@@ -282,7 +283,7 @@ mod tests {
         wait(&mut boot, 2, 8);
         assert_eq!(boot.overdue(late), [2]);
         assert!(!boot.is_ready());
-        assert_eq!(boot.raised(GroupId(7)), [1]);
+        assert_eq!(boot.started(GroupId(7)), [1]);
         assert!(boot.is_ready());
     }
 
@@ -314,7 +315,7 @@ mod tests {
             found.members = settled.map(|count| (LogIndex(1), change(1, count).data));
             found.entries = changes.to_vec();
             found.hard_state.commit = LogIndex(commit);
-            assert_eq!(copies_said(&found), expected);
+            assert_eq!(replica_count_in_log(&found), expected);
         };
         check(0, None, &[], None);
         check(0, Some(2), &[], Some(2));

@@ -433,7 +433,7 @@ impl Controller {
     }
 
     /// The next start would read what is damaged on disk. The image in memory is whole.
-    pub(crate) fn tell_damage(&mut self, range: &Range<Offset>) {
+    pub(crate) fn report_corruption(&mut self, range: &Range<Offset>) {
         // Each member that is behind finds it anew.
         if !std::mem::replace(&mut self.is_damaged, true) {
             let Range { start, end } = range;
@@ -443,12 +443,12 @@ impl Controller {
 
     /// Only a leader writes a snapshot, and that is what repairs any replica's log. So a follower tells its leader of
     /// corruption. Called by the clock.
-    pub(crate) fn share_damage(&mut self, is_damaged_elsewhere: bool, fx: &mut Effects) {
+    pub(crate) fn share_corruption(&mut self, is_corrupt_elsewhere: bool, fx: &mut Effects) {
         let (group, is_damaged) = (GroupId::METADATA, self.is_damaged);
         if std::mem::replace(&mut self.damage_said, is_damaged) != is_damaged {
             fx.inputs.push(In::Damaged { group, is_damaged });
         }
-        if is_damaged_elsewhere {
+        if is_corrupt_elsewhere {
             self.write_snapshot(fx);
         }
     }

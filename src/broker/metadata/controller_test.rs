@@ -223,7 +223,7 @@ fn a_damaged_log_begins_anew_with_what_is_in_memory() {
     let (mut controller, mut fx) = (leader(1), Effects::default());
     controller.shorten_log(&mut fx);
     assert!(!controller.snapshot_proposed);
-    controller.tell_damage(&(Offset(0)..Offset(1)));
+    controller.report_corruption(&(Offset(0)..Offset(1)));
     controller.shorten_log(&mut fx);
     assert!(controller.snapshot_proposed && !fx.inputs.is_empty());
 }

@@ -8,7 +8,7 @@ use corelog_consensus::{Forgot, In, Restored as RestoredMember, Roster, Spec, Wi
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
 use corelog_rt::Runtime;
 
-use super::{Deleted, copies_said, voters_elsewhere};
+use super::{Deleted, replica_count_in_log, voters_elsewhere};
 use crate::api::PartitionKey;
 use crate::effects::Effects;
 use crate::replica::{Assignment, Kept, Replica, Restored, bound_producers};
@@ -89,16 +89,16 @@ impl Placed {
 
     /// How many copies there are, as far as its log or the metadata knows. One that is damaged counts alone while the
     /// others have no vote: no leader would ever give it what it lacks.
-    pub(crate) fn copies(&self, found: Option<&RestoredGroup>) -> usize {
-        if found.is_some_and(|found| self.is_damaged_voter(found)) {
+    pub(crate) fn replica_count(&self, found: Option<&RestoredGroup>) -> usize {
+        if found.is_some_and(|found| self.is_corrupt_voter(found)) {
             return 1;
         }
-        let said = found.and_then(copies_said);
+        let said = found.and_then(replica_count_in_log);
         said.unwrap_or(0).max(1 + self.others.len())
     }
 
     /// Whether what the log has of this replica is damaged, and no other one has a vote beside it.
-    fn is_damaged_voter(&self, found: &RestoredGroup) -> bool {
+    fn is_corrupt_voter(&self, found: &RestoredGroup) -> bool {
         if found.damage.is_empty() || !self.is_first_alone() {
             return false;
         }
@@ -140,7 +140,7 @@ pub(crate) fn raise<R: Runtime>(
         group: *group,
         key: *key,
         me: me.id,
-        copies: u32::try_from(placed.copies(found)).expect("a group has few members"),
+        replica_count: u32::try_from(placed.replica_count(found)).expect("a group has few members"),
         settings: image.settings(key.topic),
     };
     let config = config(&assigned);
@@ -387,14 +387,14 @@ mod tests {
             found.members = Some((LogIndex(1), roster.encode()));
         };
         say(&mut found, &[1], &[]);
-        assert_eq!(placed.copies(Some(&found)), 3);
+        assert_eq!(placed.replica_count(Some(&found)), 3);
         found.damage.push(DamagedRange {
             first: LogIndex(2),
             last: LogIndex(2),
             base_offset: Offset(0),
             next_offset: Offset(1),
         });
-        assert_eq!(placed.copies(Some(&found)), 1);
+        assert_eq!(placed.replica_count(Some(&found)), 1);
         // Another one has the vote, or had it in a change that may not be over.
         for (voters, before) in [
             (&[1, 2][..], &[][..]),
@@ -403,18 +403,22 @@ mod tests {
             (&[1], &[2]),
         ] {
             say(&mut found, voters, before);
-            assert_eq!(placed.copies(Some(&found)), 3, "{voters:?} {before:?}");
+            assert_eq!(
+                placed.replica_count(Some(&found)),
+                3,
+                "{voters:?} {before:?}"
+            );
         }
         // The entry that gave others their vote may be lost.
         say(&mut found, &[1], &[]);
         found.damage[0].last = LogIndex(u64::MAX);
-        assert_eq!(placed.copies(Some(&found)), 3);
+        assert_eq!(placed.replica_count(Some(&found)), 3);
         let others = std::mem::take(&mut placed.others);
-        assert_eq!(placed.copies(Some(&found)), 1);
+        assert_eq!(placed.replica_count(Some(&found)), 1);
         placed.replicas = (1..=3).map(member).collect();
         placed.others = others;
         found.damage[0].last = LogIndex(2);
-        assert_eq!(placed.copies(Some(&found)), 3);
+        assert_eq!(placed.replica_count(Some(&found)), 3);
     }
 
     #[test]

@@ -20,15 +20,15 @@ use rkyv::util::AlignedVec;
 use super::file::FileReportV1;
 use super::findings::SummaryV1;
 use super::inspect::{InspectV1, InspectedV1};
-use super::v1::{AnswerV1, CopiesV1, LeaderV1, QuestionV1};
+use super::v1::{AnswerV1, IsrV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
-use super::{HistoryPart, HistoryPiece};
+use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{CopyLeft, Inspected, Inspection, Leadership, Produced, Quorum};
 use crate::findings::Summary;
 use crate::items::MarkerItem;
-use crate::survey::CopiesNews;
+use crate::status::IsrNews;
 use crate::{Outcomes, Result};
 
 const VERSION: u8 = 1;
@@ -65,7 +65,7 @@ pub(crate) enum Frame {
         answer: Answer,
     },
     Leaders(Vec<LeaderNews>),
-    Copies(CopiesNews),
+    Isr(IsrNews),
     /// What all cores of a node tell the cluster's health. The answer goes to this core of the asker.
     AskFindings {
         core: CoreId,
@@ -95,7 +95,7 @@ pub(crate) enum Question {
     /// What the replica there holds, before records are given up.
     Inspect(GroupId, Inspection),
     /// For a copy that begins anew.
-    History(GroupId, HistoryPart),
+    Segment(GroupId, SegmentPart),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -116,7 +116,7 @@ pub(crate) enum Answer {
     Remains(Result<Option<CopyLeft>>),
     /// None if the node can't say that yet.
     Inspected(Option<Inspected>),
-    History(Result<HistoryPiece>),
+    Segment(Result<SegmentPiece>),
 }
 
 /// A leader tells who leads: itself.
@@ -135,7 +135,7 @@ impl Question {
     pub(crate) fn level(&self) -> u16 {
         match self {
             Self::Admin(request) => request.level(),
-            Self::Quorum | Self::Markers(_) | Self::Transaction(..) | Self::History(..) => 2,
+            Self::Quorum | Self::Markers(_) | Self::Transaction(..) | Self::Segment(..) => 2,
             Self::Share(..) | Self::End(_) | Self::Remains(_) => 4,
             Self::Inspect(..) => 5,
         }
@@ -197,8 +197,8 @@ impl Frame {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
             }
-            Frame::Copies(news) => {
-                let news: Vec<CopiesV1> = news.iter().map(CopiesV1::from).collect();
+            Frame::Isr(news) => {
+                let news: Vec<IsrV1> = news.iter().map(IsrV1::from).collect();
                 (COPIES, 0, vec![archive(&news)])
             }
         };
@@ -269,8 +269,8 @@ impl Frame {
                 Ok(Frame::Leaders(news.iter().map(LeaderNews::from).collect()))
             }
             COPIES => {
-                let news: Vec<CopiesV1> = read(&bytes)?;
-                Ok(Frame::Copies(news.into_iter().map(Into::into).collect()))
+                let news: Vec<IsrV1> = read(&bytes)?;
+                Ok(Frame::Isr(news.into_iter().map(Into::into).collect()))
             }
             _ => Err(FrameError),
         }

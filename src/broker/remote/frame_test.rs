@@ -382,26 +382,26 @@ fn files_of_a_partition_arrive() {
         begun: TimestampMs(7),
     };
     let parts = [
-        HistoryPart::List,
-        HistoryPart::Map(segment),
-        HistoryPart::Bytes(segment, 1 << 33),
-        HistoryPart::Aside(Offset(12)),
-        HistoryPart::Records {
+        SegmentPart::List,
+        SegmentPart::Map(segment),
+        SegmentPart::Bytes(segment, 1 << 33),
+        SegmentPart::Aside(Offset(12)),
+        SegmentPart::Records {
             from: Offset(12),
             skip: 1 << 33,
             bytes: 1 << 20,
         },
     ];
     for part in parts {
-        check_question(Question::History(GroupId(8), part));
+        check_question(Question::Segment(GroupId(8), part));
     }
-    let list = HistoryPiece::List {
+    let list = SegmentPiece::List {
         segments: vec![segment; 2],
         aside: vec![Offset(3), Offset(9)],
     };
-    let data = HistoryPiece::Data(Bytes::from_static(b"records"));
+    let data = SegmentPiece::Data(Bytes::from_static(b"records"));
     for told in [Ok(list), Ok(data), Err(Error::Stopping)] {
-        check_answer(Answer::History(told));
+        check_answer(Answer::Segment(told));
     }
 }
 
@@ -464,8 +464,8 @@ fn copies_that_are_behind_are_told() {
         has_forgotten: true,
     };
     let news = vec![(GroupId(12), vec![behind]), (GroupId(13), Vec::new())];
-    match sent(&Frame::Copies(news.clone())) {
-        Frame::Copies(came) => assert_eq!(came, news),
+    match sent(&Frame::Isr(news.clone())) {
+        Frame::Isr(came) => assert_eq!(came, news),
         other => panic!("{other:?}"),
     }
 }

@@ -8,11 +8,11 @@
 mod file;
 mod findings;
 mod frame;
-mod history;
 mod inspect;
+mod segments;
 mod v1;
 mod v2;
 mod v3;
 
 pub(crate) use frame::{Answer, Frame, LeaderNews, Question};
-pub(crate) use history::{HistoryPart, HistoryPiece};
+pub(crate) use segments::{SegmentPart, SegmentPiece};

@@ -6,7 +6,7 @@ use corelog_base::Offset;
 use corelog_log::SegmentFile;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum HistoryPart {
+pub(crate) enum SegmentPart {
     /// What there is.
     List,
     /// What the other log needs to know of a segment.
@@ -20,7 +20,7 @@ pub(crate) enum HistoryPart {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum HistoryPiece {
+pub(crate) enum SegmentPiece {
     List {
         /// Ascending.
         segments: Vec<SegmentFile>,

@@ -1,12 +1,11 @@
-//! Damaged records of a copy are fetched from the other ones.
+//! Block repair: corrupt records of a replica are fetched from the other replicas.
 //!
-//! Reads and compaction find them, and give none of them. The other copies have the same bytes, and the log
-//! knows by its own sums whether what comes is right. A copy that stays damaged gives its leadership away. Where
-//! the files of all others differ, because compaction has been there, or more is lost than records, it begins anew.
-//! It does so only while a majority does without it.
+//! Reads, the scrub and compaction find corruption, and never serve it. The other replicas have the same bytes, and the
+//! log's own checksums say whether the fetched bytes are right. A replica that stays corrupt transfers its leadership.
+//! It is rebuilt from the leader if the files of all others differ (after compaction), or if more than records is lost.
+//! That happens only while the quorum does without it.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,15 +14,12 @@ use corelog_consensus::In;
 use corelog_log::{Hole, Kind};
 use corelog_rt::Runtime;
 
-use super::{Core, peers};
-use crate::effects::Effects;
+use super::cx::{Cx, Driver};
 use crate::job::Job;
-use crate::remote::{Answer, HistoryPart, HistoryPiece, Question};
-use crate::shard::Shard;
-use crate::survey::Survey;
+use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::view::View;
 
-/// Damaged places of one partition that are remembered, one in each segment. Whoever reads there finds the others
-/// again.
+/// Corrupt ranges that are remembered per partition, one in each segment. Later reads find the others again.
 const PLACES_MAX: usize = 1_024;
 /// How long another node may take for a piece.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -33,13 +29,13 @@ const RETRY: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 3;
 
 /// Something stays damaged.
-struct Unmended {
+struct Unrepaired {
     why: String,
     /// Bytes of other copies cannot help. Else some may come later.
     is_final: bool,
 }
 
-impl From<corelog_log::Error> for Unmended {
+impl From<corelog_log::Error> for Unrepaired {
     fn from(error: corelog_log::Error) -> Self {
         Self {
             why: error.to_string(),
@@ -49,31 +45,25 @@ impl From<corelog_log::Error> for Unmended {
     }
 }
 
-/// Whether a partition of this core has copies on other nodes that may have what this one lacks. Those that have no vote
-/// yet have it from here.
-pub(super) fn has_others<R: Runtime>(shard: &Shard<R>, group: GroupId) -> bool {
-    let replica = shard.replicas.get(&group);
-    let has_copies = replica.is_some_and(|replica| !replica.assigned.is_lone());
-    let is_elsewhere = |voter: &Member| voter.node != shard.site.node;
-    has_copies
-        && shard.consensus.roster(group).is_none_or(|roster| {
+/// Whether another node has a voter of this partition. Learners don't count, because they have their records from here.
+pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
+    let replica = view.replicas.get(&group);
+    let is_replicated = replica.is_some_and(|replica| !replica.assigned.is_lone());
+    let is_elsewhere = |voter: &Member| voter.node != view.node;
+    is_replicated
+        && view.consensus.roster(group).is_none_or(|roster| {
             let mut voters = roster.voters.iter().chain(&roster.before);
             voters.any(is_elsewhere)
         })
 }
 
 /// Damage was found in a partition that others have too.
-pub(super) fn begin<R: Runtime>(
-    shard: &mut Shard<R>,
-    group: GroupId,
-    range: Range<Offset>,
-    fx: &mut Effects,
-) {
-    let is_new = !shard.damaged.contains_key(&group);
-    let places = shard.damaged.entry(group).or_default();
-    let log = &shard.site.log;
+pub(crate) fn start<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, range: Range<Offset>) {
+    let is_new = !cx.state.corrupt.contains_key(&group);
+    let places = cx.state.corrupt.entry(group).or_default();
+    let log = cx.log;
     let end = log.segment_end(group, range.start);
-    // Whoever mends a place looks at the rest of its segment.
+    // The repair of a range covers the rest of its segment.
     let is_known = places.iter().any(|known| {
         known.contains(&range.start)
             || known.start < range.start && log.segment_end(group, known.start) == end
@@ -82,15 +72,15 @@ pub(super) fn begin<R: Runtime>(
         places.push(range);
     }
     if is_new {
-        fx.jobs.push(Job::Mend(group));
+        cx.fx.jobs.push(Job::RepairBlocks(group));
     }
 }
 
 /// Until nothing that was found is damaged any more.
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, group: GroupId) {
+pub(crate) async fn run(core: &impl Driver, group: GroupId) {
     let (mut told, mut tries, mut final_tries) = (None, 0, 0);
-    while let Some(range) = here.run(|shard, fx| next(shard, group, fx)) {
-        let partition = here.shard.with(|shard| shard.label(group));
+    while let Some(range) = core.repair(|cx| next(cx, group)) {
+        let partition = core.repair(|cx| cx.view.label(group));
         let (from, upto) = (range.start, range.end);
         if told != Some(from) {
             told = Some(from);
@@ -99,189 +89,173 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, group: GroupId) {
                 "offsets {from} to {upto} are damaged on disk: they are fetched from the other copies"
             );
         }
-        match mend(here, group, &range).await {
+        match repair(core, group, &range).await {
             Ok(()) => {
                 (tries, final_tries) = (0, 0);
                 // All of the segment from there on is whole.
-                let mended = from..here.log.segment_end(group, from);
-                here.shard.with(|shard| forget(shard, group, &mended));
+                let repaired = from..core.log().segment_end(group, from);
+                core.repair(|cx| forget(cx, group, &repaired));
                 tracing::info!(partition, "offsets {from} to {upto} are whole again");
             }
-            Err(_) if here.stopping() => return,
-            Err(Unmended { why, is_final }) => {
+            Err(_) if core.is_stopping() => return,
+            Err(Unrepaired { why, is_final }) => {
                 tries += 1;
                 final_tries += u32::from(is_final);
                 if tries == 1 {
                     tracing::warn!(partition, "offsets {from} to {upto} stay damaged: {why}");
                 }
                 if tries >= TRIES_MAX {
-                    here.run(|shard, fx| {
-                        let sound = here.survey.with(|survey| sound(shard, survey, group));
-                        pass_on(shard, &sound, group, fx);
+                    core.repair(|cx| {
+                        let sound = in_sync_voters(&cx.view, group);
+                        cx.fx.inputs.extend(transfer(&cx.view, &sound, group));
                         if final_tries >= TRIES_MAX {
-                            begin_anew(shard, &sound, group, fx);
+                            cx.fx.inputs.extend(rebuild(&cx.view, &sound, group));
                         }
                     });
                 }
-                here.rt.sleep(RETRY).await;
+                core.rt().sleep(RETRY).await;
             }
         }
     }
 }
 
-/// What is to be mended first. None if there is nothing more, or nobody has it: then this is over.
-fn next<R: Runtime>(
-    shard: &mut Shard<R>,
-    group: GroupId,
-    fx: &mut Effects,
-) -> Option<Range<Offset>> {
-    let has_others = has_others(shard, group);
-    let places = shard.damaged.get_mut(&group);
+/// The range to repair next. None ends the task: nothing is left, or no other replica has it.
+fn next<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId) -> Option<Range<Offset>> {
+    let has_others = has_others(&cx.view, group);
+    let places = cx.state.corrupt.get_mut(&group);
     let range = places.and_then(|places| {
         places.retain(|_| has_others);
         places.first().cloned()
     });
     if range.is_none() {
-        shard.damaged.remove(&group);
+        cx.state.corrupt.remove(&group);
     }
     // Said each time: the group may have another engine since.
     let is_damaged = range.is_some();
-    fx.inputs.push(In::Damaged { group, is_damaged });
+    cx.fx.inputs.push(In::Damaged { group, is_damaged });
     range
 }
 
-fn forget<R: Runtime>(shard: &mut Shard<R>, group: GroupId, mended: &Range<Offset>) {
-    if let Some(places) = shard.damaged.get_mut(&group) {
-        places.retain(|known| !mended.contains(&known.start));
+fn forget<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, repaired: &Range<Offset>) {
+    if let Some(places) = cx.state.corrupt.get_mut(&group) {
+        places.retain(|known| !repaired.contains(&known.start));
     }
 }
 
 /// First what was asked for, and then the rest of its segment: damage seldom comes alone.
-async fn mend<R: Runtime>(
-    here: &Rc<Core<R>>,
+async fn repair(
+    core: &impl Driver,
     group: GroupId,
     range: &Range<Offset>,
-) -> Result<(), Unmended> {
+) -> Result<(), Unrepaired> {
     for offsets in [range.clone(), range.start..Offset(i64::MAX)] {
-        let holes = here.log.holes(group, offsets).await;
+        let holes = core.log().holes(group, offsets).await;
         for hole in holes? {
             let is_needed = hole.is_needed;
-            match fill(here, group, hole).await {
+            match fill(core, group, hole).await {
                 // The other copies may have removed it. The next compaction finds it again.
-                Err(_) if !is_needed && !here.stopping() => {}
+                Err(_) if !is_needed && !core.is_stopping() => {}
                 filled => filled?,
             }
         }
     }
     // Each replica divides its aborted transactions among files in its own way, so no other has the same file.
-    let rest = range.start..here.log.segment_end(group, range.start);
-    Ok(here.log.check_aside(group, rest).await?)
+    let rest = range.start..core.log().segment_end(group, range.start);
+    Ok(core.log().check_aside(group, rest).await?)
 }
 
-async fn fill<R: Runtime>(here: &Rc<Core<R>>, group: GroupId, hole: Hole) -> Result<(), Unmended> {
-    let mut unmended = Unmended {
+async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unrepaired> {
+    let mut unrepaired = Unrepaired {
         why: "no other copy can be reached".to_owned(),
         is_final: false,
     };
-    let (nodes, mut differ) = (others(here, group), 0);
+    let (nodes, mut differ) = (core.repair(|cx| others(&cx.view, group)), 0);
     for node in nodes.iter().copied() {
-        if here.stopping() {
-            return Err(unmended);
+        if core.is_stopping() {
+            return Err(unrepaired);
         }
-        let bytes = match ask(here, node, group, &hole).await {
+        let bytes = match ask(core, node, group, &hole).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
             Err(refused) => {
-                unmended.why = format!("node {node}: {refused}");
+                unrepaired.why = format!("node {node}: {refused}");
                 continue;
             }
         };
-        match here.log.mend(hole.clone(), bytes).await {
+        match core.log().mend(hole.clone(), bytes).await {
             Ok(()) => return Ok(()),
             Err(error) if error.kind == Kind::Damaged => {
-                unmended.why = format!("node {node} has other bytes there");
+                unrepaired.why = format!("node {node} has other bytes there");
                 differ += 1;
             }
             Err(error) => return Err(error.into()),
         }
     }
-    unmended.is_final = differ > 0 && differ == nodes.len();
-    Err(unmended)
+    unrepaired.is_final = differ > 0 && differ == nodes.len();
+    Err(unrepaired)
 }
 
-/// The nodes that have a copy too, the leader's first: it has everything.
-fn others<R: Runtime>(here: &Core<R>, group: GroupId) -> Vec<NodeId> {
-    here.shard.with(|shard| {
-        let members = shard.consensus.roster(group).map(|roster| roster.members());
-        let nodes = members.into_iter().flatten().map(|member| member.node);
-        let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != here.node).collect();
-        let leader = shard.leadership(group).leader;
-        nodes.sort_by_key(|node| Some(*node) != leader);
-        nodes
-    })
+/// The other nodes with a replica. The leader's comes first, because it has everything.
+fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
+    let members = view.consensus.roster(group).map(|roster| roster.members());
+    let nodes = members.into_iter().flatten().map(|member| member.node);
+    let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != view.node).collect();
+    let leader = view.leadership(group).leader;
+    nodes.sort_by_key(|node| Some(*node) != leader);
+    nodes
 }
 
 /// None if that node does not answer.
-async fn ask<R: Runtime>(
-    here: &Core<R>,
+async fn ask(
+    core: &impl Driver,
     node: NodeId,
     group: GroupId,
     hole: &Hole,
 ) -> Result<Option<Bytes>, String> {
-    let part = HistoryPart::Records {
+    let part = SegmentPart::Records {
         from: hole.offsets.start,
         skip: hole.skip,
         bytes: hole.bytes,
     };
-    let core = peers::core_there(here, node, group);
-    let question = Question::History(group, part);
-    match peers::ask_node(here, node, core, question, ANSWER_MAX).await {
-        Ok(Answer::History(Ok(HistoryPiece::Data(bytes)))) => Ok(Some(bytes)),
-        Ok(Answer::History(Err(error))) => Err(error.to_string()),
-        Ok(_) => Err("the answer has no records".to_owned()),
-        Err(_) => Ok(None),
+    match core.fetch_part(node, group, part, ANSWER_MAX).await {
+        Some(Answer::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
+        Some(Answer::Segment(Err(error))) => Err(error.to_string()),
+        Some(_) => Err("the answer has no records".to_owned()),
+        None => Ok(None),
     }
 }
 
 /// The voters on other nodes that lack nothing.
-fn sound<R: Runtime>(shard: &Shard<R>, survey: &Survey, group: GroupId) -> Vec<Member> {
-    let voters = shard.consensus.roster(group).map(|roster| &roster.voters);
+fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
+    let voters = view.consensus.roster(group).map(|roster| &roster.voters);
     let voters = voters.into_iter().flatten().copied();
     let mut voters: Vec<Member> = voters.collect();
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
-    let missing = survey.missing(group, &nodes);
+    let missing = view.status.missing(group, &nodes);
     voters.retain(|voter| {
-        voter.node != shard.site.node && missing.iter().all(|behind| behind.node != voter.node)
+        voter.node != view.node && missing.iter().all(|behind| behind.node != voter.node)
     });
     voters
 }
 
-/// Others may wait for what cannot be read here: another copy is to lead.
-fn pass_on<R: Runtime>(shard: &Shard<R>, sound: &[Member], group: GroupId, fx: &mut Effects) {
-    if shard.leadership(group).leader == Some(shard.site.node)
-        && let Some(next) = sound.first()
-    {
-        fx.inputs.push(In::Transfer { group, to: next.id });
-    }
+/// Consumers and followers may wait for what cannot be read here, so another replica is to lead.
+fn transfer(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
+    let next = sound.first().filter(|_| view.leads(group))?;
+    Some(In::Transfer { group, to: next.id })
 }
 
-/// No other copy has what is missing here as it was written. If a majority does without this copy, it gets a new
-/// log.
-fn begin_anew<R: Runtime>(shard: &Shard<R>, sound: &[Member], group: GroupId, fx: &mut Effects) {
-    let Some(roster) = shard.consensus.roster(group) else {
-        return;
-    };
-    let leader = shard.leadership(group).leader;
-    if leader.is_some_and(|leader| leader != shard.site.node)
+/// No other replica has the same bytes. This one gives up its log and is rebuilt, if the quorum does without it.
+fn rebuild(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
+    let roster = view.consensus.roster(group)?;
+    let leader = view.leadership(group).leader?;
+    let is_safe = leader != view.node
         && 2 * sound.len() > roster.voters.len()
         && !roster.is_between()
-        && !shard.conditions.of(group).is_recovering()
-    {
-        let why = "its log is damaged, and begins anew".to_owned();
-        fx.inputs.push(In::Forget { group, why });
-    }
+        && !view.conditions.of(group).is_recovering();
+    let why = "its log is damaged, and begins anew".to_owned();
+    is_safe.then_some(In::Forget { group, why })
 }
 
 #[cfg(test)]
-#[path = "mend_test.rs"]
+#[path = "blocks_test.rs"]
 mod tests;

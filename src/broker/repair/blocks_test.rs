@@ -8,10 +8,11 @@ use corelog_partition::Aside;
 use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
 use corelog_sim::SimRuntime;
 
-use super::super::testing::{Bench, check};
 use super::*;
 use crate::Error;
 use crate::api::Leadership;
+use crate::core::inbox;
+use crate::core::testing::{Bench, check};
 use crate::remote::{Frame, LeaderNews};
 
 const ENTRIES: u64 = 300;
@@ -36,7 +37,7 @@ fn entry(index: u64) -> Entry {
 
 /// A copy with a chunk that is damaged in its first segment. Gives that chunk as it was.
 async fn damaged(bench: &Bench) -> (GroupId, Bytes) {
-    let (group, here) = (bench.raise("t").1.group, &bench.here);
+    let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
     let config = GroupConfig {
         segment_bytes_max: 1 << 20,
         ..GroupConfig::default()
@@ -64,7 +65,7 @@ fn follow_node_2(bench: &Bench, group: GroupId) {
         epoch: LeaderEpoch(4),
     };
     let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
-    peers::peer_frame(&bench.here, NodeId(2), news.encode().concat().into());
+    inbox::peer_frame(&bench.here, NodeId(2), news.encode().concat().into());
 }
 
 /// Whether a copy gives its log up if the others say this.
@@ -73,27 +74,25 @@ fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
         let (group, _) = damaged(&bench).await;
         let here = &bench.here;
         follow_node_2(&bench, group);
-        here.run(|shard, fx| begin(shard, group, Offset(3)..Offset(4), fx));
+        here.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
             here.rt.sleep(Duration::from_millis(100)).await;
             bench.answer(says);
         }
-        let has_forgotten = here
-            .shard
-            .with(|shard| shard.conditions.of(group).is_recovering());
+        let has_forgotten = here.view(|view| view.conditions.of(group).is_recovering());
         assert_eq!(has_forgotten, is_given_up);
     });
 }
 
 fn other_bytes() -> Option<Answer> {
     let bytes = Bytes::from_static(&[7; 1 << 16]);
-    Some(Answer::History(Ok(HistoryPiece::Data(bytes))))
+    Some(Answer::Segment(Ok(SegmentPiece::Data(bytes))))
 }
 
 #[test]
 fn a_copy_is_given_up_only_if_all_others_have_other_bytes() {
     check_answers(|_| None, false);
-    check_answers(|_| Some(Answer::History(Err(Error::Stopping))), false);
+    check_answers(|_| Some(Answer::Segment(Err(Error::Stopping))), false);
     check_answers(|node| other_bytes().filter(|_| node == NodeId(2)), false);
     check_answers(|_| other_bytes(), true);
 }
@@ -135,12 +134,12 @@ fn lose_list(bench: &Bench, group: GroupId) {
 #[test]
 fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
     check(3, |bench| async move {
-        let (group, here) = (bench.raise("t").1.group, &bench.here);
+        let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
         lose_list(&bench, group);
         follow_node_2(&bench, group);
-        here.run(|shard, fx| begin(shard, group, Offset(0)..Offset(2), fx));
+        here.repair(|cx| start(cx, group, Offset(0)..Offset(2)));
         here.rt.sleep(2 * TRIES_MAX * RETRY).await;
-        let condition = here.shard.with(|shard| shard.conditions.of(group));
+        let condition = here.view(|view| view.conditions.of(group));
         assert!(condition.is_recovering(), "{condition:?}");
     });
 }

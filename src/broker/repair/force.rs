@@ -1,25 +1,71 @@
-//! A partition has lost the majority of its copies for good, and goes on with the one that is here. See `survive.rs` in
-//! consensus.
+//! Forced reconfiguration: a partition has lost its quorum for good, and an operator lets it go on with one replica.
 
-use corelog_base::Term;
+use corelog_base::{GroupId, LeaderEpoch, Member, Term};
 use corelog_consensus::In;
+use corelog_log::Log;
 use corelog_rt::Runtime;
 
-use crate::effects::Effects;
+use crate::api::CopyLeft;
 use crate::metadata::{Placed, term_by_clock};
-use crate::shard::Shard;
+use crate::replica::Replica;
+use crate::site::Site;
+use crate::view::View;
+use crate::{Error, Result};
 
-/// The majority of this partition's group is lost for good, and it goes on with this copy. Nothing changes if it has
-/// done so already. The log says so before anything that it gets as the new member.
-pub(super) fn survive<R: Runtime>(shard: &mut Shard<R>, placed: &Placed, fx: &mut Effects) {
+/// Makes a replica the only voter of its group, under its new id, if the metadata says so. Doing that twice changes
+/// nothing. The log records the id before any entry that the new member writes. `known` is the last leader epoch that
+/// this core has heard of.
+pub(crate) fn reconfigure<R: Runtime>(
+    replica: &mut Replica,
+    placed: &Placed,
+    known: LeaderEpoch,
+    site: &Site<R>,
+) -> Option<In> {
+    if !placed.survives() {
+        return None;
+    }
     let (group, me) = (placed.group, placed.me);
-    let replica = shard.replicas.get_mut(&group);
-    let Some(replica) = replica.filter(|_| placed.survives()) else {
-        return;
-    };
     replica.assigned.me = me.id;
-    shard.site.log.set_replica(group, me.id);
-    let known = u64::try_from(shard.leadership(group).epoch.0).unwrap_or(0);
-    let term = term_by_clock(shard.site.rt.wall()).max(Term(known));
-    fx.inputs.push(In::Survive { group, me, term });
+    site.log.set_replica(group, me.id);
+    let known = Term(u64::try_from(known.0).unwrap_or(0));
+    let term = term_by_clock(site.rt.wall()).max(known);
+    Some(In::Survive { group, me, term })
+}
+
+/// What this core's replica of a partition holds. None while it is rebuilt, and if its log is corrupt.
+///
+/// # Errors
+/// `TimedOut` if no answer can be given, because a replica with fewer records must not be chosen in this one's place:
+/// - This node still starts, so the replica may not be up yet.
+/// - The group is another core's. The asker may not know yet on how many cores this node runs.
+/// - The replica is corrupt and the only voter.
+pub(crate) fn remains<R: Runtime>(
+    view: &View<'_>,
+    log: &Log<R>,
+    id: GroupId,
+) -> Result<Option<CopyLeft>> {
+    let is_read_only = view.replicas.get(&id).is_some_and(|replica| {
+        let leads = replica.partition().leading().is_some();
+        leads && replica.assigned.is_lone() && replica.check_health().is_err()
+    });
+    match view.boot.is_complete() && view.owns(id) && !is_read_only {
+        true => Ok(replica_left(view, log, id)),
+        false => Err(Error::TimedOut),
+    }
+}
+
+fn replica_left<R: Runtime>(view: &View<'_>, log: &Log<R>, id: GroupId) -> Option<CopyLeft> {
+    let replica = view.replicas.get(&id)?;
+    replica.check_health().ok()?;
+    let log = log.stats(id)?;
+    Some(CopyLeft {
+        replica: Member {
+            node: view.node,
+            id: replica.assigned.me,
+        },
+        last: view.consensus.last(id)?,
+        offsets: log.start..log.end,
+        is_whole: !view.conditions.of(id).is_recovering() && view.consensus.refused(id).is_none(),
+        roster: view.consensus.roster(id)?.clone(),
+    })
 }

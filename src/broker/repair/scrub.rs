@@ -1,48 +1,87 @@
-//! Replicas that are read whole, because a partition may go on with one of them alone.
+//! Inspects a replica before an operator gives up others: what does it hold, and is it sound?
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Monotonic};
+use corelog_base::{GroupId, Offset};
+use corelog_rt::Runtime;
 
-/// The outcome of a read counts for so long: an operator looks at it, and gives the next command.
-const VALID_FOR: Duration = Duration::from_secs(600);
+use super::blocks;
+use super::cx::{Cx, Driver};
+use super::state::Scrub;
+use crate::api::{Inspected, Inspection};
+use crate::job::Job;
+use crate::replica::condition::Condition;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Read {
-    UnderWay,
-    /// Unless `is_sound` is false, all that it has found corrupt was handed to the repair.
-    Done {
-        at: Monotonic,
-        is_sound: bool,
-    },
+/// How long other replicas get to repair what a scrub has found, and how often the scrub looks.
+const REPAIR_MAX: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Answers from memory, and starts a scrub if one is asked for. None while this node starts, and if the group is another
+/// core's.
+pub(crate) fn inspect<R: Runtime>(
+    cx: &mut Cx<'_, R>,
+    id: GroupId,
+    inspection: Inspection,
+) -> Option<Inspected> {
+    let view = cx.view;
+    if !view.boot.is_complete() || !view.owns(id) {
+        return None;
+    }
+    let is_here = view.consensus.roster(id).is_some();
+    let scrub = cx.state.scrub(id, view.now());
+    if inspection == Inspection::Read && is_here && scrub.is_none() {
+        cx.state.scrubs.insert(id, Scrub::UnderWay);
+        cx.fx.jobs.push(Job::Scrub(id));
+    }
+    let condition = view.conditions.of(id);
+    let has_state = is_here && !condition.has_lost_state() && view.consensus.refused(id).is_none();
+    let is_unsound = matches!(scrub, Some(Scrub::Done { is_sound, .. }) if !is_sound);
+    let stays_corrupt = view.replicas.get(&id).is_some_and(|replica| {
+        let start = replica.partition().log_start();
+        replica.upkeep.corrupt_above(start).is_some()
+    });
+    let is_corrupt = is_unsound || stays_corrupt || cx.state.is_repairing(id);
+    let is_sound = has_state && !is_corrupt && condition == Condition::Serving;
+    Some(Inspected {
+        has_state,
+        is_corrupt,
+        is_read: matches!(scrub, Some(Scrub::Done { .. })),
+        holds: matches!(inspection, Inspection::Holds(end) if is_sound && cx.log.has_committed(id, end)),
+    })
 }
 
-#[derive(Default)]
-pub(crate) struct Reads(BTreeMap<GroupId, Read>);
-
-impl Reads {
-    pub(crate) fn of(&mut self, group: GroupId, now: Monotonic) -> Option<Read> {
-        let is_old =
-            |read: &Read| matches!(read, Read::Done { at, .. } if now.since(*at) > VALID_FOR);
-        if self.0.get(&group).is_some_and(is_old) {
-            self.forget(group);
+/// Reads all segments of a replica. Corrupt blocks are repaired from other replicas, if there are any.
+pub(crate) async fn run(core: &impl Driver, group: GroupId) {
+    let (rt, log) = (core.rt(), core.log());
+    let stats = log.stats(group);
+    let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |log| (log.start, log.end));
+    let mut is_sound = true;
+    while from < end && !core.is_stopping() {
+        let upto = log.segment_end(group, from).min(end);
+        let corrupt = match log.holes(group, from..Offset(i64::MAX)).await {
+            Ok(holes) => {
+                let hole = holes.into_iter().find(|hole| hole.is_needed);
+                hole.map(|hole| hole.offsets)
+            }
+            Err(_) => Some(from..upto),
+        };
+        if let Some(range) = corrupt {
+            core.repair(|cx| match blocks::has_others(&cx.view, group) {
+                true => blocks::start(cx, group, range),
+                false => is_sound = false,
+            });
         }
-        self.0.get(&group).copied()
+        from = upto;
     }
-
-    pub(crate) fn begin(&mut self, group: GroupId) {
-        self.0.insert(group, Read::UnderWay);
+    let until = rt.now() + REPAIR_MAX;
+    let is_repairing = || core.repair(|cx| cx.state.is_repairing(group));
+    while is_repairing() && rt.now() < until && !core.is_stopping() {
+        rt.sleep(LOOK_EVERY).await;
     }
-
-    pub(crate) fn end(&mut self, group: GroupId, at: Monotonic, is_sound: bool) {
-        if let Some(read) = self.0.get_mut(&group) {
-            *read = Read::Done { at, is_sound };
+    let at = rt.now();
+    core.repair(|cx| {
+        if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
+            *scrub = Scrub::Done { at, is_sound };
         }
-    }
-
-    /// The group has another log from now on, or none.
-    pub(crate) fn forget(&mut self, group: GroupId) {
-        self.0.remove(&group);
-    }
+    });
 }

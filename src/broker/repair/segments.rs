@@ -1,7 +1,8 @@
-//! What compaction has left of a partition below the index where its log begins. Consensus doesn't send it:
-//! a copy that begins anew asks its leader's node for the files.
+//! The segments of a snapshot: what compaction has left below the index where the leader's log starts.
+//!
+//! Consensus doesn't send them. The replica that is rebuilt [`fetch`]es them piece by piece, and the leader's node
+//! [`serve`]s the pieces. Block repair fetches its bytes in the same way.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,12 +10,13 @@ use corelog_base::{GroupId, LeaderEpoch};
 use corelog_log::{Kind, Log, SegmentFile};
 use corelog_rt::{Runtime, timeout};
 
-use super::begin::is_over;
-use super::{Core, pace, peers};
+use super::cx::Driver;
 use crate::Error;
-use crate::job::{BeginJob, HistoryJob};
+use crate::job::{InstallSnapshotJob, ServeSegmentJob};
 use crate::message::Reply;
-use crate::remote::{Answer, HistoryPart, HistoryPiece, Question};
+use crate::remote::{Answer, SegmentPart, SegmentPiece};
+use crate::replication::throttle;
+use crate::view::View;
 
 /// Of a segment, in one answer.
 const PIECE_BYTES: u32 = 1 << 20;
@@ -25,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Until it is asked again where it cannot be reached.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Why a copy has not begun anew.
+/// Why a snapshot was not installed.
 #[derive(Debug)]
 pub(super) enum Missed {
     /// Its partition has left this core, or this core stops.
@@ -49,58 +51,58 @@ impl From<corelog_log::Error> for Missed {
 }
 
 /// Gives another node a piece.
-pub(crate) async fn tell<R: Runtime>(here: &Rc<Core<R>>, job: HistoryJob) {
+pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
     let mut turn = None;
-    if let HistoryPart::Bytes(..) = job.part {
-        here.log.lend(job.group);
-        let turn = turn.insert(pace::queue(here, job.group, PIECE_BYTES.into()));
-        if timeout(&here.rt, PAUSE_MAX, turn.wait()).await.is_err() {
-            // Whoever gets no answer asks again, and finds its place in the queue.
+    if let SegmentPart::Bytes(..) = job.part {
+        core.log().lend(job.group);
+        let turn = turn.insert(throttle::queue(core, job.group, PIECE_BYTES.into()));
+        if timeout(core.rt(), PAUSE_MAX, turn.wait()).await.is_err() {
+            // The other node gets no answer, asks again, and finds its place in the queue.
             return turn.keep();
         }
     }
-    let _read = here.copy_turns.take(1).await;
-    let told = read(&here.log, job.group, job.part).await;
-    if let (Some(turn), Ok(HistoryPiece::Data(bytes))) = (&mut turn, &told) {
+    let _read = core.replication_turns().take(1).await;
+    let told = read(core.log(), job.group, job.part).await;
+    if let (Some(turn), Ok(SegmentPiece::Data(bytes))) = (&mut turn, &told) {
         turn.used(bytes.len() as u64);
     }
     let told = told.map_err(|error| Error::Storage(error.to_string()));
-    here.deliver(job.reply_to, Reply::History(told));
+    core.repair(|cx| cx.fx.reply(job.reply_to, Reply::Segment(told)));
 }
 
 async fn read<R: Runtime>(
     log: &Log<R>,
     group: GroupId,
-    part: HistoryPart,
-) -> Result<HistoryPiece, corelog_log::Error> {
+    part: SegmentPart,
+) -> Result<SegmentPiece, corelog_log::Error> {
     let data = match part {
-        HistoryPart::List => {
+        SegmentPart::List => {
             let aside = log.aside(group).await?;
             let segments = log.segments_below_start(group).await?;
-            return Ok(HistoryPiece::List { segments, aside });
+            return Ok(SegmentPiece::List { segments, aside });
         }
-        HistoryPart::Map(file) => log.segment_to_copy(group, file).await?,
-        HistoryPart::Bytes(file, position) => {
+        SegmentPart::Map(file) => log.segment_to_copy(group, file).await?,
+        SegmentPart::Bytes(file, position) => {
             let read = log.read_to_copy(group, file, position, PIECE_BYTES);
             read.await?
         }
-        HistoryPart::Aside(name) => match log.read_aside(group, name).await {
+        SegmentPart::Aside(name) => match log.read_aside(group, name).await {
             // A crash has left it before a checkpoint named it, so the other replica doesn't need it either.
             Err(error) if error.kind == Kind::OutOfRange => Bytes::new(),
             read => read?.unwrap_or_default(),
         },
-        HistoryPart::Records { from, skip, bytes } => {
+        SegmentPart::Records { from, skip, bytes } => {
             let bytes = bytes.min(PIECE_BYTES);
             log.read_to_mend(group, from, skip, bytes).await?
         }
     };
-    Ok(HistoryPiece::Data(data))
+    Ok(SegmentPiece::Data(data))
 }
 
 /// Copies all that lies below the new log's first entry, for [`Log::begin_at`] to take over.
-pub(super) async fn copy<R: Runtime>(here: &Rc<Core<R>>, job: &mut BeginJob) -> Result<(), Missed> {
+pub(super) async fn fetch(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
-    let HistoryPiece::List { segments, aside } = ask(here, job, HistoryPart::List).await? else {
+    let SegmentPiece::List { segments, aside } = ask(core, job, SegmentPart::List).await? else {
         return Err(Missed::Refused("the answer is no list".to_owned()));
     };
     // The leader's log may begin later by now.
@@ -113,33 +115,33 @@ pub(super) async fn copy<R: Runtime>(here: &Rc<Core<R>>, job: &mut BeginJob) -> 
     // An earlier try may have come as far as a segment that the leader cannot read.
     if job.copied.is_empty() || !below.starts_with(&job.copied) {
         job.copied.clear();
-        here.log.begin_copy(group).await?;
+        core.log().begin_copy(group).await?;
     }
     // Before the segments: one that is dropped meanwhile tells of records that compaction has removed, and
     // then their segments were replaced.
     for name in aside {
-        let data = ask_data(here, job, HistoryPart::Aside(name)).await?;
+        let data = ask_data(core, job, SegmentPart::Aside(name)).await?;
         if !data.is_empty() {
-            here.log.copy_aside(group, name, &data).await?;
+            core.log().copy_aside(group, name, &data).await?;
         }
     }
     for file in below.into_iter().skip(job.copied.len()) {
-        copy_segment(here, job, file).await?;
+        fetch_segment(core, job, file).await?;
         job.copied.push(file);
     }
     Ok(())
 }
 
-async fn copy_segment<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &BeginJob,
+async fn fetch_segment(
+    core: &impl Driver,
+    job: &InstallSnapshotJob,
     file: SegmentFile,
 ) -> Result<(), Missed> {
-    let map = ask_data(here, job, HistoryPart::Map(file)).await?;
-    let mut copy = here.log.copy_segment(job.group, &map).await?;
+    let map = ask_data(core, job, SegmentPart::Map(file)).await?;
+    let mut copy = core.log().copy_segment(job.group, &map).await?;
     loop {
-        let part = HistoryPart::Bytes(file, copy.position());
-        let bytes = ask_data(here, job, part).await?;
+        let part = SegmentPart::Bytes(file, copy.position());
+        let bytes = ask_data(core, job, part).await?;
         if bytes.is_empty() {
             return Ok(copy.finish().await?);
         }
@@ -147,48 +149,59 @@ async fn copy_segment<R: Runtime>(
     }
 }
 
-async fn ask_data<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &BeginJob,
-    part: HistoryPart,
+async fn ask_data(
+    core: &impl Driver,
+    job: &InstallSnapshotJob,
+    part: SegmentPart,
 ) -> Result<Bytes, Missed> {
-    match ask(here, job, part).await? {
-        HistoryPiece::Data(data) => Ok(data),
-        HistoryPiece::List { .. } => Err(Missed::Refused("the answer has no data".to_owned())),
+    match ask(core, job, part).await? {
+        SegmentPiece::Data(data) => Ok(data),
+        SegmentPiece::List { .. } => Err(Missed::Refused("the answer has no data".to_owned())),
     }
 }
 
 /// Asks until there is an answer, or another leader. What the copy was told of aborted transactions names
 /// files of this leader, and each replica has its own.
-async fn ask<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &BeginJob,
-    part: HistoryPart,
-) -> Result<HistoryPiece, Missed> {
+async fn ask(
+    core: &impl Driver,
+    job: &InstallSnapshotJob,
+    part: SegmentPart,
+) -> Result<SegmentPiece, Missed> {
     let (group, leader) = (job.group, job.leader);
     loop {
-        let (is_here, epoch) = here.shard.with(|shard| {
-            let is_here = shard.replicas.contains_key(&group) && !is_over(shard, job);
-            (is_here, shard.leadership(group).epoch)
+        let (is_here, epoch) = core.repair(|cx| {
+            let is_here = cx.view.replicas.contains_key(&group) && !is_over(&cx.view, job);
+            (is_here, cx.view.leadership(group).epoch)
         });
-        if !is_here || here.stopping() {
+        if !is_here || core.is_stopping() {
             return Err(Missed::Gone);
         }
         if epoch > LeaderEpoch::of(job.hard_state.term) {
             return Err(Missed::Moved);
         }
-        let core = peers::core_there(here, leader, group);
-        let question = Question::History(group, part);
-        match peers::ask_node(here, leader, core, question, ANSWER_MAX).await {
-            // Nobody may write where another copy has begun meanwhile.
-            Ok(Answer::History(_)) if here.shard.with(|shard| is_over(shard, job)) => {
+        match core.fetch_part(leader, group, part, ANSWER_MAX).await {
+            // Another snapshot may be using the folder by now.
+            Some(Answer::Segment(_)) if core.repair(|cx| is_over(&cx.view, job)) => {
                 return Err(Missed::Gone);
             }
-            Ok(Answer::History(told)) => {
+            Some(Answer::Segment(told)) => {
                 return told.map_err(|error| Missed::Refused(error.to_string()));
             }
-            Ok(_) => return Err(Missed::Refused("the answer is none of history".to_owned())),
-            Err(_) => here.rt.sleep(RETRY).await,
+            Some(_) => {
+                return Err(Missed::Refused(
+                    "the answer has no part of a segment".to_owned(),
+                ));
+            }
+            None => core.rt().sleep(RETRY).await,
         }
+    }
+}
+
+/// Whether nobody waits for this log any more. The partition may have left this node meanwhile, and come back as
+/// another replica.
+pub(super) fn is_over(view: &View<'_>, job: &InstallSnapshotJob) -> bool {
+    match job.is_detached {
+        true => view.consensus.roster(job.group).is_some(),
+        false => view.consensus.begins(job.group) != Some(job.number),
     }
 }

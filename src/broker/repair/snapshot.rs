@@ -1,42 +1,40 @@
-//! A copy whose log is gone, damaged or too old gets a new one, which begins where its leader's does. See
-//! `begin.rs` in consensus.
+//! Rebuilds a replica whose log is gone, corrupt or too old from its leader's snapshot.
+//!
+//! A snapshot holds no records. It says where the leader's log starts, and has the producers' state at that point.
+//!
+//! 1. Consensus on the leader finds that a follower cannot be continued, and the leader [`send`]s a snapshot.
+//! 2. The follower fetches the compacted segments below that start (`segments.rs`). Its old log still serves.
+//! 3. It leaves consensus, and the new log replaces the old one.
+//! 4. The shard starts the replica again, and the rest of the records comes by catch-up.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogStart, Offset, TopicId};
 use corelog_consensus::{Beginning, Forgot, In};
-use corelog_log::{Checkpoint, JournalId, Kind, RestoredGroup};
+use corelog_log::{Checkpoint, JournalId, Kind, Log, RestoredGroup};
 use corelog_rt::Runtime;
 
-use super::follow::{bring_up, join_with, metadata_spec, placed_at};
-use super::history::Missed;
-use super::{Core, history};
+use super::cx::{Cx, Driver, News};
+use super::segments::{self, Missed, is_over};
 use crate::api::PartitionKey;
-use crate::condition::Event;
-use crate::effects::Effects;
-use crate::job::{BeginJob, Job, OfferJob};
-use crate::metadata::Placed;
-use crate::replica::{rest, say_start};
-use crate::shard::Shard;
+use crate::job::{InstallSnapshotJob, Job, SendSnapshotJob};
 
 /// After a try that failed. It takes twice as long each time, up to the last.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// This leader tells a member where its log begins, and what was known of producers there. A member that
-/// hears nothing is offered it again.
-pub(crate) async fn offer<R: Runtime>(here: &Rc<Core<R>>, job: OfferJob) {
-    let OfferJob { group, to } = job;
-    let (start, next_offset) = match here.log.offset_at_start(group).await {
+/// Sends a snapshot to a follower. If it gets lost, consensus asks for another one.
+pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
+    let SendSnapshotJob { group, to } = job;
+    let (start, next_offset) = match core.log().offset_at_start(group).await {
         Ok(found) => found,
         Err(error) => {
-            let partition = here.shard.with(|shard| shard.label(group));
+            let partition = core.repair(|cx| cx.view.label(group));
             return tracing::warn!(partition, "a copy waits for where the log begins: {error}");
         }
     };
-    here.run(|shard, fx| {
-        let state = match shard.replicas.get(&group) {
+    core.repair(|cx| {
+        let state = match cx.view.replicas.get(&group) {
             _ if group == GroupId::METADATA => Default::default(),
             Some(replica) => {
                 let producers = replica.partition().producers();
@@ -44,7 +42,7 @@ pub(crate) async fn offer<R: Runtime>(here: &Rc<Core<R>>, job: OfferJob) {
             }
             None => return,
         };
-        fx.inputs.push(In::Offer {
+        cx.fx.inputs.push(In::Offer {
             group,
             to,
             beginning: Beginning {
@@ -56,67 +54,59 @@ pub(crate) async fn offer<R: Runtime>(here: &Rc<Core<R>>, job: OfferJob) {
         });
         // The log begins with a whole batch, and some of its records may have been deleted.
         if start.offset > next_offset {
-            shard.with(group, fx, |replica, cx| say_start(replica, cx));
+            cx.news.push(News::StartInsideBatch(group));
         }
     });
 }
 
 /// Consensus goes on with the old log until the new one is there.
-pub(super) fn begin<R: Runtime>(shard: &Shard<R>, job: BeginJob, fx: &mut Effects) {
-    let partition = shard.label(job.group);
+pub(crate) fn receive<R: Runtime>(cx: &mut Cx<'_, R>, job: InstallSnapshotJob) {
+    let partition = cx.view.label(job.group);
     let index = job.beginning.start.index;
     tracing::info!(
         partition,
         "this copy begins anew, at index {index}, and gets its records from its leader"
     );
-    fx.jobs.push(Job::Begin(job));
+    cx.fx.jobs.push(Job::InstallSnapshot(job));
 }
 
-/// Consensus lets go of the group until its new log is in its place. False if the new log is of no use any more.
-fn end<R: Runtime>(shard: &mut Shard<R>, job: &mut BeginJob, fx: &mut Effects) -> bool {
-    if job.has_ended {
+/// Takes the group out of consensus until its new log is in place. False if the snapshot is of no use any more.
+fn detach(core: &impl Driver, job: &mut InstallSnapshotJob) -> bool {
+    if job.is_detached {
         return true;
     }
-    let (group, settled) = (job.group, job.settled());
-    let offered = (job.hard_state.term, settled.index);
-    let Some(kept) = shard.consensus.end(group, offered, settled.term) else {
+    let Some(kept) = core.detach(job) else {
         return false;
     };
     (job.hard_state, job.forgot) = kept;
-    job.has_ended = true;
-    shard.conditions.note(group, Event::Started(job.forgot));
-    if let Some(places) = shard.damaged.get_mut(&group) {
-        places.clear();
-    }
-    shard
-        .site
-        .log
-        .set_forgetful(group, job.forgot == Forgot::Votes);
-    shard
-        .site
-        .log
-        .set_members(group, job.beginning.members.clone());
-    shard.with(group, fx, |replica, cx| {
-        rest(replica, "its log begins anew".to_owned(), cx)
+    job.is_detached = true;
+    let group = job.group;
+    core.repair(|cx| {
+        if let Some(ranges) = cx.state.corrupt.get_mut(&group) {
+            ranges.clear();
+        }
+        cx.log.set_forgetful(group, job.forgot == Forgot::Votes);
+        cx.log.set_members(group, job.beginning.members.clone());
+        cx.news.push(News::Suspended(group, job.forgot));
     });
     true
 }
 
 /// Puts the new log in the place of the old one, and joins the group again. The old log stays until then.
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: BeginJob) {
+pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     let group = job.group;
-    let label = || here.shard.with(|shard| shard.label(group));
+    let label = || core.repair(|cx| cx.view.label(group));
     let (mut told, mut pause) = (String::new(), RETRY);
-    while !here.stopping() {
-        match begin_log(here, &mut job).await {
-            Ok(()) => return here.run(|shard, fx| go_on(shard, &job, fx)),
+    while !core.is_stopping() {
+        match replace_log(core, &mut job).await {
+            Ok(()) => return core.repair(|cx| finish(cx, &job)),
             Err(Missed::Gone) => return,
             Err(Missed::Moved) => {
-                // What was copied is of no use to the next begin, which doesn't come before this one has ended.
-                if !here.shard.with(|shard| is_over(shard, &job)) {
-                    drop(here.log.begin_copy(group).await);
+                // The next snapshot has no use for these segments, and doesn't start before this one has ended.
+                if !core.repair(|cx| is_over(&cx.view, &job)) {
+                    drop(core.log().begin_copy(group).await);
                 }
-                return here.run(|shard, fx| join_again(shard, &job, fx));
+                return core.repair(|cx| give_up(cx, &job));
             }
             Err(Missed::Refused(why)) => {
                 if why != told {
@@ -137,30 +127,30 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: BeginJob) {
                 }
             }
         }
-        here.rt.sleep(pause).await;
+        core.rt().sleep(pause).await;
         pause = RETRY_MAX.min(pause * 2);
     }
 }
 
-async fn begin_log<R: Runtime>(here: &Rc<Core<R>>, job: &mut BeginJob) -> Result<(), Missed> {
+async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
     let (start, next_offset) = (job.beginning.start, job.beginning.next_offset);
     if start.offset < next_offset {
-        history::copy(here, job).await?;
+        segments::fetch(core, job).await?;
     }
-    if here.shard.with(|shard| is_over(shard, job)) {
+    if core.repair(|cx| is_over(&cx.view, job)) {
         return Err(Missed::Gone);
     }
-    if !here.log.has_copied(group, &job.copied) {
+    if !core.log().has_copied(group, &job.copied) {
         job.copied.clear();
         return Err(Missed::Refused("something else was copied".to_owned()));
     }
-    if !here.run(|shard, fx| end(shard, job, fx)) {
+    if !detach(core, job) {
         return Err(Missed::Moved);
     }
     let state = (group != GroupId::METADATA).then(|| job.beginning.state.clone());
-    let begun = here
-        .log
+    let begun = core
+        .log()
         .begin_at(group, start, next_offset, job.hard_state, state);
     let begun = begun.await;
     // If that has failed, it has taken along what was copied.
@@ -171,62 +161,43 @@ async fn begin_log<R: Runtime>(here: &Rc<Core<R>>, job: &mut BeginJob) -> Result
     })
 }
 
-/// Whether nobody waits for this log any more. The partition may have left this node meanwhile, and come back as
-/// another replica.
-pub(super) fn is_over<R: Runtime>(shard: &Shard<R>, job: &BeginJob) -> bool {
-    match job.has_ended {
-        true => shard.consensus.roster(job.group).is_some(),
-        false => shard.consensus.begins(job.group) != Some(job.number),
-    }
+/// The snapshot is outdated. The leader has to send another one.
+fn give_up<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
+    let news = match job.is_detached {
+        true => new_log(cx, job).map(News::Abandoned),
+        false => Some(News::Postponed(job.group, job.number)),
+    };
+    cx.news.extend(news);
 }
 
-/// The place of a group that this core has.
-fn place<R: Runtime>(shard: &Shard<R>, job: &BeginJob) -> Option<Placed> {
-    let key = shard.replicas.get(&job.group)?.assigned.key;
-    placed_at(shard, key).filter(|_| !is_over(shard, job))
+fn finish<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
+    let key = PartitionKey {
+        topic: TopicId::METADATA,
+        partition: Default::default(),
+    };
+    let found = match job.group == GroupId::METADATA {
+        true => Some(Box::new(restored(cx.log, job, key))),
+        false => new_log(cx, job),
+    };
+    cx.news
+        .extend(found.map(|found| News::Installed(found, job.forgot)));
 }
 
-/// The beginning is of no use any more. The leader has to say again where its log begins.
-fn join_again<R: Runtime>(shard: &mut Shard<R>, job: &BeginJob, fx: &mut Effects) {
-    if !job.has_ended {
-        return shard.consensus.begin_later(job.group, job.number);
-    }
-    if let Some(placed) = place(shard, job) {
-        let found = restored(shard, job, placed.key);
-        let known = (Some(&found), Forgot::Everything);
-        join_with(shard, placed.spec(), placed.wish.clone(), known, fx);
-    }
-}
-
-fn go_on<R: Runtime>(shard: &mut Shard<R>, job: &BeginJob, fx: &mut Effects) {
-    let group = job.group;
-    if group == GroupId::METADATA {
-        let index = job.beginning.start.index;
-        let controller = shard.controller.as_ref();
-        if controller.is_some_and(|controller| controller.applied() >= index) {
-            let why =
-                "this node had metadata that the others do not have: its next start reads it anew";
-            fx.fatal = Some(why.to_owned());
-        }
-        let key = PartitionKey {
-            topic: TopicId::METADATA,
-            partition: Default::default(),
-        };
-        let found = restored(shard, job, key);
-        let (spec, wish) = metadata_spec(shard);
-        return join_with(shard, spec, wish, (Some(&found), job.forgot), fx);
-    }
-    if let Some(placed) = place(shard, job) {
-        let found = restored(shard, job, placed.key);
-        bring_up(shard, &placed, (Some(&found), job.forgot), fx);
-    }
+/// The new log of a partition. None if the replica that it was meant for has left.
+fn new_log<R: Runtime>(cx: &Cx<'_, R>, job: &InstallSnapshotJob) -> Option<Box<RestoredGroup>> {
+    let key = cx.view.replicas.get(&job.group)?.assigned.key;
+    (!is_over(&cx.view, job)).then(|| Box::new(restored(cx.log, job, key)))
 }
 
 /// The new log, as a start would find it.
-fn restored<R: Runtime>(shard: &Shard<R>, job: &BeginJob, key: PartitionKey) -> RestoredGroup {
+fn restored<R: Runtime>(
+    log: &Log<R>,
+    job: &InstallSnapshotJob,
+    key: PartitionKey,
+) -> RestoredGroup {
     let group = job.group;
     let settled = job.settled();
-    let log = &shard.site.log;
+
     let first = log.stats(group).map(|stats| stats.start);
     RestoredGroup {
         group,
@@ -247,7 +218,7 @@ fn restored<R: Runtime>(shard: &Shard<R>, job: &BeginJob, key: PartitionKey) -> 
         }),
         damage: Vec::new(),
         is_forgetful: job.forgot == Forgot::Votes,
-        // It was raised already.
+        // The replica was started before, so nothing compares its id again.
         replica: 0,
         members: job.beginning.members.clone(),
         start_said: Offset(0),

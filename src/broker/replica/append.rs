@@ -162,7 +162,7 @@ impl Replica {
     /// Proposes a batch, joins the wait of the batch that it repeats, holds it behind those that
     /// are held already, or refuses it.
     pub(crate) fn append(&mut self, append: Append, cx: &mut Cx<'_>) {
-        if self.passes || self.batches.are_held() {
+        if self.is_transferring || self.batches.are_held() {
             return self.batches.held.push(append);
         }
         match self.room(append.in_sync, append.batch.len() as u64, cx) {

@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(1800);
 /// What records, offsets and transactional ids expire by. It is never ahead of the wall clock, and it
 /// goes on steadily while that one jumps ahead: an hour too much would delete an hour of records. A host
 /// that started with a clock in the past, or that slept, is believed after an hour.
-pub(crate) struct Careful {
+pub(crate) struct SteadyClock {
     /// The wall clock less the steady one, in ms, as it is believed.
     believed: i64,
     /// When this window began, and the least and the most that the difference was in it.
@@ -19,7 +19,7 @@ pub(crate) struct Careful {
     most: i64,
 }
 
-impl Careful {
+impl SteadyClock {
     pub(crate) fn new(now: Monotonic, wall: TimestampMs) -> Self {
         let difference = difference(now, wall);
         Self {
@@ -68,7 +68,7 @@ mod tests {
     fn run(hours: i64, mut skew: impl FnMut(i64) -> i64, mut seen: impl FnMut(i64, i64)) {
         let at = |ms: i64| Monotonic::default() + Duration::from_millis(ms as u64);
         let wall = |ms: i64, skew: i64| TimestampMs(START + ms + skew);
-        let mut clock = Careful::new(at(0), wall(0, skew(0)));
+        let mut clock = SteadyClock::new(at(0), wall(0, skew(0)));
         for ms in (0..hours * HOUR).step_by(10_000) {
             let wall = wall(ms, skew(ms));
             clock.look(at(ms), wall);

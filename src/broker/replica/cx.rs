@@ -63,7 +63,7 @@ pub(crate) enum News {
     /// This replica leads and knows what is committed: a coordinator may live here.
     Opened,
     /// Nobody has to wait any longer for this replica to come up.
-    Raised,
+    Started,
 }
 
 pub(crate) struct Cx<'a> {

@@ -23,7 +23,7 @@ use corelog_log::Ages;
 use super::commit::propose_start;
 use super::cx::Cx;
 use super::replica::Replica;
-use super::written::Look;
+use super::write_times::Look;
 
 /// The node has all metadata that was committed when it asked for this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +80,7 @@ pub(super) fn compaction_bound(said: Offset) -> Option<Offset> {
 
 /// A leader that is transferring its leadership waits until nothing is under way.
 fn may_propose(replica: &Replica) -> bool {
-    replica.takes_appends() && !replica.passes
+    replica.takes_appends() && !replica.is_transferring
 }
 
 fn may_compact(replica: &Replica) -> bool {

@@ -5,8 +5,8 @@ use corelog_consensus::Role;
 
 use super::commit::{say_end_lost, tell_readers};
 use super::cx::{Cx, News};
-use super::pass::{awaits_leader, end_pass, is_quiet, let_go};
 use super::replica::{Health, Replica};
+use super::transfer::{awaits_leader, end_transfer, is_quiet, let_go};
 use super::upkeep::end_again;
 use crate::Error;
 use crate::api::{Isolation, Leadership};
@@ -44,8 +44,8 @@ impl Replica {
             }
         }
         if role != Role::Leader && leadership.leader.is_some() {
-            end_pass(self, cx);
-            cx.tell(News::Raised);
+            end_transfer(self, cx);
+            cx.tell(News::Started);
         }
     }
 
@@ -64,7 +64,7 @@ impl Replica {
         }
         tell_all_readers(self, cx);
         cx.tell(News::Opened);
-        cx.tell(News::Raised);
+        cx.tell(News::Started);
     }
 
     /// This replica leads no more. Whatever was proposed is in doubt, so everybody who waits is told
@@ -77,7 +77,7 @@ impl Replica {
     /// Its log or its engine failed: it takes no appends, and everybody who waits is told.
     pub(crate) fn fail(&mut self, why: String, cx: &mut Cx<'_>) {
         tracing::error!(group = self.assigned.group.0, "partition failed: {why}");
-        rest(self, why, cx);
+        suspend(self, why, cx);
     }
 
     /// Nobody waits here any longer: producers get this error, and readers read again.
@@ -98,12 +98,12 @@ impl Replica {
 }
 
 /// A replica takes no appends from now on, and everybody who waits is told why.
-pub(crate) fn rest(replica: &mut Replica, why: String, cx: &mut Cx<'_>) {
+pub(crate) fn suspend(replica: &mut Replica, why: String, cx: &mut Cx<'_>) {
     let error = Error::Storage(why.clone());
     replica.health = Health::Failed(why);
     replica.turn_away(&error, cx);
     // A start does not wait for what cannot come up any more.
-    cx.tell(News::Raised);
+    cx.tell(News::Started);
 }
 
 /// Leadership, deletion or an error: whoever waits for this partition reads again.

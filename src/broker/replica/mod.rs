@@ -5,15 +5,16 @@
 //! can be tested without a runtime.
 
 mod append;
-mod careful;
+mod clock;
 mod commit;
+pub(crate) mod condition;
 mod cx;
 mod deletion;
-mod lead;
+mod leadership;
 mod offsets;
-mod pass;
 mod patience;
 mod read;
+mod transfer;
 // The replica itself: the others are what it does.
 #[allow(clippy::module_inception)]
 mod replica;
@@ -27,18 +28,18 @@ mod rules_test;
 mod testing;
 mod uncommitted;
 mod upkeep;
-mod written;
+mod write_times;
 
 pub(crate) use append::{Append, Appender, end_waits, has_waits, heard_of_ids};
 pub(crate) use commit::{confirm, say_start, settle};
 pub(crate) use cx::{Cx, News, Outside, ReadRange};
 pub(crate) use deletion::{Deletion, Permit, delete};
-pub(crate) use lead::rest;
+pub(crate) use leadership::suspend;
 pub(crate) use offsets::judge_offsets;
-pub(crate) use pass::{begin_pass, end_pass, is_quiet};
 pub(crate) use patience::{Patience, Starts};
 pub(crate) use read::{Named, ReadAside, Reader, Share};
-pub(crate) use replica::{Assignment, Replica, followed, overhear};
+pub(crate) use replica::{Assignment, Replica, Replicas, followed, overhear};
 pub(crate) use restore::{Kept, Restored, bound_producers, lead_read_only, lose_end};
 pub(crate) use rounds::Rounds;
+pub(crate) use transfer::{begin_transfer, end_transfer, is_quiet};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

@@ -32,7 +32,7 @@ mod tests {
     use corelog_record::EndMarker;
 
     use super::super::testing::{Bench, transactional};
-    use super::super::{Appender, begin_pass, end_pass};
+    use super::super::{Appender, begin_transfer, end_transfer};
     use super::*;
     use crate::items::MarkerItem;
 
@@ -60,10 +60,10 @@ mod tests {
             rule: MarkerEpoch::AtLeast,
         };
         // The marker waits for a handover that comes to nothing.
-        begin_pass(&mut bench.replica);
+        begin_transfer(&mut bench.replica);
         bench.step(|replica, cx| replica.end(&marker, Appender::Nobody, cx));
         assert_eq!(judge(&bench, Verified::No), Err(Error::Unavailable));
-        bench.step(end_pass);
+        bench.step(end_transfer);
         for late in [Verified::No, Verified::After(None)] {
             assert_eq!(judge(&bench, late), Err(Error::NotInTransaction));
         }

@@ -5,8 +5,8 @@ use corelog_log::{Checkpoint, Read, ReadPlan};
 use corelog_partition::Aborted;
 
 use super::cx::{Outside, ReadRange};
-use super::pass::awaits_leader;
 use super::replica::{Replica, check_leads, follows};
+use super::transfer::awaits_leader;
 use crate::api::{
     EpochFound, Fetched, Isolation, OffsetFound, OffsetQuery, ProducerInfo, Source, Standing,
 };

@@ -1,6 +1,6 @@
 //! One partition's copy on this node, at the core that owns it.
 
-use corelog_base::{GroupId, Key, LogIndex, NodeId, Offset};
+use corelog_base::{GroupId, IdMap, Key, LogIndex, NodeId, Offset};
 use corelog_cluster::TopicSettings;
 use corelog_partition::{FetchWaiters, Partition};
 
@@ -19,14 +19,14 @@ pub(crate) struct Assignment {
     /// This replica's id.
     pub(crate) me: u64,
     /// Of the partition, on all nodes.
-    pub(crate) copies: u32,
+    pub(crate) replica_count: u32,
     pub(crate) settings: TopicSettings,
 }
 
 impl Assignment {
     /// Agrees with nobody: no other replica can have taken over.
     pub(crate) fn is_lone(&self) -> bool {
-        self.copies == 1
+        self.replica_count == 1
     }
 }
 
@@ -41,6 +41,9 @@ pub(crate) fn overhear(replica: &mut Replica, known: Leadership) {
         replica.followed = known;
     }
 }
+
+/// The replicas of one core.
+pub(crate) type Replicas = IdMap<GroupId, Box<Replica>>;
 
 pub(crate) struct Replica {
     pub(crate) assigned: Assignment,
@@ -58,8 +61,8 @@ pub(crate) struct Replica {
     pub(super) batches: Batches,
     pub(super) trims: Vec<TrimWait>,
     pub(super) readers: FetchWaiters,
-    /// It lets another replica lead: see `pass.rs`.
-    pub(super) passes: bool,
+    /// It lets another replica lead: see `transfer.rs`.
+    pub(super) is_transferring: bool,
     /// The instance of the coordinator that lives here.
     pub(super) coordinator: Option<u64>,
     pub(crate) upkeep: Upkeep,
@@ -96,7 +99,7 @@ impl Replica {
             batches: Batches::default(),
             trims: Vec::new(),
             readers: FetchWaiters::default(),
-            passes: false,
+            is_transferring: false,
             coordinator: None,
             upkeep,
         }

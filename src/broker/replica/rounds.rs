@@ -5,11 +5,11 @@ use std::time::Duration;
 use corelog_base::{GroupId, Monotonic, ProducerId, TimestampMs};
 use corelog_cluster::BrokerSettings;
 
-use super::careful::Careful;
+use super::clock::SteadyClock;
 use super::cx::Outside;
 use super::deletion::Permit;
 use super::upkeep::Round;
-use super::written::Look;
+use super::write_times::Look;
 
 /// How many replicas one step looks after, so that it stays short.
 const REPLICAS_MAX: usize = 1_000;
@@ -18,7 +18,7 @@ const REPLICAS_MAX: usize = 1_000;
 const PERMIT_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct Rounds {
-    careful: Careful,
+    steady: SteadyClock,
     /// Those to which this round has not come.
     left: Vec<GroupId>,
     /// The time of the last permit. It stands still without a controller quorum, and so nothing expires.
@@ -31,7 +31,7 @@ pub(crate) struct Rounds {
 impl Rounds {
     pub(crate) fn new(outside: &impl Outside) -> Self {
         Self {
-            careful: Careful::new(outside.now(), outside.wall()),
+            steady: SteadyClock::new(outside.now(), outside.wall()),
             left: Vec::new(),
             permitted: TimestampMs(0),
             read_at: None,
@@ -39,9 +39,9 @@ impl Rounds {
         }
     }
 
-    /// The wall clock, but for its jumps ahead: see [`Careful`].
+    /// The wall clock, but for its jumps ahead: see [`SteadyClock`].
     pub(crate) fn clock(&self, outside: &impl Outside) -> TimestampMs {
-        self.careful.read(outside.now(), outside.wall())
+        self.steady.read(outside.now(), outside.wall())
     }
 
     /// What expiry goes by. 0 before the first permit.
@@ -80,7 +80,7 @@ impl Rounds {
         settings: &BrokerSettings,
         next_producer: Option<ProducerId>,
     ) -> Round {
-        self.careful.look(outside.now(), outside.wall());
+        self.steady.look(outside.now(), outside.wall());
         let wall = self.clock(outside);
         let silence = i64::try_from(settings.producer_id_expiration.as_millis());
         Round {

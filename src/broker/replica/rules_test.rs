@@ -14,9 +14,9 @@ use corelog_record::BatchHeader;
 
 use super::testing::{Bench, NODE, NOW, batch, transactional};
 use super::upkeep::Round;
-use super::written::Look;
+use super::write_times::Look;
 use super::{
-    Append, Appender, Cx, News, Reader, Replica, Restored, Share, begin_pass, end_pass,
+    Append, Appender, Cx, News, Reader, Replica, Restored, Share, begin_transfer, end_transfer,
     heard_of_ids, is_quiet, lose_end,
 };
 use crate::Error;
@@ -90,7 +90,7 @@ fn who_comes_while_the_leadership_goes_is_told_where_it_went() {
     let mut bench = Bench::new(3);
     bench.lead();
     bench.append(batch(0, 5, 0));
-    bench.step(|replica, _| begin_pass(replica));
+    bench.step(|replica, _| begin_transfer(replica));
     assert!(told(bench.append(batch(1, 5, 1))).is_empty());
     assert!(!is_quiet(&bench.replica));
     assert_eq!(told(bench.commit()), [(item(0), Ok(Offset(0)))]);
@@ -167,10 +167,10 @@ fn a_copy_gives_what_it_knows_to_be_committed() {
 fn a_leadership_that_does_not_go_goes_on() {
     let mut bench = Bench::new(3);
     bench.lead();
-    bench.step(|replica, _| begin_pass(replica));
+    bench.step(|replica, _| begin_transfer(replica));
     bench.append(batch(0, 5, 0));
     assert!(bench.proposed().is_empty());
-    bench.step(end_pass);
+    bench.step(end_transfer);
     assert_eq!(told(bench.commit()), [(item(0), Ok(Offset(0)))]);
 }
 
@@ -380,7 +380,7 @@ fn the_coordinator_is_gone_before_its_appends_fail() {
     let news = bench.step(|replica, cx| replica.fail("a disk".into(), cx));
     assert!(matches!(
         news[..],
-        [News::Unhosted, News::Appended(..), News::Raised]
+        [News::Unhosted, News::Appended(..), News::Started]
     ));
 }
 
@@ -482,7 +482,7 @@ fn aborted_transactions_are_known_until_a_crash_keeps_the_log_start() {
 fn a_partition_that_failed_keeps_no_start_waiting() {
     let mut bench = Bench::new(3);
     let news = bench.step(|replica, cx| replica.fail("a disk".into(), cx));
-    assert!(matches!(news[..], [News::Raised]));
+    assert!(matches!(news[..], [News::Started]));
     bench.lead();
     let answers = told(bench.append(batch(0, 5, 0)));
     assert_eq!(answers, [(item(0), Err(Error::Storage("a disk".into())))]);

@@ -118,12 +118,12 @@ pub(super) struct Bench {
 
 impl Bench {
     /// A new partition with so many copies.
-    pub(super) fn new(copies: u32) -> Self {
-        Self::restored(copies, Restored::default())
+    pub(super) fn new(replica_count: u32) -> Self {
+        Self::restored(replica_count, Restored::default())
     }
 
     /// A partition that a start has found.
-    pub(super) fn restored(copies: u32, known: Restored) -> Self {
+    pub(super) fn restored(replica_count: u32, known: Restored) -> Self {
         let mut image = Image::default();
         let _ = image.apply(&Record::ProducerIds { next: 1000 });
         let key = PartitionKey {
@@ -134,7 +134,7 @@ impl Bench {
             me: 1,
             group: GroupId(7),
             key,
-            copies,
+            replica_count,
             settings: image.settings(key.topic),
         };
         Self {

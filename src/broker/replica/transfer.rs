@@ -2,12 +2,12 @@
 //! consumers are told at once where to go, and nothing that was appended here is in doubt.
 
 use super::cx::{Cx, News};
-use super::lead::tell_all_readers;
+use super::leadership::tell_all_readers;
 use super::replica::Replica;
 
-/// New batches wait from now on, until [`end_pass`].
-pub(crate) fn begin_pass(replica: &mut Replica) {
-    replica.passes = true;
+/// New batches wait from now on, until [`end_transfer`].
+pub(crate) fn begin_transfer(replica: &mut Replica) {
+    replica.is_transferring = true;
 }
 
 /// Nobody waits for a commit here: the leadership can go without a doubt about anything.
@@ -16,8 +16,8 @@ pub(crate) fn is_quiet(replica: &Replica) -> bool {
 }
 
 /// Another replica leads, or none has taken over: those who wait are told, or go on here.
-pub(crate) fn end_pass(replica: &mut Replica, cx: &mut Cx<'_>) {
-    if std::mem::take(&mut replica.passes) {
+pub(crate) fn end_transfer(replica: &mut Replica, cx: &mut Cx<'_>) {
+    if std::mem::take(&mut replica.is_transferring) {
         replica.release(cx);
         tell_all_readers(replica, cx);
     }
@@ -26,7 +26,7 @@ pub(crate) fn end_pass(replica: &mut Replica, cx: &mut Cx<'_>) {
 /// It has handed over, and doesn't know to whom yet.
 pub(super) fn awaits_leader(replica: &Replica) -> bool {
     let is_led_here = replica.partition.leading().is_some();
-    replica.passes && !is_led_here && replica.leadership.leader.is_none()
+    replica.is_transferring && !is_led_here && replica.leadership.leader.is_none()
 }
 
 /// The leadership has gone to a replica that is not known yet. The coordinator ends all the same: it couldn't know what

@@ -14,12 +14,12 @@ use super::cx::Cx;
 use super::deletion::{self, Deletion};
 use super::patience::Patience;
 use super::replica::Replica;
-use super::written::{Look, Written};
+use super::write_times::{Look, Written};
 use crate::Error;
 use crate::job::{AsideJob, Job};
 
 /// Damaged places of one partition that are logged.
-const DAMAGE_TOLD_MAX: usize = 64;
+const CORRUPT_RANGES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Upkeep {
@@ -28,7 +28,7 @@ pub(crate) struct Upkeep {
     /// Aborted transactions are on their way into a file, or files are being removed.
     puts_aside: bool,
     /// Where damage begins and ends that was found by reads and logged; bounded by who adds to it.
-    damage_told: BTreeMap<Offset, Offset>,
+    corrupt_ranges: BTreeMap<Offset, Offset>,
     /// When the log was asked last whether to compact it.
     pub(super) compaction_asked: Monotonic,
     /// A leader has permitted to compact records below. A start finds it in the journal or the newest segment.
@@ -54,17 +54,20 @@ impl Upkeep {
 
     /// From the first to the last corrupt offset that was found and that readers can still ask for.
     pub(crate) fn corrupt_above(&self, log_start: Offset) -> Option<Range<Offset>> {
-        let left = self.damage_told.iter().filter(|(_, end)| **end > log_start);
+        let left = self
+            .corrupt_ranges
+            .iter()
+            .filter(|(_, end)| **end > log_start);
         let left = left.map(|(start, end)| log_start.max(*start)..*end);
         left.reduce(|all, next| all.start..all.end.max(next.end))
     }
 
     /// A read has found damage in a segment. Whoever asks for these offsets is refused; everything
     /// else goes on, as it does after a start, which does not read its segments.
-    pub(crate) fn tell_damage(&mut self, partition: &str, range: &Range<Offset>) {
+    pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
         // Each try of a client finds it anew.
-        if self.damage_told.len() < DAMAGE_TOLD_MAX
-            && self.damage_told.insert(range.start, range.end).is_none()
+        if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
+            && self.corrupt_ranges.insert(range.start, range.end).is_none()
         {
             let Range { start, end } = range;
             tracing::error!(

@@ -1,23 +1,24 @@
-use corelog_base::Member;
+use corelog_base::{Member, Monotonic};
 use corelog_cluster::{ConfigScope, ConfigsChanged, Record};
 use corelog_consensus::{Consensus, Forgot, In, Restored, Spec};
 
-use super::super::testing::{TOPIC, check, grows};
+use super::super::bucket::Bucket;
 use super::*;
+use crate::core::testing::{TOPIC, check, grows};
 use crate::metadata::Fresh;
 
 /// Sends pieces of 1 MB as early as it may, and gives how many that were. Half of each is given back.
 fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
-    let (mut pace, mut pieces) = (Pace::default(), 0);
+    let (mut bucket, mut pieces) = (Bucket::default(), 0);
     let mut now = Monotonic(7_000_000_000);
     let end = now + Duration::from_secs(seconds);
     loop {
-        let place = pace.take(now, 2_000_000);
-        now = now + pace.wait(now, rate, place);
+        let place = bucket.take(now, 2_000_000);
+        now = now + bucket.wait(now, rate, place);
         if now > end {
             break;
         }
-        pace.give_back(1_000_000);
+        bucket.give_back(1_000_000);
         pieces += 1;
     }
     assert!(expected.contains(&pieces), "{pieces} at {rate} bytes/s");
@@ -26,9 +27,9 @@ fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
 /// They wait for each other, and not all for the same moment.
 #[test]
 fn many_that_come_at_a_time_are_let_through_one_by_one() {
-    let (mut pace, rate, now) = (Pace::default(), 10_000_000, Monotonic(7_000_000_000));
-    let places: Vec<u64> = (0..100).map(|_| pace.take(now, 1_000_000)).collect();
-    let waits = places.iter().map(|place| pace.wait(now, rate, *place));
+    let (mut bucket, rate, now) = (Bucket::default(), 10_000_000, Monotonic(7_000_000_000));
+    let places: Vec<u64> = (0..100).map(|_| bucket.take(now, 1_000_000)).collect();
+    let waits = places.iter().map(|place| bucket.wait(now, rate, *place));
     let waits: Vec<Duration> = waits.collect();
     assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), 2);
     assert!(waits.is_sorted() && waits[99] > Duration::from_secs(9));
@@ -71,7 +72,7 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
 #[test]
 fn a_copy_that_has_lost_its_log_catches_up() {
     check(3, |bench| async move {
-        let (_, spec) = bench.raise("t");
+        let (_, spec) = bench.create_replicated("t");
         let (here, group) = (&bench.here, spec.group);
         let peer = |node: i32, forgot| {
             let mut peer = Consensus::new(2, NodeId(node));
@@ -91,12 +92,9 @@ fn a_copy_that_has_lost_its_log_catches_up() {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             here.rt.sleep(Duration::from_millis(1)).await;
         }
-        let late = here.shard.with(|shard| catching_up(shard, group));
+        let late = here.view(|view| catching_up(view, group));
         assert_eq!(late.map(|(_, nodes)| nodes), Some(vec![NodeId(3)]));
-        let may_wait = |node| {
-            here.shard
-                .with(|shard| may_wait(shard, group, NodeId(node)))
-        };
+        let may_wait = |node| here.view(|view| may_wait(view, group, NodeId(node)));
         assert!(
             may_wait(3) && !may_wait(2),
             "one that keeps up is not held back with it"
@@ -111,7 +109,7 @@ fn a_copy_that_has_lost_its_log_catches_up() {
 #[test]
 fn copies_that_catch_up_get_no_more_than_the_rate_says() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise_lone("t");
+        let (_, Spec { group, .. }) = bench.create_lone("t");
         let here = &bench.here;
         let wait = async || {
             turn(here, group, 1_000).await.used(1_000);
@@ -141,7 +139,7 @@ fn copies_that_catch_up_get_no_more_than_the_rate_says() {
 #[test]
 fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
     check(3, |bench| async move {
-        let (_, Spec { group, .. }) = bench.raise_lone("t");
+        let (_, Spec { group, .. }) = bench.create_lone("t");
         let here = &bench.here;
         bench.hear([Fresh::Records(vec![grows()])]);
         here.rt.sleep(Duration::from_secs(2)).await;

@@ -111,7 +111,7 @@ impl Produced {
 
 /// Of one core.
 #[derive(Default)]
-pub(crate) struct Windows {
+pub(super) struct Windows {
     all: BTreeMap<Way, Window>,
     produced: Produced,
 }

@@ -5,7 +5,7 @@ use corelog_log::{AbortedRange, AsideFile, Checkpoint, Checkpoints, LastOf};
 use corelog_partition::{Aborted, Aside, Partition, Producers};
 use corelog_rt::{Runtime, Shared, WeakShared};
 
-use crate::shard::Shard;
+use super::shard::Shard;
 
 /// Gives the log the committed producer state of its groups. Empty until the shard is made, and
 /// once it is gone: the shard owns the log, so the log may not own the shard.

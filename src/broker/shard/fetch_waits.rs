@@ -6,13 +6,11 @@ use crate::api::Isolation;
 use crate::effects::Effects;
 use crate::items::FetchItem;
 use crate::message::{Arm, Reply, ReplyTo};
-use crate::replica::Replica;
-
-pub(crate) type Replicas = IdMap<GroupId, Box<Replica>>;
+use crate::replica::Replicas;
 
 /// By wait id. Each replica that a wait is armed at knows its id, too.
 #[derive(Default)]
-pub(crate) struct Waits(IdMap<u64, Wait>);
+pub(super) struct Waits(IdMap<u64, Wait>);
 
 struct Wait {
     fire: ReplyTo,
@@ -22,7 +20,7 @@ struct Wait {
 }
 
 impl Waits {
-    pub(crate) fn arm(
+    pub(super) fn arm(
         &mut self,
         arm: Arm,
         isolation: Isolation,
@@ -47,7 +45,7 @@ impl Waits {
     }
 
     /// The asker has gone, or has what it wanted. Fine if it has fired already.
-    pub(crate) fn disarm(&mut self, id: u64, replicas: &mut Replicas) -> Option<ReplyTo> {
+    pub(super) fn disarm(&mut self, id: u64, replicas: &mut Replicas) -> Option<ReplyTo> {
         let wait = self.0.remove(&id)?;
         for group in &wait.groups {
             if let Some(replica) = replicas.get_mut(group) {
@@ -59,7 +57,7 @@ impl Waits {
 
     /// `bytes` more can be read from a partition by readers of this kind: waits that have enough now
     /// fire.
-    pub(crate) fn fire(
+    pub(super) fn fire(
         &mut self,
         at: GroupId,
         isolation: Isolation,

@@ -1,4 +1,4 @@
-//! A core follows the metadata: its image first, and then its replicas.
+//! Starts, configures and stops replicas as the metadata says. A core takes the new image first, and then its replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,28 +11,32 @@ use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
-use super::removal::{lower, lower_moved};
+use super::removal::{stop_moved, stop_replica};
 use super::rescue;
-use super::survive::survive;
+use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::condition::{Condition, Event};
 use crate::effects::Effects;
 use crate::job::Job;
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
-    Case, Controller, Placed, Published, Replay, config, create_metadata_log, join, placed, raise,
+    Case, Controller, Placed, Published, Replay, config, create_metadata_log, open_replica, placed,
 };
+use crate::repair::force;
+use crate::replica::condition::{Condition, Event};
 use crate::replica::lead_read_only;
-use crate::shard::Shard;
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
 /// may be down; whoever made the partitions learns of the leaders as everybody else does.
-const RAISE_WAIT_MAX: Duration = Duration::from_secs(3);
+const START_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Core 0 at a start: takes the replayed image and brings up the metadata's group. The other cores
 /// learn the image as the first update.
-pub(crate) fn control<R: Runtime>(shard: &mut Shard<R>, replay: &Replay, fx: &mut Effects) {
+pub(crate) fn start_controller<R: Runtime>(
+    shard: &mut Shard<R>,
+    replay: &Replay,
+    fx: &mut Effects,
+) {
     let (node, cores) = (shard.site.node, shard.site.cores);
     let voters = shard.boot.metadata_voters.clone();
     let (controller, first) = Controller::new(node, cores, voters, replay);
@@ -56,7 +60,7 @@ pub(crate) fn control<R: Runtime>(shard: &mut Shard<R>, replay: &Replay, fx: &mu
         let log = &shard.site.log;
         log.set_forgetful(GroupId::METADATA, forgot.is_state());
     }
-    join_with(shard, spec, wish, (found, forgot), fx);
+    shard.start_engine(spec, wish, (found, forgot), fx);
 }
 
 /// Who has the metadata, as far as this node knows, and what its group's members shall be.
@@ -76,7 +80,7 @@ pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<Wish>
     (spec, metadata_wish(&shard.image))
 }
 
-/// None as long as the founders are alone.
+/// None until the members have changed for the first time.
 fn metadata_wish(image: &Image) -> Option<Wish> {
     let epoch = image.members_epoch();
     (epoch > 0).then(|| Wish {
@@ -84,19 +88,6 @@ fn metadata_wish(image: &Image) -> Option<Wish> {
         learners: image.learners().to_vec(),
         epoch,
     })
-}
-
-/// Starts the group's engine. A damaged log takes nothing, not even a vote, until another one is in its place.
-pub(super) fn join_with<R: Runtime>(
-    shard: &mut Shard<R>,
-    spec: Spec,
-    wish: Option<Wish>,
-    known: (Option<&RestoredGroup>, Forgot),
-    fx: &mut Effects,
-) {
-    shard.conditions.note(spec.group, Event::Started(known.1));
-    shard.reads.forget(spec.group);
-    join(spec, wish, known, fx);
 }
 
 /// This node follows, and has what its leader had when it was asked.
@@ -113,18 +104,18 @@ pub(crate) fn publish<R: Runtime>(shard: &mut Shard<R>, updates: Vec<Published>,
         let step = fresh.step(&shard.image);
         let update = Arc::new(MetadataUpdate { version, step });
         fx.metadata.push(Arc::clone(&update));
-        follow(shard, METADATA_CORE, &update, fx);
+        apply_metadata(shard, METADATA_CORE, &update, fx);
     }
 }
 
 /// What is committed reaches this core.
-pub(crate) fn follow<R: Runtime>(
+pub(crate) fn apply_metadata<R: Runtime>(
     shard: &mut Shard<R>,
     from: CoreId,
     update: &MetadataUpdate,
     fx: &mut Effects,
 ) {
-    let mut raising = BTreeSet::new();
+    let mut starting = BTreeSet::new();
     match &update.step {
         Step::Image(image, news) => {
             let members_epoch = shard.image.members_epoch();
@@ -136,7 +127,7 @@ pub(crate) fn follow<R: Runtime>(
             fx.removed.extend(news.removed.iter().copied());
             for change in &news.changes {
                 match shard.boot.is_complete() {
-                    true => take_change(shard, change, &mut raising, fx),
+                    true => take_change(shard, change, &mut starting, fx),
                     false => replay_change(shard, change, fx),
                 }
                 shard.coordinators.note(change);
@@ -152,14 +143,14 @@ pub(crate) fn follow<R: Runtime>(
                 shard.deleted.note(*topic, name);
             }
         }
-        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut raising, fx),
+        Step::Complete if !shard.boot.is_complete() => start_replicas(shard, &mut starting, fx),
         Step::Complete => {}
     }
-    if raising.is_empty() {
+    if starting.is_empty() {
         fx.applied.push((from, update.version));
     } else {
-        let until = shard.site.rt.now() + RAISE_WAIT_MAX;
-        shard.boot.wait_for(update.version, raising, until);
+        let until = shard.site.rt.now() + START_WAIT_MAX;
+        shard.boot.wait_for(update.version, starting, until);
     }
     if matches!(update.step, Step::Complete) {
         for gone in shard.boot.complete(&shard.image) {
@@ -194,7 +185,7 @@ fn forget_groups<R: Runtime>(
     fx: &mut Effects,
 ) {
     for (_, group) in groups {
-        shard.leaders.remove(group);
+        shard.leaders.remove(*group);
         fx.deleted.push(*group);
     }
 }
@@ -202,7 +193,7 @@ fn forget_groups<R: Runtime>(
 /// The metadata is current for the first time: all replicas of this core start, once.
 fn start_replicas<R: Runtime>(
     shard: &mut Shard<R>,
-    raising: &mut BTreeSet<GroupId>,
+    starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
     if shard.site.core() == METADATA_CORE {
@@ -212,14 +203,14 @@ fn start_replicas<R: Runtime>(
     }
     let topics: Vec<TopicId> = shard.image.topics().map(|topic| topic.id).collect();
     for topic in topics {
-        raise_topic(shard, topic, raising, fx);
+        start_topic(shard, topic, starting, fx);
     }
 }
 
 fn take_change<R: Runtime>(
     shard: &mut Shard<R>,
     change: &Change,
-    raising: &mut BTreeSet<GroupId>,
+    starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
     let all = || {
@@ -232,29 +223,29 @@ fn take_change<R: Runtime>(
     match change {
         Change::Everything => {
             let (topics, here) = (all(), shard.replicas.keys().copied().collect());
-            lower_moved(shard, here, fx);
+            stop_moved(shard, here, fx);
             for topic in topics {
-                raise_topic(shard, topic, raising, fx);
+                start_topic(shard, topic, starting, fx);
             }
             let moves = shard.image.moves();
             let moves: Vec<_> = moves.map(|(t, p, _)| (t.id, p.index)).collect();
             for (topic, partition) in moves {
-                wish(shard, topic, partition, fx);
+                reassign(shard, topic, partition, fx);
             }
             configure_all(shard);
         }
         Change::TopicCreated { topic } | Change::PartitionsAdded { topic } => {
-            raise_topic(shard, *topic, raising, fx);
+            start_topic(shard, *topic, starting, fx);
         }
         Change::PartitionMoved { topic, partition } => {
             let key = PartitionKey {
                 topic: *topic,
                 partition: *partition,
             };
-            let group = shard.group_of(key).into_iter().collect();
-            lower_moved(shard, group, fx);
-            raise_partition(shard, key, raising, fx);
-            wish(shard, *topic, *partition, fx);
+            let group = shard.view().group_of(key).into_iter().collect();
+            stop_moved(shard, group, fx);
+            start_partition(shard, key, starting, fx);
+            reassign(shard, *topic, *partition, fx);
         }
         Change::TopicDeleted { topic, groups } => {
             for (partition, group) in groups {
@@ -262,7 +253,7 @@ fn take_change<R: Runtime>(
                     topic: *topic,
                     partition: *partition,
                 };
-                lower(shard, *group, key, &Error::UnknownPartition, fx);
+                stop_replica(shard, *group, key, &Error::UnknownPartition, fx);
             }
             forget_groups(shard, groups, fx);
         }
@@ -273,39 +264,33 @@ fn take_change<R: Runtime>(
 }
 
 /// Brings up the replicas of a topic that this core owns and does not have yet.
-fn raise_topic<R: Runtime>(
+fn start_topic<R: Runtime>(
     shard: &mut Shard<R>,
     topic: TopicId,
-    raising: &mut BTreeSet<GroupId>,
+    starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
     for placed in placed(&shard.image, topic, &shard.site) {
-        raise_placed(shard, &placed, raising, fx);
+        start_placed(shard, &placed, starting, fx);
     }
 }
 
 /// The same for one partition.
-fn raise_partition<R: Runtime>(
+fn start_partition<R: Runtime>(
     shard: &mut Shard<R>,
     key: PartitionKey,
-    raising: &mut BTreeSet<GroupId>,
+    starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
-    if let Some(placed) = placed_at(shard, key) {
-        raise_placed(shard, &placed, raising, fx);
+    if let Some(placed) = shard.placed_at(key) {
+        start_placed(shard, &placed, starting, fx);
     }
 }
 
-/// The place of a partition on this core, if it has one.
-pub(super) fn placed_at<R: Runtime>(shard: &Shard<R>, key: PartitionKey) -> Option<Placed> {
-    let partition = shard.image.topic(key.topic)?.partition(key.partition)?;
-    Placed::new(key.topic, partition, &shard.site)
-}
-
-fn raise_placed<R: Runtime>(
+fn start_placed<R: Runtime>(
     shard: &mut Shard<R>,
     placed: &Placed,
-    raising: &mut BTreeSet<GroupId>,
+    starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
 ) {
     let (group, topic) = (placed.group, placed.key.topic);
@@ -325,10 +310,10 @@ fn raise_placed<R: Runtime>(
     if let Some(found) = found.as_ref().filter(|found| placed.is_other(found)) {
         shard.boot.put_back(found.clone());
         // The next start doesn't know what this directory has lost. So this one lasts until the new log says it.
-        raising.extend(is_lost.then_some(group));
+        starting.extend(is_lost.then_some(group));
         return;
     }
-    let copies = placed.copies(found.as_ref());
+    let copies = placed.replica_count(found.as_ref());
     let case = shard
         .boot
         .case((placed.me.id, topic), found.as_ref(), copies);
@@ -336,35 +321,35 @@ fn raise_placed<R: Runtime>(
     if is_lost && placed.survives() {
         shard.site.log.set_replica(group, placed.me.id);
     }
-    if !bring_up(shard, placed, (found.as_ref(), case.forgot()), fx) {
+    if !start_replica(shard, placed, (found.as_ref(), case.forgot()), fx) {
         return;
     }
     // An operator's word is for the log that was looked at, and not for what a later loss has left of it.
     let was_chosen = !is_lost && found.is_none_or(|found| found.replica != placed.me.id);
     if case != Case::LostState || was_chosen {
-        survive(shard, placed, fx);
+        force_reconfigure(shard, placed, fx);
     }
     // Whether other partitions get a leader is not in this node's hands, so a start doesn't wait for them. A change
     // does, for a while.
     if copies == 1 && case != Case::LostState || shard.boot.is_complete() {
-        raising.insert(group);
+        starting.insert(group);
     }
 }
 
-/// The members of a partition shall be others.
-fn wish<R: Runtime>(
+/// Gives consensus the target of a partition's reassignment.
+fn reassign<R: Runtime>(
     shard: &mut Shard<R>,
     topic: TopicId,
     partition: PartitionIndex,
     fx: &mut Effects,
 ) {
-    let placed = placed_at(shard, PartitionKey { topic, partition });
+    let placed = shard.placed_at(PartitionKey { topic, partition });
     if let Some(placed) = placed
         && shard.replicas.contains_key(&placed.group)
     {
         let group = placed.group;
         if shard.replicas[&group].assigned.me != placed.me.id {
-            survive(shard, &placed, fx);
+            force_reconfigure(shard, &placed, fx);
         }
         let wish = rescue::wish_for(shard, &placed, shard.replicas[&group].assigned.me);
         fx.inputs.extend(wish.map(|wish| In::Wish { group, wish }));
@@ -378,14 +363,14 @@ fn wish<R: Runtime>(
 
 /// Brings up a replica with what its log has, and what it has forgotten. False if it leads at once, because
 /// nobody else can.
-pub(super) fn bring_up<R: Runtime>(
+pub(super) fn start_replica<R: Runtime>(
     shard: &mut Shard<R>,
     placed: &Placed,
     (found, forgot): (Option<&RestoredGroup>, Forgot),
     fx: &mut Effects,
 ) -> bool {
     let (group, node) = (placed.group, shard.site.node);
-    let mut replica = raise(
+    let mut replica = open_replica(
         placed,
         found,
         forgot,
@@ -402,27 +387,27 @@ pub(super) fn bring_up<R: Runtime>(
         let leadership = lead_read_only(&mut replica, found, node, wall);
         shard.replicas.insert(group, Box::new(replica));
         shard.conditions.note(group, Event::StartedReadOnly);
-        shard.leaders.insert(group, leadership);
+        shard.leaders.set(group, leadership);
         fx.leaders.push((group, leadership));
         rescue::begin(shard, group, found, None, fx);
         return false;
     }
     shard.replicas.insert(group, Box::new(replica));
     let wish = rescue::wish_for(shard, placed, placed.me.id);
-    join_with(shard, placed.spec(), wish, (found, forgot), fx);
+    shard.start_engine(placed.spec(), wish, (found, forgot), fx);
     true
 }
 
 /// The files of a partition are gone. It may have come back meanwhile, as a new replica.
-pub(super) fn left<R: Runtime>(
+pub(crate) fn removed<R: Runtime>(
     shard: &mut Shard<R>,
     group: GroupId,
     key: PartitionKey,
     fx: &mut Effects,
 ) {
     shard.conditions.note(group, Event::Removed);
-    raise_partition(shard, key, &mut BTreeSet::new(), fx);
-    shard.raised(group, fx);
+    start_partition(shard, key, &mut BTreeSet::new(), fx);
+    shard.started(group, fx);
 }
 
 fn configure<R: Runtime>(shard: &mut Shard<R>, topic: TopicId) {
@@ -447,7 +432,7 @@ fn configure_all<R: Runtime>(shard: &mut Shard<R>) {
 }
 
 /// Changes that have waited long enough for leaders count as applied.
-pub(crate) fn end_raises<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(super) fn end_overdue_starts<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     if !shard.boot.is_ready() {
         let overdue = shard.boot.overdue(shard.site.rt.now());
         shard.updates_applied(overdue, fx);
@@ -463,5 +448,13 @@ pub(crate) fn applied<R: Runtime>(
 ) {
     if let Some(controller) = &mut shard.controller {
         controller.core_applied(core, version, fx);
+    }
+}
+
+fn force_reconfigure<R: Runtime>(shard: &mut Shard<R>, placed: &Placed, fx: &mut Effects) {
+    let known = shard.leadership(placed.group).epoch;
+    if let Some(replica) = shard.replicas.get_mut(&placed.group) {
+        fx.inputs
+            .extend(force::reconfigure(replica, placed, known, &shard.site));
     }
 }

@@ -4,13 +4,13 @@ use corelog_base::{GroupId, Member};
 use corelog_consensus::In;
 use corelog_rt::Runtime;
 
+use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
-use crate::condition::Event;
 use crate::effects::Effects;
 use crate::job::{Job, RemoveJob};
+use crate::replica::condition::Event;
 use crate::replica::{Assignment, Replica, followed};
-use crate::shard::Shard;
 
 /// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
 /// one.
@@ -24,11 +24,7 @@ fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
 }
 
 /// Partitions of these groups may have moved to other nodes.
-pub(super) fn lower_moved<R: Runtime>(
-    shard: &mut Shard<R>,
-    groups: Vec<GroupId>,
-    fx: &mut Effects,
-) {
+pub(super) fn stop_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>, fx: &mut Effects) {
     for group in groups {
         let replica = shard.replicas.get(&group);
         let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
@@ -37,15 +33,15 @@ pub(super) fn lower_moved<R: Runtime>(
         let (key, before) = (replica.assigned.key, followed(replica));
         let known = shard.leadership(group);
         if before.epoch == known.epoch && before.leader != Some(shard.site.node) {
-            shard.leaders.insert(group, before);
+            shard.leaders.set(group, before);
             fx.leaders.push((group, before));
         }
         let elsewhere = shard.leadership(group).not_leader(shard.site.node);
-        lower(shard, group, key, &elsewhere, fx);
+        stop_replica(shard, group, key, &elsewhere, fx);
     }
 }
 
-/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `kept.rs`.
+/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `core/jobs/kept.rs`.
 pub(super) fn lower<R: Runtime>(
     shard: &mut Shard<R>,
     id: GroupId,
@@ -59,8 +55,8 @@ pub(super) fn lower<R: Runtime>(
     }
     shard.replicas.remove(&id);
     shard.conditions.note(id, Event::Left);
-    shard.reads.forget(id);
+    shard.repairs.forget_scrub(id);
     fx.inputs.push(In::Remove { group: id });
     fx.jobs.push(Job::Remove(RemoveJob { group: id, key }));
-    shard.raised(id, fx);
+    shard.started(id, fx);
 }

@@ -1,24 +1,25 @@
 //! Requests at the core that owns the partitions: each item goes to its replica, and one reply goes
 //! back once all have answered.
 
-use corelog_base::{GroupId, LeaderEpoch, Member, Offset};
+use corelog_base::{GroupId, LeaderEpoch, Offset};
 use corelog_cluster::Durability;
 use corelog_coordinator::{Producer, Request as Asked, groups};
 use corelog_partition::Origin;
 use corelog_rt::Runtime;
 
-use crate::api::{Acks, CopyLeft, Inspected, Inspection, PartitionSize};
-use crate::condition::Condition;
+use super::repairs::repair;
+use crate::api::{Acks, PartitionSize};
+
+use super::shard::Shard;
 use crate::effects::Effects;
-use crate::health::summaries;
+use crate::findings::{Summary, merge};
 use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
-use crate::job::{FetchJob, HistoryJob, Job, OffsetsJob, Part, Sought};
+use crate::job::{FetchJob, Job, OffsetsJob, Part, ServeSegmentJob, Sought};
 use crate::message::{
     CoordinateVisit, FetchReply, FetchVisit, ProduceVisit, Reply, ReplyTo, Request,
 };
-use crate::reads::Read;
+use crate::repair::{force, scrub};
 use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
-use crate::shard::Shard;
 use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
 
@@ -37,8 +38,8 @@ pub(crate) fn handle<R: Runtime>(
         Request::Markers(items) => return markers(shard, to, items, fx),
         Request::Admin(request) => return shard.admin(to, request, fx),
         Request::Coordinate(visit) => return coordinate(shard, to, visit, fx),
-        Request::History(group, part) => {
-            return fx.jobs.push(Job::History(HistoryJob {
+        Request::Segment(group, part) => {
+            return fx.jobs.push(Job::ServeSegment(ServeSegmentJob {
                 reply_to: to,
                 group,
                 part,
@@ -67,10 +68,14 @@ pub(crate) fn handle<R: Runtime>(
             |reader, _| reader.producers(),
         )),
         Request::Sizes => Reply::Sizes(sizes(shard)),
-        Request::Findings => Reply::Findings(summaries(shard)),
+        Request::Findings => Reply::Findings(merge(shard.report().into_iter().map(Summary::from))),
         Request::Quorum => Reply::Quorum(shard.quorum()),
-        Request::Remains(group) => Reply::Remains(remains(shard, group)),
-        Request::Inspect(group, asked) => Reply::Inspected(inspect(shard, group, asked, fx)),
+        Request::Remains(group) => {
+            Reply::Remains(force::remains(&shard.view(), &shard.site.log, group))
+        }
+        Request::Inspect(group, asked) => {
+            Reply::Inspected(repair(shard, fx, |cx| scrub::inspect(cx, group, asked)))
+        }
     };
     fx.reply(to, reply);
 }
@@ -91,8 +96,8 @@ fn count<T>(items: &[T]) -> u32 {
 }
 
 fn produce<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
-    let id = shard.produces.open(to, count(&visit.items));
-    shard.produces.limit(id, visit.wait);
+    let id = shard.waiting.produces.open(to, count(&visit.items));
+    shard.waiting.produces.limit(id, visit.wait);
     for (index, item) in (0u32..).zip(visit.items) {
         let append = Append {
             appender: Appender::Item(ItemId::new(id, index)),
@@ -163,7 +168,7 @@ fn markers<R: Runtime>(
     items: Vec<MarkerItem>,
     fx: &mut Effects,
 ) {
-    let id = shard.produces.open(to, count(&items));
+    let id = shard.waiting.produces.open(to, count(&items));
     let is_flushed = |item: &MarkerItem| {
         let replica = shard.replicas.get(&item.group);
         replica.is_none_or(|replica| replica.assigned.settings.durability == Durability::Disk)
@@ -199,7 +204,7 @@ fn markers<R: Runtime>(
 
 /// DeleteRecords.
 fn trim<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, items: Vec<TrimItem>, fx: &mut Effects) {
-    let visit = shard.trims.open(to, count(&items));
+    let visit = shard.waiting.trims.open(to, count(&items));
     for (index, item) in (0u32..).zip(items) {
         let trim = ItemId::new(visit, index);
         let done = shard.with(item.group, fx, |replica, cx| {
@@ -242,7 +247,8 @@ fn fetch<R: Runtime>(shard: &mut Shard<R>, reply_to: ReplyTo, visit: FetchVisit,
     if let Some(arm) = arm {
         let replicas = &mut shard.replicas;
         shard
-            .waits
+            .waiting
+            .fetches
             .arm(arm, visit.isolation, &visit.items, replicas);
     }
     let armed = arm.is_some();
@@ -270,7 +276,7 @@ pub(crate) fn read<R: Runtime>(shard: &mut Shard<R>, item: &FetchItem, share: Sh
         && item.offset > end
         && !shard.is_confirmed(item.group)
     {
-        // Another node may lead by now, and have more. Whoever asks would take it for a log that has lost its end.
+        // Another node may lead by now, and have more. The consumer would conclude that the log has lost its end.
         return Part::Done(Err(Error::NotLeader {
             leader: None,
             epoch: shard.leadership(item.group).epoch,
@@ -298,79 +304,6 @@ pub(crate) fn epoch_at<R: Runtime>(shard: &Shard<R>, id: GroupId, offset: Offset
     let replica = shard.replicas.get(&id);
     let epoch = replica.and_then(|replica| replica.partition().epochs().at(offset));
     epoch.unwrap_or(LeaderEpoch::UNKNOWN)
-}
-
-/// None while a copy begins anew, and if its log is damaged.
-///
-/// # Errors
-/// `TimedOut` while this node starts: its copies are not all up, and a missing one may have most. The same of
-/// another core, because who asks may not know yet on how many cores this node runs. The same of a damaged copy
-/// that is the only one with a vote: a learner with fewer records must not take its place.
-fn remains<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Result<Option<CopyLeft>> {
-    let is_read_only = shard.replicas.get(&id).is_some_and(|replica| {
-        let leads = replica.partition().leading().is_some();
-        leads && replica.assigned.is_lone() && replica.check_health().is_err()
-    });
-    match shard.boot.is_complete() && shard.site.owns(id) && !is_read_only {
-        true => Ok(copy_left(shard, id)),
-        false => Err(Error::TimedOut),
-    }
-}
-
-fn copy_left<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<CopyLeft> {
-    let replica = shard.replicas.get(&id)?;
-    replica.check_health().ok()?;
-    let log = shard.site.log.stats(id)?;
-    Some(CopyLeft {
-        replica: Member {
-            node: shard.site.node,
-            id: replica.assigned.me,
-        },
-        last: shard.consensus.last(id)?,
-        offsets: log.start..log.end,
-        is_whole: !shard.conditions.of(id).is_recovering() && shard.consensus.refused(id).is_none(),
-        roster: shard.consensus.roster(id)?.clone(),
-    })
-}
-
-/// None while this node starts, and if the group is another core's.
-fn inspect<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    inspection: Inspection,
-    fx: &mut Effects,
-) -> Option<Inspected> {
-    if !shard.boot.is_complete() || !shard.site.owns(id) {
-        return None;
-    }
-    let is_here = shard.consensus.roster(id).is_some();
-    let read = shard.reads.of(id, shard.site.rt.now());
-    if inspection == Inspection::Read && is_here && read.is_none() {
-        shard.reads.begin(id);
-        fx.jobs.push(Job::Read(id));
-    }
-    let condition = shard.conditions.of(id);
-    let has_state = is_here && !condition.has_lost_state() && shard.consensus.refused(id).is_none();
-    let is_unsound = matches!(
-        read,
-        Some(Read::Done {
-            is_sound: false,
-            ..
-        })
-    );
-    let stays_corrupt = shard.replicas.get(&id).is_some_and(|replica| {
-        let start = replica.partition().log_start();
-        replica.upkeep.corrupt_above(start).is_some()
-    });
-    let is_corrupt = is_unsound || stays_corrupt || shard.damaged.contains_key(&id);
-    let is_sound = has_state && !is_corrupt && condition == Condition::Serving;
-    let log = &shard.site.log;
-    Some(Inspected {
-        has_state,
-        is_corrupt,
-        is_read: matches!(read, Some(Read::Done { .. })),
-        holds: matches!(inspection, Inspection::Holds(end) if is_sound && log.has_committed(id, end)),
-    })
 }
 
 fn sizes<R: Runtime>(shard: &Shard<R>) -> Vec<PartitionSize> {

@@ -1,105 +1,133 @@
-//! A core's shard: the replicas that the core owns, by the ids of their groups, and the ways to them.
-//!
-//! It lives on its core inside `Shared`; tasks reach it one step at a time. A step is not async:
-//! it takes an event, changes state, and leaves what must be done outside in [`Effects`]. The
-//! log is the exception: appending fills the pending journal frame and never waits.
+//! The shard's state, and the steps of one replica or coordinator that all other steps are made of.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, IdMap, Member, Monotonic, Offset};
+use corelog_base::{GroupId, LogIndex, Member, Monotonic, NodeId, TimestampMs};
 use corelog_cluster::Image;
-use corelog_consensus::{Consensus, In, Out};
+use corelog_consensus::{Consensus, Forgot, In, Spec, Wish};
 use corelog_coordinator::{At, Event, Kind};
+use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
+use super::raft::Raft;
+use super::waiting::Waiting;
 use crate::admin::AdminRequest;
 use crate::api::{Counters, Leadership, PartitionKey, Produced, Quorum};
-use crate::condition::{self, Conditions};
 use crate::coordinators::{self, Coordinators, Hosted, ImageTopics, label};
 use crate::effects::Effects;
-use crate::findings::Findings;
-use crate::job::{FlushJob, Flushed, Job, LoadJob};
+use crate::findings::{Findings, Reported};
+use crate::job::{Job, LoadJob};
+use crate::leaders::Leaders;
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
-use crate::metadata::{Boot, Controller, Deleted, ProducerIds, not_controller};
-use crate::reads::Reads;
-use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Rounds};
+use crate::metadata::{Boot, Controller, Deleted, Placed, join, not_controller};
+use crate::repair::Repairs;
+use crate::replica::condition::{self, Conditions};
+use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Replicas, Rounds};
+use crate::replication::{self, Replication};
 use crate::site::Site;
-use crate::visits::Visits;
-use crate::waits::{Replicas, Waits};
-use crate::{Error, Result};
+use crate::status::{ClusterStatus, IsrNews, Reached};
+use crate::view::View;
+use crate::{Error, Result, health};
 
-/// Shorter than a follower waits for its leader before it stands for election.
+/// Shorter than a follower waits for its leader before it campaigns.
 const CONFIRMED_MAX: Duration = Duration::from_millis(400);
 
+/// Each part is a type that guards its own state.
 pub(crate) struct Shard<R: Runtime> {
-    pub(crate) site: Site<R>,
-    pub(crate) replicas: Replicas,
+    pub(super) site: Site<R>,
     /// The committed metadata, which all cores of this node share.
-    pub(crate) image: Arc<Image>,
-    /// On the metadata's core: what decides on changes.
-    pub(crate) controller: Option<Controller>,
-    pub(crate) boot: Boot,
-    pub(crate) deleted: Deleted,
-    pub(crate) producer_ids: ProducerIds,
-    /// Who leads each group of this node, on any core.
-    pub(crate) leaders: IdMap<GroupId, Leadership>,
-    pub(crate) coordinators: Coordinators,
-    pub(crate) produces: Visits<Produced>,
-    pub(crate) trims: Visits<Offset>,
-    pub(crate) waits: Waits,
-    pub(crate) counters: Counters,
-    pub(crate) rounds: Rounds,
-    /// What this core tells the cluster's health.
-    pub(crate) findings: Findings,
-    /// Replicas with batches that wait for room in the log, in the order in which they get it.
-    pub(crate) blocked: VecDeque<GroupId>,
-    /// Replicas with committed batches that wait until more members hold them.
-    pub(crate) spreading: BTreeSet<GroupId>,
-    pub(crate) consensus: Consensus,
-    pub(crate) conditions: Conditions,
-    pub(crate) reads: Reads,
-    /// Damaged offsets that are being fetched from other copies.
-    pub(crate) damaged: BTreeMap<GroupId, Vec<Range<Offset>>>,
-    /// When consensus wants to be asked again, if nothing happens before.
-    pub(crate) flush_due: Option<Monotonic>,
-    /// For consensus, from consensus, and from replicas: kept between steps for their memory.
-    pub(crate) inputs: Vec<In>,
-    pub(crate) outs: Vec<Out>,
+    pub(super) image: Arc<Image>,
+    /// Only on the metadata's core.
+    pub(super) controller: Option<Controller>,
+    pub(super) boot: Boot,
+    pub(super) deleted: Deleted,
+    pub(super) replicas: Replicas,
+    pub(super) conditions: Conditions,
+    pub(super) coordinators: Coordinators,
+    pub(super) raft: Raft,
+    pub(super) waiting: Waiting,
+    pub(super) leaders: Leaders,
+    pub(super) status: ClusterStatus,
+    pub(super) replication: Replication,
+    pub(super) repairs: Repairs,
+    pub(super) rounds: Rounds,
+    pub(super) findings: Findings,
+    pub(super) counters: Counters,
+    /// Empty between steps, and kept for its memory.
     news: Vec<News>,
 }
+
+/// A macro, so that the fields outside of the view can be borrowed mutably beside it.
+macro_rules! view {
+    ($shard:expr) => {
+        $crate::view::View {
+            node: $shard.site.node,
+            core: $shard.site.core(),
+            cores: $shard.site.cores,
+            outside: &$shard.site,
+            image: &$shard.image,
+            boot: &$shard.boot,
+            consensus: &$shard.raft.consensus,
+            replicas: &$shard.replicas,
+            conditions: &$shard.conditions,
+            leaders: &$shard.leaders,
+            status: &$shard.status,
+            has_controller: $shard.controller.is_some(),
+        }
+    };
+}
+pub(super) use view;
 
 impl<R: Runtime> Shard<R> {
     pub(crate) fn new(site: Site<R>, seed: u64, image: Image, boot: Boot) -> Self {
         Self {
-            consensus: Consensus::new(seed, site.node),
+            raft: Raft::new(Consensus::new(seed, site.node)),
             rounds: Rounds::new(&site),
             site,
-            replicas: IdMap::default(),
             image: Arc::new(image),
             controller: None,
             boot,
             deleted: Deleted::default(),
-            producer_ids: ProducerIds::default(),
-            leaders: IdMap::default(),
-            coordinators: Coordinators::default(),
-            produces: Visits::default(),
-            trims: Visits::default(),
-            waits: Waits::default(),
-            counters: Counters::default(),
-            findings: Findings::default(),
-            blocked: VecDeque::new(),
-            spreading: BTreeSet::new(),
+            replicas: Replicas::default(),
             conditions: Conditions::default(),
-            reads: Reads::default(),
-            damaged: BTreeMap::new(),
-            flush_due: None,
-            inputs: Vec::new(),
-            outs: Vec::new(),
+            coordinators: Coordinators::default(),
+            waiting: Waiting::default(),
+            leaders: Leaders::default(),
+            status: ClusterStatus::default(),
+            replication: Replication::default(),
+            repairs: Repairs::default(),
+            findings: Findings::default(),
+            counters: Counters::default(),
             news: Vec::new(),
         }
+    }
+
+    /// Runs a step, and gives consensus the inputs that it has left. All other effects stay in `fx`.
+    pub(crate) fn run<O>(
+        &mut self,
+        fx: &mut Effects,
+        step: impl FnOnce(&mut Self, &mut Effects) -> O,
+    ) -> O {
+        self.raft.swap_inputs(fx);
+        let out = step(self, fx);
+        self.raft.step(|| self.site.rt.now(), fx);
+        self.raft.swap_inputs(fx);
+        out
+    }
+
+    pub(crate) fn view(&self) -> View<'_> {
+        view!(self)
+    }
+
+    /// A step of replication.
+    pub(crate) fn replicate<O>(
+        &mut self,
+        fx: &mut Effects,
+        step: impl FnOnce(&mut replication::Cx<'_>) -> O,
+    ) -> O {
+        let (view, state) = (view!(self), &mut self.replication);
+        step(&mut replication::Cx { view, state, fx })
     }
 
     /// A step of one replica, and what follows from it on this core. None if it is not here.
@@ -115,7 +143,7 @@ impl<R: Runtime> Shard<R> {
             node: self.site.node,
             outside: &self.site,
             image: &self.image,
-            consensus: &self.consensus,
+            consensus: &self.raft.consensus,
             counters: &mut self.counters,
             news: &mut news,
             fx,
@@ -135,7 +163,7 @@ impl<R: Runtime> Shard<R> {
     }
 
     /// Whether a majority has followed this leader until a moment ago, so that no other one can know more.
-    pub(crate) fn is_confirmed(&mut self, id: GroupId) -> bool {
+    pub(super) fn is_confirmed(&self, id: GroupId) -> bool {
         let Some(assigned) = self.replicas.get(&id).map(|replica| &replica.assigned) else {
             return false;
         };
@@ -143,13 +171,13 @@ impl<R: Runtime> Shard<R> {
             return true;
         }
         let now = self.site.rt.now();
-        let following = self.consensus.in_sync(id, now, CONFIRMED_MAX);
+        let following = self.raft.consensus.in_sync(id, now, CONFIRMED_MAX);
         let agree = |voters: &[Member]| {
             let following = voters.iter().filter(|voter| following.contains(voter));
             2 * following.count() > voters.len()
         };
         // Copies without a vote may take hours until they follow, and nobody needs them for it.
-        let roster = self.consensus.roster(id);
+        let roster = self.raft.consensus.roster(id);
         roster.is_some_and(|r| agree(&r.voters) && (!r.is_between() || agree(&r.before)))
     }
 
@@ -163,7 +191,7 @@ impl<R: Runtime> Shard<R> {
         })
     }
 
-    pub(crate) fn append(&mut self, id: GroupId, append: Append, fx: &mut Effects) {
+    pub(super) fn append(&mut self, id: GroupId, append: Append, fx: &mut Effects) {
         let appender = append.appender;
         let appended = self.with(id, fx, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
@@ -224,7 +252,7 @@ impl<R: Runtime> Shard<R> {
             return;
         };
         self.coordinators.unhost(id, fx);
-        self.consensus.keep_awake(id);
+        self.raft.consensus.keep_awake(id);
         let machine = kind.coordinator(self.site.rt.random());
         let partition = label(&self.image, replica.assigned.key);
         let gone = self.deleted.topics().map(|(topic, _)| *topic).collect();
@@ -262,7 +290,7 @@ impl<R: Runtime> Shard<R> {
                 self.with_coordinator(id, fx, |hosted, _| hosted.committed());
             }
             Err(error) => {
-                let partition = self.label(id);
+                let partition = self.view().label(id);
                 tracing::warn!(partition, "a coordinator's append failed: {error}");
                 self.coordinators.unhost(id, fx);
                 self.host(id, is_loading, fx);
@@ -271,47 +299,26 @@ impl<R: Runtime> Shard<R> {
     }
 
     /// A partition of a coordinator that is not here, or does not know its state yet.
-    pub(crate) fn lacks_coordinator(&self, id: GroupId) -> bool {
+    pub(super) fn lacks_coordinator(&self, id: GroupId) -> bool {
         let replica = self.replicas.get(&id);
         let topic = replica.and_then(|replica| self.image.topic(replica.assigned.key.topic));
         let is_coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
         is_coordinated && !self.coordinators.serves(id)
     }
 
-    /// A partition as people know it.
-    pub(crate) fn label(&self, id: GroupId) -> String {
-        let replica = self.replicas.get(&id);
-        let key = replica.map(|replica| replica.assigned.key);
-        key.map_or_else(|| format!("group {id}"), |key| label(&self.image, key))
-    }
-
     /// What a replica has left for others on this core.
-    pub(crate) fn take_news(&mut self, id: GroupId, news: News, fx: &mut Effects) {
+    pub(super) fn take_news(&mut self, id: GroupId, news: News, fx: &mut Effects) {
         match news {
             News::Appended(appender, outcome) => match appender {
-                Appender::Item(item) => {
-                    if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
-                        fx.reply(to, Reply::Produce(outcomes));
-                    }
-                }
-                Appender::Flushed(item) => {
-                    if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
-                        let flushed = Flushed::Markers(outcomes);
-                        fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
-                    }
-                }
+                Appender::Item(item) => self.waiting.produced(item, outcome, fx),
+                Appender::Flushed(item) => self.waiting.marked(item, outcome, fx),
                 Appender::Coordinator(instance) => {
                     self.coordinator_appended(id, instance, outcome, fx);
                 }
                 // It looks again whether there is something to write.
                 Appender::Nobody => {}
             },
-            News::Trimmed(item, outcome) => {
-                if let Some((to, outcomes)) = self.trims.settle(item, outcome) {
-                    let flushed = Flushed::Starts(outcomes);
-                    fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
-                }
-            }
+            News::Trimmed(item, outcome) => self.waiting.trimmed(item, outcome, fx),
             News::Marker(marker) => {
                 let event = Event::Marker(marker);
                 self.with_coordinator(id, fx, |hosted, cx| hosted.step(event, cx));
@@ -319,16 +326,38 @@ impl<R: Runtime> Shard<R> {
             News::Unhosted => self.coordinators.unhost(id, fx),
             News::Readable(isolation, bytes) => {
                 let replicas = &mut self.replicas;
-                self.waits.fire(id, isolation, bytes, replicas, fx);
+                self.waiting
+                    .fetches
+                    .fire(id, isolation, bytes, replicas, fx);
             }
-            News::Spreading => _ = self.spreading.insert(id),
-            News::Blocked => self.blocked.push_back(id),
+            News::Spreading => _ = self.waiting.spreading.insert(id),
+            News::Blocked => self.waiting.blocked.push_back(id),
             News::Opened => self.host(id, false, fx),
-            News::Raised => self.raised(id, fx),
+            News::Started => self.started(id, fx),
         }
     }
 
-    pub(crate) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
+    /// The place of a partition on this core, if it has one.
+    pub(super) fn placed_at(&self, key: PartitionKey) -> Option<Placed> {
+        let partition = self.image.topic(key.topic)?.partition(key.partition)?;
+        Placed::new(key.topic, partition, &self.site)
+    }
+
+    /// Starts a group's Raft engine. A corrupt log takes nothing, not even a vote, until a snapshot replaces it.
+    pub(super) fn start_engine(
+        &mut self,
+        spec: Spec,
+        wish: Option<Wish>,
+        known: (Option<&RestoredGroup>, Forgot),
+        fx: &mut Effects,
+    ) {
+        self.conditions
+            .note(spec.group, condition::Event::Started(known.1));
+        self.repairs.forget_scrub(spec.group);
+        join(spec, wish, known, fx);
+    }
+
+    pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
         let rt = &self.site.rt;
         match &mut self.controller {
             Some(controller) => controller.admin(to, request, &|| rt.random(), fx),
@@ -336,16 +365,10 @@ impl<R: Runtime> Shard<R> {
         }
     }
 
-    /// Other nodes have the metadata too: since the start of this one, or since they have joined.
-    pub(crate) fn has_peers(&self) -> bool {
-        let known = self.image.voters().len() + self.image.learners().len();
-        self.boot.has_peers() || known > 1
-    }
-
-    pub(crate) fn quorum(&self) -> Result<Quorum> {
+    pub(super) fn quorum(&self) -> Result<Quorum> {
         let last = self.site.log.last(GroupId::METADATA);
         // The metadata may wish for others already.
-        let roster = self.consensus.roster(GroupId::METADATA);
+        let roster = self.raft.consensus.roster(GroupId::METADATA);
         let voters = roster.map_or(self.image.voters(), |roster| &roster.voters);
         match &self.controller {
             Some(controller) => controller.quorum(last.map(|last| last.index), voters),
@@ -357,49 +380,27 @@ impl<R: Runtime> Shard<R> {
         not_controller(self.leadership(GroupId::METADATA), self.site.node)
     }
 
-    pub(crate) fn group_of(&self, key: PartitionKey) -> Result<GroupId> {
-        let Some(topic) = self.image.topic(key.topic) else {
-            return Err(Error::UnknownTopicId);
-        };
-        let partition = topic.partition(key.partition);
-        partition.map(|p| p.group).ok_or(Error::UnknownPartition)
-    }
-
-    pub(crate) fn leadership(&self, group: GroupId) -> Leadership {
-        let known = self.leaders.get(&group);
-        known.copied().unwrap_or(Leadership::UNKNOWN)
+    pub(super) fn leadership(&self, group: GroupId) -> Leadership {
+        self.leaders.of(group)
     }
 
     /// A group of this core knows who leads it: updates that waited for it are applied.
-    pub(crate) fn raised(&mut self, id: GroupId, fx: &mut Effects) {
-        let done = self.boot.raised(id);
+    pub(super) fn started(&mut self, id: GroupId, fx: &mut Effects) {
+        let done = self.boot.started(id);
         self.updates_applied(done, fx);
     }
 
     /// These updates of the metadata wait for no group any more.
-    pub(crate) fn updates_applied(&mut self, versions: Vec<u64>, fx: &mut Effects) {
+    pub(super) fn updates_applied(&mut self, versions: Vec<u64>, fx: &mut Effects) {
         let versions = versions.into_iter();
         fx.applied
             .extend(versions.map(|version| (METADATA_CORE, version)));
         self.boot.check_ready();
     }
 
-    /// Gives consensus its inputs. Its outputs come when the flush task runs, so that all inputs of
-    /// a turn share one append a group.
-    pub(crate) fn propose_all(&mut self, fx: &mut Effects) {
-        if fx.inputs.is_empty() {
-            return;
-        }
-        let now = self.site.rt.now();
-        for input in fx.inputs.drain(..) {
-            self.consensus.step(now, input, &mut self.outs);
-        }
-        fx.flush = true;
-    }
-
     /// A group's log or engine failed: other copies go on. Fine if the group is not here.
     pub(crate) fn fail(&mut self, id: GroupId, why: &str, fx: &mut Effects) {
-        let has_peers = self.has_peers();
+        let has_peers = self.view().has_peers();
         if id == GroupId::METADATA || self.replicas.contains_key(&id) {
             self.conditions.note(id, condition::Event::Failed);
         }
@@ -416,5 +417,104 @@ impl<R: Runtime> Shard<R> {
                 self.with(id, fx, |replica, cx| replica.fail(why.to_owned(), cx));
             }
         }
+    }
+}
+
+/// The parts that the core feeds or reads directly.
+impl<R: Runtime> Shard<R> {
+    pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
+        &mut self.leaders
+    }
+
+    /// Takes what a leader says of its ISR, and gives what was news. A leader that was cut off may say it late. The
+    /// leader that has replaced it knows better, and doesn't repeat itself.
+    pub(crate) fn hear_isr(&mut self, from: NodeId, mut news: IsrNews) -> IsrNews {
+        news.retain(|(group, behind)| {
+            let leader = self.leaders.of(*group).leader;
+            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, behind)
+        });
+        news
+    }
+
+    /// The metadata's core says whether a node can be reached. It knows first, because it always talks to the voters.
+    pub(crate) fn hear_reach(&mut self, node: NodeId, reached: Reached) {
+        let is_new = self.image.admitted().any(|admitted| admitted.node == node);
+        // A node that has left the cluster stops after that.
+        match self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
+            true => self.status.forget(&[node], &[]),
+            false => self.status.reach(node, reached),
+        }
+        if !reached.is_reachable {
+            self.leaders.lose_node(node, |group| {
+                self.replicas.contains_key(&group)
+                    || group == GroupId::METADATA && self.controller.is_some()
+            });
+        }
+    }
+
+    pub(crate) fn status_mut(&mut self) -> &mut ClusterStatus {
+        &mut self.status
+    }
+
+    pub(crate) fn findings_mut(&mut self) -> &mut Findings {
+        &mut self.findings
+    }
+
+    pub(crate) fn coordinators_mut(&mut self) -> &mut Coordinators {
+        &mut self.coordinators
+    }
+
+    pub(crate) fn counters_mut(&mut self) -> &mut Counters {
+        &mut self.counters
+    }
+
+    pub(crate) fn boot_mut(&mut self) -> &mut Boot {
+        &mut self.boot
+    }
+
+    pub(crate) fn image(&self) -> &Arc<Image> {
+        &self.image
+    }
+
+    pub(crate) fn deleted(&self) -> &Deleted {
+        &self.deleted
+    }
+
+    /// When the flush loop must run, if nothing happens before.
+    pub(crate) fn flush_due(&self) -> Option<Monotonic> {
+        self.raft.due()
+    }
+
+    /// The wall clock without its jumps ahead.
+    pub(crate) fn clock(&self) -> TimestampMs {
+        self.rounds.clock(&self.site)
+    }
+
+    /// The last entry of the metadata that the controller on this core has applied; 0 on other cores.
+    pub(crate) fn metadata_applied(&self) -> LogIndex {
+        self.controller
+            .as_ref()
+            .map_or(LogIndex(0), Controller::applied)
+    }
+
+    /// All findings of this core.
+    pub(crate) fn report(&self) -> Vec<Reported> {
+        let log = self.site.log.core_stats();
+        health::report(&self.view(), &log, &self.repairs, &self.findings)
+    }
+
+    /// A fetch does not wait here any more.
+    pub(crate) fn disarm(&mut self, wait: u64) {
+        self.waiting.fetches.disarm(wait, &mut self.replicas);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn image_mut(&mut self) -> &mut Image {
+        Arc::make_mut(&mut self.image)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn conditions_mut(&mut self) -> &mut Conditions {
+        &mut self.conditions
     }
 }

@@ -1,24 +1,51 @@
-//! Answers producers that have waited too long, so that their batches and requests take nothing any more.
+//! The requests that wait on a core, and the replicas that they wait for.
 
-use corelog_rt::Runtime;
+use std::collections::{BTreeSet, VecDeque};
 
+use corelog_base::{GroupId, Offset};
+
+use super::fetch_waits::Waits;
+use crate::Result;
+use crate::api::Produced;
 use crate::effects::Effects;
-use crate::replica;
-use crate::replica::COMMIT_WAIT_MAX;
-use crate::shard::Shard;
-use crate::visits::ItemId;
+use crate::job::{FlushJob, Flushed, Job};
+use crate::message::Reply;
+use crate::visits::{ItemId, Visits};
 
-/// A core may have many thousands of replicas, so they are looked at only if there is such a producer.
-pub(super) fn end_waits<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
-    let now = shard.site.rt.now();
-    let timed_out = shard.produces.timed_out(now);
-    let oldest = shard.produces.oldest();
-    if timed_out.is_empty() && oldest.is_none_or(|at| now.since(at) < COMMIT_WAIT_MAX) {
-        return;
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// Produce requests, and requests for transaction markers.
+    pub(super) produces: Visits<Produced>,
+    /// DeleteRecords.
+    pub(super) trims: Visits<Offset>,
+    pub(super) fetches: Waits,
+    /// Replicas with batches that wait for room in the log, in the order in which they get it.
+    pub(super) blocked: VecDeque<GroupId>,
+    /// Replicas with committed batches that wait until `min.insync.replicas` members hold them.
+    pub(super) spreading: BTreeSet<GroupId>,
+}
+
+impl Waiting {
+    /// The request is answered once all of its batches have an outcome.
+    pub(super) fn produced(&mut self, item: ItemId, outcome: Result<Produced>, fx: &mut Effects) {
+        if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
+            fx.reply(to, Reply::Produce(outcomes));
+        }
     }
-    let waiting = shard.replicas.iter().filter(|(_, r)| replica::has_waits(r));
-    let is_over = |item: ItemId| timed_out.contains(&item.visit());
-    for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
-        shard.with(id, fx, |one, cx| replica::end_waits(one, &is_over, cx));
+
+    /// The same for markers, whose answer also waits for a flush.
+    pub(super) fn marked(&mut self, item: ItemId, outcome: Result<Produced>, fx: &mut Effects) {
+        if let Some((to, outcomes)) = self.produces.settle(item, outcome) {
+            let flushed = Flushed::Markers(outcomes);
+            fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
+        }
+    }
+
+    /// The same for new log starts.
+    pub(super) fn trimmed(&mut self, item: ItemId, outcome: Result<Offset>, fx: &mut Effects) {
+        if let Some((to, outcomes)) = self.trims.settle(item, outcome) {
+            let flushed = Flushed::Starts(outcomes);
+            fx.jobs.push(Job::Flush(FlushJob { to, flushed }));
+        }
     }
 }

@@ -6,8 +6,8 @@ use corelog_base::Offset;
 use corelog_partition::Aborted;
 use corelog_rt::Runtime;
 
-use super::Core;
 use crate::api::{Fetched, Isolation};
+use crate::core::core::Core;
 use crate::items::FetchItem;
 use crate::job::AsideJob;
 use crate::replica::{Named, ReadAside};
@@ -35,11 +35,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: AsideJob) {
             }
         }
     }
-    here.shard.with(|shard| {
-        if let Some(replica) = shard.replicas.get_mut(&group) {
-            replica.put_aside(written);
-        }
-    });
+    here.run(|shard, fx| shard.with(group, fx, |replica, _| replica.put_aside(written)));
 }
 
 /// What became of batches whose aborted transactions were looked up.

@@ -3,25 +3,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Offset};
 use corelog_rt::{Runtime, timeout};
 
-use super::controller::catch_up_metadata;
-use super::{Core, aside, begin, feed, history, inspect, kept, load, markers, mend, peers, rescue};
-use crate::api::{Fetched, Isolation, OffsetFound};
-use crate::items::FetchItem;
-use crate::job::{FetchJob, FlushJob, Flushed, IdsJob, Job, OffsetsJob, Part, Sought};
+use super::{aside, kept, load, markers, reads, rescue};
+use crate::core::controller::catch_up_metadata;
+use crate::core::core::Core;
+use crate::job::{FlushJob, Flushed, IdsJob, Job};
 use crate::message::{FetchReply, Reply};
-use crate::replica::{Share, heard_of_ids};
-use crate::requests;
-use crate::shard::Shard;
+use crate::repair::{blocks, scrub, segments, snapshot};
+use crate::replica::heard_of_ids;
+use crate::replication::catch_up;
 use crate::{Error, Outcomes, Result};
 
-/// How many clients' jobs of a core read from the disk at once: each takes a block, and what is read
-/// ahead, before the memory of an answer is known. More wait for their turn, first in, first out.
-pub(crate) const DISK_TURNS: u64 = 32;
-/// The same for reads for copies that lag.
-pub(crate) const COPY_TURNS: u64 = 16;
+/// How many reads for other replicas a core makes at once: for catch-up, snapshots and repair.
+pub(crate) const REPLICATION_TURNS: u64 = 16;
 /// How long the disk may take if other nodes may lead soon.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
@@ -33,27 +28,27 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
     let task = Rc::clone(here);
     here.rt.spawn(async move {
         match job {
-            Job::Fetch(job) => fetch(&task, job).await,
-            Job::Offsets(job) => offsets(&task, job).await,
+            Job::Fetch(job) => reads::fetch(&task, job).await,
+            Job::Offsets(job) => reads::offsets(&task, job).await,
             Job::Remove(job) => kept::remove(&task, job).await,
-            Job::Read(group) => inspect::read(&task, group).await,
-            Job::Catchup(job) => feed::run(&task, job).await,
+            Job::Scrub(group) => scrub::run(&task, group).await,
+            Job::CatchUp(job) => catch_up::run(&task, job).await,
             Job::Load(job) => load::run(&task, job).await,
             Job::Mark(job) => markers::run(&task, job).await,
             Job::Aside(job) => aside::run(&task, job).await,
             Job::Flush(job) => flush(&task, job).await,
             Job::Rescue(job) => rescue::run(&task, job).await,
-            Job::Offer(job) => begin::offer(&task, job).await,
-            Job::Begin(job) => begin::run(&task, job).await,
-            Job::History(job) => history::tell(&task, job).await,
+            Job::SendSnapshot(job) => snapshot::send(&task, job).await,
+            Job::InstallSnapshot(job) => snapshot::install(&task, job).await,
+            Job::ServeSegment(job) => segments::serve(&task, job).await,
             Job::Ids(job) => hear_of_ids(&task, job).await,
-            Job::Mend(group) => mend::run(&task, group).await,
+            Job::RepairBlocks(group) => blocks::run(&task, group).await,
         }
         drop(pass);
     });
 }
 
-/// This node stops. Whoever waits for what a job would bring is told so.
+/// This node stops. The request that waits for a job is told so.
 fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
     let (to, reply) = match job {
         Job::Fetch(job) => {
@@ -61,7 +56,7 @@ fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
             (job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }))
         }
         Job::Offsets(job) => (job.reply_to, Reply::Offsets(stopping(job.sought.len()))),
-        Job::History(job) => (job.reply_to, Reply::History(Err(Error::Stopping))),
+        Job::ServeSegment(job) => (job.reply_to, Reply::Segment(Err(Error::Stopping))),
         Job::Flush(FlushJob { to, flushed }) => match flushed {
             Flushed::Markers(outcomes) => (to, Reply::Produce(stopping(outcomes.len()))),
             Flushed::Starts(outcomes) => (to, Reply::Trim(stopping(outcomes.len()))),
@@ -73,130 +68,6 @@ fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
 
 fn stopping<T>(parts: usize) -> Outcomes<T> {
     (0..parts).map(|_| Err(Error::Stopping)).collect()
-}
-
-async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
-    let _turn = here.disk_turns.take(1).await;
-    if here.is_abandoned(job.reply_to) {
-        here.deliver(job.reply_to, Reply::Fetch(FetchReply::default()));
-        return;
-    }
-    let mut outcomes = Vec::new();
-    for (item, part) in job.items.iter().zip(job.parts) {
-        outcomes.push(read_part(here, item, job.isolation, part).await);
-    }
-    // Others were left out for what a part on disk would bring. If it brought nothing, because
-    // compaction has left nothing there or the read has failed, they would wait for ever.
-    let has_found = |outcome: &Result<Fetched>| {
-        let fetched = outcome.as_ref();
-        fetched.is_ok_and(|fetched| !fetched.batches.is_empty())
-    };
-    let mut is_empty = !outcomes.iter().any(has_found);
-    for (item, outcome) in job.items.iter().zip(&mut outcomes) {
-        if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.is_cut) {
-            let share = Share {
-                source: job.source,
-                isolation: job.isolation,
-                bytes_max: job.bytes_max,
-                is_first: true,
-            };
-            let read = |shard: &mut Shard<R>| requests::read(shard, item, share);
-            *outcome = read_part(here, item, job.isolation, here.shard.with(read)).await;
-            is_empty = !has_found(outcome);
-        }
-    }
-    let armed = job.armed;
-    here.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
-}
-
-async fn read_part<R: Runtime>(
-    here: &Rc<Core<R>>,
-    item: &FetchItem,
-    isolation: Isolation,
-    part: Part,
-) -> Result<Fetched> {
-    // `read_at`: how far the log was compacted when the batches were read; None while they are still to be read.
-    let (mut fetched, plan, mut read_at) = match part {
-        Part::Done(outcome) => return outcome,
-        Part::Unnamed {
-            fetched,
-            compacted,
-            plan,
-        } => (fetched, plan, Some(compacted)),
-        Part::Disk { fetched, plan } => (fetched, plan, None),
-    };
-    // Each further turn follows the first compaction of a segment.
-    loop {
-        let compacted = match read_at.take() {
-            Some(compacted) => compacted,
-            None => {
-                let batches = plan.run(&here.log).await.map_err(|error| {
-                    let from = Some(item.offset);
-                    here.shard
-                        .with(|shard| read_failed(shard, item.group, from, &error))
-                })?;
-                fetched = fetched.filled(batches, plan.upto, plan.first_whole);
-                let bytes = fetched.bytes();
-                here.shard
-                    .with(|shard| shard.counters.fetched_bytes += bytes);
-                here.log.compacted_upto(item.group)
-            }
-        };
-        match aside::name_aborted(here, item, isolation, (fetched, compacted)).await? {
-            aside::Listed::Complete(complete) => return Ok(complete),
-            aside::Listed::Outdated(outdated) => fetched = outdated,
-        }
-    }
-}
-
-async fn offsets<R: Runtime>(here: &Rc<Core<R>>, job: OffsetsJob) {
-    let _turn = here.disk_turns.take(1).await;
-    if here.is_abandoned(job.reply_to) {
-        here.deliver(job.reply_to, Reply::Offsets(Vec::new()));
-        return;
-    }
-    let mut outcomes = Vec::new();
-    for sought in job.sought {
-        let (group, found) = match sought {
-            Sought::Known(outcome) => {
-                outcomes.push(outcome);
-                continue;
-            }
-            Sought::AtTime { group, time, end } => {
-                (group, here.log.offset_at_time(group, time, end).await)
-            }
-            Sought::MaxTimestamp { group, end } => {
-                (group, here.log.max_timestamp(group, end).await)
-            }
-        };
-        outcomes.push(match found {
-            Ok(None) => Ok(OffsetFound::NONE),
-            Ok(Some((offset, timestamp))) => Ok(OffsetFound {
-                offset,
-                timestamp,
-                epoch: here
-                    .shard
-                    .with(|shard| requests::epoch_at(shard, group, offset)),
-            }),
-            Err(error) => Err(here
-                .shard
-                .with(|shard| read_failed(shard, group, None, &error))),
-        });
-    }
-    here.deliver(job.reply_to, Reply::Offsets(outcomes));
-}
-
-/// What a failed read is to its reader: meanwhile the partition may have gone.
-fn read_failed<R: Runtime>(
-    shard: &Shard<R>,
-    id: GroupId,
-    from: Option<Offset>,
-    error: &corelog_log::Error,
-) -> Error {
-    match shard.reader(id) {
-        Ok(reader) => reader.failed(from, error),
-        Err(gone) => gone,
-    }
 }
 
 async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {
@@ -211,7 +82,7 @@ async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {
 async fn flush<R: Runtime>(here: &Rc<Core<R>>, job: FlushJob) {
     let FlushJob { to, flushed } = job;
     let flushing = here.log.flush();
-    let is_flushed = match peers::other_nodes(here).is_empty() {
+    let is_flushed = match here.other_nodes().is_empty() {
         true => Some(flushing.await),
         // A disk that hangs holds up nobody whom another copy's leader can answer.
         false => timeout(&here.rt, FLUSH_MAX, flushing).await.ok(),

@@ -12,13 +12,14 @@ use corelog_base::{GroupId, NodeId, TopicId};
 use corelog_log::{KeptLog, LogEnd};
 use corelog_rt::Runtime;
 
-use super::follow::left;
-use super::{Core, inspect};
 use crate::api::{Inspection, PartitionKey};
+use crate::core::core::Core;
+use crate::core::inspect;
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::job::RemoveJob;
 use crate::message::METADATA_CORE;
-use crate::shard::Shard;
+use crate::shard::lifecycle::removed;
+use crate::view::View;
 
 const KEPT_LOG: FindingKind = FindingKind::warning("kept_log");
 
@@ -34,20 +35,20 @@ pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
     let PartitionKey { topic, partition } = key;
     let (log, mut told) = (&here.log, String::new());
     loop {
-        let is_deleted = here.shard.with(|shard| shard.image.topic(topic).is_none());
+        let is_deleted = here.view(|view| view.image.topic(topic).is_none());
         // Asking first needs no room on a disk that somebody is emptying.
         let confirmed = match log.end(group) {
             Some(end) if !is_deleted && is_confirmed(here, key, end).await => Some(end),
             _ => None,
         };
-        let removed = match is_deleted {
+        let outcome = match is_deleted {
             true => log.remove_group(group, topic, partition).await,
             false => {
                 log.set_group_aside(group, topic, partition, confirmed)
                     .await
             }
         };
-        let Err(error) = removed else {
+        let Err(error) = outcome else {
             break;
         };
         let why = error.to_string();
@@ -61,16 +62,16 @@ pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
         }
         here.rt.sleep(AGAIN).await;
     }
-    here.run(|shard, fx| left(shard, group, key, fx));
+    here.run(|shard, fx| removed(shard, group, key, fx));
 }
 
 /// The group of a partition, and the nodes that may speak for it. While its replicas change, nobody may: the only one
 /// that is left after a recovery may be corrupt without knowing.
-fn speakers<R: Runtime>(shard: &Shard<R>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
+fn speakers(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {
     let (group, members) = match key.topic {
-        TopicId::METADATA => (GroupId::METADATA, shard.image.voters()),
+        TopicId::METADATA => (GroupId::METADATA, view.image.voters()),
         topic => {
-            let partition = shard.image.topic(topic)?.partition(key.partition)?;
+            let partition = view.image.topic(topic)?.partition(key.partition)?;
             let replicas = partition
                 .moving
                 .is_none()
@@ -86,7 +87,7 @@ async fn is_confirmed<R: Runtime>(here: &Rc<Core<R>>, key: PartitionKey, end: Lo
     if end.offset.0 == 0 {
         return true;
     }
-    let Some((group, nodes)) = here.shard.with(|shard| speakers(shard, key)) else {
+    let Some((group, nodes)) = here.view(|view| speakers(view, key)) else {
         return false;
     };
     let mut have = 0;
@@ -110,7 +111,7 @@ struct Sweeper {
 }
 
 /// Deletes kept logs as they are confirmed, from the time when the metadata is complete.
-pub(super) async fn sweep<R: Runtime>(here: &Rc<Core<R>>) {
+pub(crate) async fn sweep<R: Runtime>(here: &Rc<Core<R>>) {
     let mut sweeper = Sweeper::default();
     let all = loop {
         match here.log.kept_logs(None).await {
@@ -144,8 +145,8 @@ impl Sweeper {
         let mut stay: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
         for (topic, was_known) in std::mem::take(&mut self.topics) {
             let (is_known, is_noted) = here.shard.with(|shard| {
-                let is_noted = shard.deleted.topics().any(|(id, _)| *id == topic);
-                (shard.image.topic(topic).is_some(), is_noted)
+                let is_noted = shard.deleted().topics().any(|(id, _)| *id == topic);
+                (shard.image().topic(topic).is_some(), is_noted)
             });
             let is_deleted = is_noted || was_known && !is_known;
             let found = here.log.kept_logs(Some(topic)).await;
@@ -162,10 +163,10 @@ impl Sweeper {
         }
         here.shard.with(|shard| {
             for subject in std::mem::take(&mut self.told) {
-                shard.findings.clear(KEPT_LOG, subject);
+                shard.findings_mut().clear(KEPT_LOG, subject);
             }
             for (subject, paths) in stay {
-                shard.findings.set(KEPT_LOG, subject, finding(&paths));
+                shard.findings_mut().set(KEPT_LOG, subject, finding(&paths));
                 self.told.insert(subject);
             }
         });
@@ -182,13 +183,13 @@ async fn look_at<R: Runtime>(
         topic: kept.topic,
         partition: kept.partition,
     };
-    let group = here.shard.with(|shard| speakers(shard, key));
+    let group = here.view(|view| speakers(view, key));
     let Some((group, _)) = group else {
         // The metadata of a recovered node may never have heard of the topic.
         let is_gone = is_deleted && here.log.delete_kept(kept, None).await.is_ok();
         return (!is_gone && here.rt.core() == METADATA_CORE).then_some(Subject::Node);
     };
-    if !here.shard.with(|shard| shard.site.owns(group)) {
+    if !here.view(|view| view.owns(group)) {
         return None;
     }
     let is_gone = match here.log.kept_end(kept).await {

@@ -5,24 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::Offset;
-use corelog_log::Read;
+use corelog_log::{Log, Read};
 use corelog_record::{BatchHeader, batches};
 use corelog_rt::Runtime;
 
-use super::{Core, rescue};
+use super::rescue::{self, READ_BYTES_MAX};
+use crate::core::core::Core;
 use crate::effects::Effects;
 use crate::job::LoadJob;
 use crate::shard::Shard;
-
-/// How much is read at a time.
-pub(super) const READ_BYTES_MAX: u32 = 1 << 20;
 
 /// How much is replayed before other tasks of the core have a turn.
 const SLICE_BYTES: usize = 64 << 10;
 /// About what a commit takes.
 const COMMIT_WAIT: Duration = Duration::from_millis(10);
 /// After a read that failed, and while the disk has no room for what is to be committed.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_secs(1);
 
 /// What a load does next.
 enum Next {
@@ -44,7 +42,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: LoadJob) {
     let mut restored = false;
     while !here.stopping() {
         let next = match restored {
-            true => here.run(|shard, fx| next(shard, &mut job, fx)),
+            true => here.run(|shard, fx| next(shard, &here.log, &mut job, fx)),
             false => match rescue::restore(here, &job).await {
                 Ok(true) => {
                     restored = true;
@@ -65,7 +63,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: LoadJob) {
         };
         if let Some(why) = failed {
             if why != told {
-                let partition = here.shard.with(|shard| shard.label(job.group));
+                let partition = here.view(|view| view.label(job.group));
                 tracing::error!(partition, "load a coordinator, again and again: {why}");
                 told = why;
             }
@@ -114,14 +112,19 @@ async fn replay<R: Runtime>(
     Ok(())
 }
 
-fn next<R: Runtime>(shard: &mut Shard<R>, job: &mut LoadJob, fx: &mut Effects) -> Next {
+fn next<R: Runtime>(
+    shard: &mut Shard<R>,
+    log: &Log<R>,
+    job: &mut LoadJob,
+    fx: &mut Effects,
+) -> Next {
     let Some(from) = goes_on(shard, job) else {
         return Next::Over;
     };
     job.from = from;
-    let replica = shard.replicas.get(&job.group);
+    let replica = shard.view().replicas.get(&job.group);
     let end = replica.map_or(from, |replica| replica.partition().high_watermark());
-    let log = &shard.site.log;
+
     if from < end {
         return match log.read(job.group, from, end, READ_BYTES_MAX, true) {
             Ok(read) => Next::Read(read, end),
@@ -140,9 +143,9 @@ fn next<R: Runtime>(shard: &mut Shard<R>, job: &mut LoadJob, fx: &mut Effects) -
 
 /// Where a load goes on; None if it is over.
 fn goes_on<R: Runtime>(shard: &mut Shard<R>, job: &LoadJob) -> Option<Offset> {
-    let hosted = shard.coordinators.current(job.group, job.instance);
-    let replica = shard.replicas.get(&job.group);
-    let replica = replica.filter(|_| hosted.is_some_and(|hosted| hosted.is_loading()))?;
+    let hosted = shard.coordinators_mut().current(job.group, job.instance);
+    hosted.filter(|hosted| hosted.is_loading())?;
+    let replica = shard.view().replicas.get(&job.group)?;
     Some(job.from.max(replica.partition().log_start()))
 }
 

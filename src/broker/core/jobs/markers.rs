@@ -9,10 +9,12 @@ use corelog_coordinator::Event;
 use corelog_coordinator::transactions::Marked;
 use corelog_rt::Runtime;
 
-use super::{Core, controller, scatter, wait_for_permit};
 use crate::Error;
 use crate::api::{MarkerPart, PartitionKey};
 use crate::coordinators::{label, marker_parts};
+use crate::core::core::Core;
+use crate::core::permit::wait_for_permit;
+use crate::core::{controller, scatter};
 use crate::effects::Effects;
 use crate::job::MarkJob;
 use crate::shard::Shard;
@@ -27,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
     let is_current = || {
         here.shard.with(|shard| {
-            let hosted = shard.coordinators.current(job.group, job.instance);
+            let hosted = shard.coordinators_mut().current(job.group, job.instance);
             hosted.is_some()
         })
     };
@@ -55,7 +57,7 @@ async fn mark_all<R: Runtime>(
     // Asked before each try: in the older protocol, where epochs stay, a marker that comes after
     // the next instance's would end the producer's next transaction.
     while is_current() && !here.stopping() {
-        let mut parts = here.shard.with(|shard| marker_parts(&shard.image, job));
+        let mut parts = here.view(|view| marker_parts(view.image, job));
         parts.retain(|part| !done.contains(&part.key));
         if parts.is_empty() {
             match known_parts(here, job).await {
@@ -74,7 +76,7 @@ async fn mark_all<R: Runtime>(
         }
         if let Some((part, why)) = left.first() {
             if wait == RETRY_MAX && !std::mem::replace(&mut told, true) {
-                let partition = here.shard.with(|shard| label(&shard.image, part.key));
+                let partition = here.view(|view| label(view.image, part.key));
                 tracing::warn!(id, partition, "the end of a transaction waits: {why}");
             }
             here.rt.sleep(wait).await;
@@ -88,18 +90,20 @@ async fn mark_all<R: Runtime>(
 ///
 /// Only the controller quorum can say that a partition is deleted. But while each name leads to a partition, transactions
 /// don't wait for a controller that can't be reached.
-pub(super) async fn known_parts<R: Runtime>(
+pub(crate) async fn known_parts<R: Runtime>(
     here: &Rc<Core<R>>,
     job: &MarkJob,
 ) -> Option<Vec<MarkerPart>> {
     let all: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
-    let known = || here.shard.with(|shard| marker_parts(&shard.image, job));
+    let known = || here.view(|view| marker_parts(view.image, job));
     let has_controller = || {
-        let leader = here.shard.with(|s| s.leadership(GroupId::METADATA).leader);
-        leader.is_some_and(|node| here.survey.with(|s| s.lost_since(node).is_none()))
+        here.view(|view| {
+            let leader = view.leadership(GroupId::METADATA).leader;
+            leader.is_some_and(|node| view.can_reach(node))
+        })
     };
     while !here.stopping() {
-        if here.shard.with(|shard| shard.boot.is_complete())
+        if here.view(|view| view.boot.is_complete())
             && (!has_controller() || controller::knows_all_topics(here).await)
             && (known().len() == all || wait_for_permit(here).await.is_ok())
         {
@@ -124,7 +128,7 @@ fn unmarked<R: Runtime>(
             Ok(()) => {}
             // A partition takes a newer epoch of a producer only after its open transaction has ended.
             Err(Error::ProducerFenced) => {
-                let partition = here.shard.with(|shard| label(&shard.image, part.key));
+                let partition = here.view(|view| label(view.image, part.key));
                 tracing::warn!(
                     id,
                     partition,
@@ -133,7 +137,7 @@ fn unmarked<R: Runtime>(
             }
             // Nobody can write there any more: the transactional id must not wait for it.
             Err(Error::ReadOnly(why)) => {
-                let partition = here.shard.with(|shard| label(&shard.image, part.key));
+                let partition = here.view(|view| label(view.image, part.key));
                 tracing::error!(
                     id,
                     partition,
@@ -151,7 +155,7 @@ fn unmarked<R: Runtime>(
 /// store: it is told later.
 fn marked<R: Runtime>(shard: &mut Shard<R>, job: &MarkJob, fx: &mut Effects) -> bool {
     let room = shard.check_room(job.group, fx);
-    let Some(hosted) = shard.coordinators.current(job.group, job.instance) else {
+    let Some(hosted) = shard.coordinators_mut().current(job.group, job.instance) else {
         return true;
     };
     if let Err(why) = room {

@@ -1,7 +1,5 @@
 //! A coordinator whose node hears late that the topic of a transaction was deleted and made again.
 
-use std::sync::Arc;
-
 use corelog_base::{
     CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
     TopicId,
@@ -11,12 +9,12 @@ use corelog_coordinator::Producer;
 use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
 use corelog_rt::Shared;
 
-use super::super::follow::applied;
-use super::super::testing::{Bench, TOPIC, check, member};
 use super::*;
 use crate::api::{Leadership, Produced, Quorum};
+use crate::core::testing::{Bench, TOPIC, check, member};
 use crate::metadata::Fresh;
 use crate::remote::Answer;
+use crate::shard::lifecycle::applied;
 
 const CONTROLLER: NodeId = NodeId(2);
 const OLD_LEADER: NodeId = NodeId(3);
@@ -33,7 +31,7 @@ fn lead(bench: &Bench, group: GroupId, node: NodeId) {
     bench
         .here
         .shard
-        .with(|shard| shard.leaders.insert(group, leadership));
+        .with(|shard| shard.leaders_mut().set(group, leadership));
 }
 
 fn make_again(bench: &Bench) {
@@ -50,9 +48,9 @@ fn make_again(bench: &Bench) {
         configs: Default::default(),
     };
     bench.here.shard.with(|shard| {
-        if shard.image.topic(TOPIC).is_some() {
+        if shard.image().topic(TOPIC).is_some() {
             for record in [Record::TopicDeleted(TOPIC), Record::TopicCreated(created)] {
-                let _ = Arc::make_mut(&mut shard.image).apply(&record);
+                let _ = shard.image_mut().apply(&record);
             }
         }
     });

@@ -1,31 +1,26 @@
-//! Puts the sound records of a coordinator's damaged partition into a new log; see
-//! `coordinators::rescue`.
+//! Puts the sound records of a coordinator's corrupt partition into a new log; see `coordinators/rescue.rs`.
 
 use std::io;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{GroupId, Offset, Term};
-use corelog_consensus::{Forgot, In, Wish};
-use corelog_coordinator::Kind as Coordinates;
-use corelog_log::{Kind, Read, RestoredGroup};
+use corelog_log::{Kind, Read};
 use corelog_record::BatchHeader;
 use corelog_rt::Runtime;
 
-use super::Core;
-use super::follow::{join_with, placed_at};
-use super::load::{self, READ_BYTES_MAX};
-use super::steps::tell_damage;
-use crate::api::PartitionKey;
 use crate::coordinators::{Saved, Sound};
-use crate::effects::Effects;
-use crate::job::{Job, Known, LoadJob, RescueJob};
-use crate::metadata::{Placed, empty_log, raise};
-use crate::replica::Assignment;
+use crate::core::core::Core;
+use crate::job::{LoadJob, RescueJob};
 use crate::shard::Shard;
+use crate::shard::rescue::{abandon, begin, place_of, restart_empty, restored};
+
+/// How much of a coordinator's partition is read at a time.
+pub(super) const READ_BYTES_MAX: u32 = 1 << 20;
+/// After a file could not be removed.
+const REMOVE_RETRY: Duration = Duration::from_secs(1);
 
 /// After a try that failed.
 const RETRY: Duration = Duration::from_secs(10);
@@ -35,7 +30,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// Until what is sound is in a new log's hands.
 pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: RescueJob) {
     let mut told = String::new();
-    while !here.shard.with(|shard| shard.boot.is_ready()) {
+    while !here.view(|view| view.boot.is_ready()) {
         if here.stopping() {
             return;
         }
@@ -47,7 +42,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: RescueJob) {
             return;
         }
         if why != told {
-            let partition = here.shard.with(|shard| shard.label(job.group));
+            let partition = here.view(|view| view.label(job.group));
             tracing::error!(
                 partition,
                 "a damaged partition is not written anew yet: {why}"
@@ -70,7 +65,7 @@ async fn rescue<R: Runtime>(here: &Rc<Core<R>>, job: &RescueJob) -> Result<(), S
         // The next start begins anew, with the old log.
         return Ok(());
     };
-    let partition = here.shard.with(|shard| shard.label(id));
+    let partition = here.view(|view| view.label(id));
     for lost in &sound.lost {
         tracing::error!(
             partition,
@@ -120,7 +115,11 @@ async fn read_sound<R: Runtime>(
     let id = job.group;
     let mut sound = Sound::default();
     let ends = |shard: &mut Shard<R>| {
-        let partition = shard.replicas.get(&id).map(|replica| replica.partition());
+        let partition = shard
+            .view()
+            .replicas
+            .get(&id)
+            .map(|replica| replica.partition());
         partition.map_or((Offset(0), Offset(0)), |p| {
             (p.log_start(), p.high_watermark())
         })
@@ -181,7 +180,7 @@ async fn read_sound<R: Runtime>(
 }
 
 /// Removes the log and begins it anew, without a record. Its coordinator finds the file.
-pub(super) async fn renew<R: Runtime>(
+pub(crate) async fn renew<R: Runtime>(
     here: &Rc<Core<R>>,
     id: GroupId,
     term: Term,
@@ -191,7 +190,7 @@ pub(super) async fn renew<R: Runtime>(
     };
     let removed = here.log.remove_group(id, key.topic, key.partition).await;
     removed.map_err(|e| e.to_string())?;
-    here.run(|shard, fx| raise_anew(shard, id, term, fx));
+    here.run(|shard, fx| restart_empty(shard, id, term, fx));
     Ok(())
 }
 
@@ -199,7 +198,7 @@ pub(super) async fn renew<R: Runtime>(
 /// is over: another one follows.
 pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Result<bool, String> {
     let id = job.group;
-    let expects = |shard: &mut Shard<R>| shard.coordinators.rescues.may_have_file(id);
+    let expects = |shard: &mut Shard<R>| shard.coordinators_mut().rescues.may_have_file(id);
     if !here.shard.with(expects) {
         return Ok(true);
     }
@@ -219,14 +218,14 @@ pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Re
         let (_, batch) = batch.map_err(|e| e.to_string())?;
         let batch = BytesMut::from(batch);
         here.run(|shard, fx| {
-            if shard.coordinators.current(id, job.instance).is_some() {
+            if shard.coordinators_mut().current(id, job.instance).is_some() {
                 shard.with_coordinator(id, fx, |hosted, cx| hosted.append(batch, cx));
             }
         });
     }
     loop {
         let stored = |shard: &mut Shard<R>| {
-            let hosted = shard.coordinators.current(id, job.instance)?;
+            let hosted = shard.coordinators_mut().current(id, job.instance)?;
             Some(hosted.is_stored())
         };
         match here.shard.with(stored) {
@@ -245,31 +244,12 @@ pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Re
         if here.stopping() {
             return Ok(false);
         }
-        here.rt.sleep(load::RETRY).await;
+        here.rt.sleep(REMOVE_RETRY).await;
     }
     here.run(|shard, fx| restored(shard, id, fx));
-    let partition = here.shard.with(|shard| shard.label(id));
+    let partition = here.view(|view| view.label(id));
     tracing::info!(partition, "a damaged partition is written anew");
     Ok(true)
-}
-
-/// The log has all that it shall have, and others may get it.
-fn restored<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut Effects) {
-    shard.coordinators.rescues.restored(id);
-    let Some(Assignment { key, me, .. }) = shard.replicas.get(&id).map(|r| &r.assigned) else {
-        return;
-    };
-    let wish = placed_at(shard, *key).and_then(|placed| wish_for(shard, &placed, *me));
-    fx.inputs
-        .extend(wish.map(|wish| In::Wish { group: id, wish }));
-}
-
-/// What a partition's members shall be, for the replica `me`. None while a file may have records that the only log
-/// lacks: another node with a vote could lead without them.
-pub(super) fn wish_for<R: Runtime>(shard: &Shard<R>, placed: &Placed, me: u64) -> Option<Wish> {
-    let may_lack = shard.coordinators.rescues.may_have_file(placed.group);
-    let must_wait = may_lack && placed.is_first_alone();
-    placed.wish_for(me).filter(|_| !must_wait)
 }
 
 /// Removes a file for good: after a crash it is not there again.
@@ -283,118 +263,6 @@ async fn forget<R: Runtime>(here: &Rc<Core<R>>, path: &Path) -> io::Result<()> {
         Some(folder) => here.rt.sync_dir(folder).await,
         None => Ok(()),
     }
-}
-
-/// Damage was found in the only copy of a partition of which the broker itself lives. Its log ends: nobody can
-/// know what the damage has taken, but a coordinator that has loaded.
-pub(super) fn replace<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    lost: &Range<Offset>,
-    fx: &mut Effects,
-) {
-    if shard.coordinators.rescues.is_under_way(id) {
-        return;
-    }
-    // A new log could take nothing. Meanwhile the coordinator serves what it knows, and the next search finds the damage
-    // again.
-    if shard.coordinators.serves(id) && shard.check_room(id, fx).is_err() {
-        return tell_damage(shard, id, lost);
-    }
-    let known = known(shard, id, fx);
-    let why = format!("offsets {} to {} are damaged on disk", lost.start, lost.end);
-    shard.fail(id, &why, fx);
-    begin(shard, id, None, known, fx);
-}
-
-fn known<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut Effects) -> Option<Known> {
-    if !shard.coordinators.serves(id) {
-        return None;
-    }
-    let upto = shard.replicas.get(&id)?.partition().high_watermark();
-    let batches = shard.with_coordinator(id, fx, |hosted, cx| hosted.retell(cx))?;
-    Some(Known { batches, upto })
-}
-
-/// The only copy of a partition is damaged. Nothing happens if it is no coordinator's.
-pub(super) fn begin<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    found: Option<&RestoredGroup>,
-    known: Option<Known>,
-    fx: &mut Effects,
-) {
-    let Some(replica) = shard.replicas.get(&id) else {
-        return;
-    };
-    let topic = shard.image.topic(replica.assigned.key.topic);
-    let coordinated = topic.is_some_and(|topic| Coordinates::of_topic(&topic.name).is_some());
-    // Others may be members that have no vote yet: they take a new log, too.
-    let voters = shard.consensus.roster(id).filter(|r| !r.is_between());
-    let is_only =
-        voters.is_some_and(|r| matches!(r.voters[..], [only] if only.node == shard.site.node));
-    let is_alone = replica.assigned.is_lone() || is_only;
-    if !coordinated || !is_alone || !shard.coordinators.rescues.begin(id) {
-        return;
-    }
-    let damage = found.iter().flat_map(|found| &found.damage);
-    let damage = damage.map(|lost| lost.base_offset..lost.next_offset);
-    fx.jobs.push(Job::Rescue(RescueJob {
-        group: id,
-        damage: damage.collect(),
-        known,
-    }));
-}
-
-/// Where a partition's sound records are kept meanwhile, and the term of its last leader.
-fn place_of<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<(PathBuf, Term)> {
-    let key = shard.replicas.get(&id)?.assigned.key;
-    let name = format!("{}-{}", key.topic, key.partition);
-    let term = u64::try_from(shard.leadership(id).epoch.0).unwrap_or(0);
-    Some((shard.site.dir.join("rescued").join(name), Term(term)))
-}
-
-/// The partition leads no more; its clients are told to come again.
-fn abandon<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    fx: &mut Effects,
-) -> Option<PartitionKey> {
-    let key = shard.with(id, fx, |replica, cx| {
-        replica.step_down(cx);
-        replica.assigned.key
-    })?;
-    fx.inputs.push(In::Remove { group: id });
-    Some(key)
-}
-
-fn raise_anew<R: Runtime>(shard: &mut Shard<R>, id: GroupId, term: Term, fx: &mut Effects) {
-    shard.coordinators.rescues.expect_file(id);
-    let Some(key) = shard.replicas.get(&id).map(|replica| replica.assigned.key) else {
-        return;
-    };
-    let Some(placed) = placed_at(shard, key) else {
-        return;
-    };
-    let none = Forgot::Nothing;
-    let replica = raise(
-        &placed,
-        None,
-        none,
-        &shard.image,
-        &shard.deleted,
-        &shard.site,
-    );
-    let health = replica.check_health();
-    shard.replicas.insert(id, Box::new(replica));
-    if let Err(why) = health {
-        tracing::error!(partition = shard.label(id), "begin a log anew: {why}");
-        return;
-    }
-    let found = empty_log(id, key, term);
-    let known = (Some(&found), Forgot::Nothing);
-    let wish = wish_for(shard, &placed, placed.me.id);
-    join_with(shard, placed.spec(), wish, known, fx);
 }
 
 #[cfg(test)]

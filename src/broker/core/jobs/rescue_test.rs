@@ -8,11 +8,14 @@ use corelog_coordinator::groups::{
 use corelog_coordinator::{Kind as Coordinates, Reply as Answer, Request as Asked};
 use corelog_log::{Event, GroupConfig};
 
-use super::super::steps::log_events;
-use super::super::testing::{Bench, check, grows};
 use super::*;
 use crate::Broker;
+use crate::api::PartitionKey;
+use crate::core::testing::{Bench, check, grows};
 use crate::metadata::Fresh;
+use crate::repair::Driver;
+use crate::shard::log_events;
+use crate::shard::rescue::known;
 
 const GROUPS: i64 = 300;
 
@@ -63,7 +66,7 @@ fn fetch(group: i64) -> Request {
 
 /// A coordinator with so many groups, of which the first segment is damaged. What clients are told of each.
 async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
-    let (key, spec) = bench.raise_lone(Coordinates::Groups.topic());
+    let (key, spec) = bench.create_lone(Coordinates::Groups.topic());
     let (here, group) = (&bench.here, spec.group);
     let config = GroupConfig {
         segment_bytes_max: 64 << 10,
@@ -97,7 +100,7 @@ fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
     check(1, |bench| async move {
         let (key, group, expected) = damaged(&bench).await;
         tell(&bench, group);
-        let serves = |shard: &mut Shard<_>| shard.coordinators.serves(group);
+        let serves = |shard: &mut Shard<_>| shard.coordinators_mut().serves(group);
         assert!(!bench.here.shard.with(serves));
         for (id, expected) in (0..).zip(expected) {
             assert_eq!(ask(&bench, key, fetch(id)).await, expected, "group {id}");
@@ -116,8 +119,8 @@ fn a_damaged_log_is_written_anew_while_others_learn_from_it() {
         tell(&bench, group);
         let last = ask(&bench, key, fetch(GROUPS - 1)).await;
         assert_eq!(last, expected[expected.len() - 1]);
-        let is_left = |shard: &mut Shard<_>| shard.damaged.contains_key(&group);
-        assert!(!bench.here.shard.with(is_left), "nobody else has it");
+        let is_left = bench.here.repair(|cx| cx.state.is_repairing(group));
+        assert!(!is_left, "nobody else has it");
     });
 }
 
@@ -128,8 +131,7 @@ fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
         let (key, group, expected) = damaged(&bench).await;
         let host = bench.here.rt.host();
         host.disk(|disk| disk.faults.capacity_bytes = Some(1));
-        let has_room = |shard: &mut Shard<_>| shard.site.log.admit(group, 0).is_ok();
-        while bench.here.shard.with(has_room) {
+        while bench.here.log.admit(group, 0).is_ok() {
             bench.here.rt.sleep(POLL).await;
         }
         tell(&bench, group);
@@ -137,7 +139,7 @@ fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
             bench
                 .here
                 .shard
-                .with(|shard| shard.coordinators.serves(group))
+                .with(|shard| shard.coordinators_mut().serves(group))
         );
         assert_eq!(ask(&bench, key, fetch(7)).await, expected[7]);
     });
@@ -161,14 +163,14 @@ fn a_stop_writes_down_what_a_coordinator_knew() {
 #[test]
 fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
     check(3, |bench| async move {
-        let (key, Spec { group, .. }) = bench.raise_lone(Coordinates::Groups.topic());
+        let (key, Spec { group, .. }) = bench.create_lone(Coordinates::Groups.topic());
         let here = &bench.here;
         ask(&bench, key, commit(7)).await;
         let expected = ask(&bench, key, fetch(7)).await;
         bench.hear([Fresh::Records(vec![grows()])]);
         here.rt.sleep(Duration::from_secs(2)).await;
         let members = |shard: &mut Shard<_>| {
-            let roster = shard.consensus.roster(group);
+            let roster = shard.view().consensus.roster(group);
             roster.map(|roster| roster.members().len())
         };
         assert_eq!(here.shard.with(members), Some(3));
@@ -185,7 +187,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         let saved = Saved { term, batches }.encode();
         here.rt.write_small(&path, saved).await.unwrap();
         here.shard
-            .with(|shard| shard.coordinators.rescues.expect_file(group));
+            .with(|shard| shard.coordinators_mut().rescues.expect_file(group));
         let job = LoadJob {
             group,
             instance: 0,
@@ -196,7 +198,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         assert_eq!(restore(here, &job).await, Ok(false));
         for _ in 0..1_000 {
             let is_shared = here.shard.with(|shard| {
-                let is_old = shard.coordinators.rescues.is_under_way(group);
+                let is_old = shard.coordinators_mut().rescues.is_under_way(group);
                 !is_old && members(shard).is_some_and(|members| members > 1)
             });
             let has_file = here.rt.read_small(&path).await.is_ok();

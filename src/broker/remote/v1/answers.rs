@@ -9,14 +9,14 @@ use corelog_base::{
 };
 
 use super::errors::ErrorV1;
-use super::history::HistoryPieceV1;
 use super::questions::{nodes_in, nodes_out};
+use super::segments::SegmentPieceV1;
 use super::transactions::JoinedV1;
 use crate::admin::{AdminReply, CreatedTopic};
 use crate::api::{Leadership, Produced, Quorum};
 use crate::remote::frame::FrameError;
 use crate::remote::{Answer, LeaderNews};
-use crate::survey::Behind;
+use crate::status::Behind;
 use crate::{Error, Outcomes};
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub(in crate::remote) struct LeaderV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct CopiesV1 {
+pub(in crate::remote) struct IsrV1 {
     group: u64,
     behind: Vec<BehindV1>,
 }
@@ -48,7 +48,7 @@ pub(in crate::remote) enum AnswerV1 {
     Quorum(Result<QuorumV1, ErrorV1>),
     Produced(Vec<Result<ProducedV1, ErrorV1>>),
     Transaction(JoinedV1),
-    History(Box<Result<HistoryPieceV1, ErrorV1>>),
+    Segment(Box<Result<SegmentPieceV1, ErrorV1>>),
 }
 
 /// Older brokers find an archive by its size.
@@ -137,9 +137,9 @@ impl From<&Answer> for AnswerV1 {
             Answer::Share(_) | Answer::End(_) | Answer::Remains(_) | Answer::Inspected(_) => {
                 unreachable!("later versions have these answers")
             }
-            Answer::History(told) => {
-                let told = told.as_ref().map(HistoryPieceV1::from);
-                Self::History(Box::new(told.map_err(ErrorV1::from)))
+            Answer::Segment(told) => {
+                let told = told.as_ref().map(SegmentPieceV1::from);
+                Self::Segment(Box::new(told.map_err(ErrorV1::from)))
             }
         }
     }
@@ -189,8 +189,8 @@ impl TryFrom<AnswerV1> for Answer {
                 })?));
             }
             AnswerV1::Transaction(answer) => return Ok(Self::Transaction(answer.into_answer()?)),
-            AnswerV1::History(told) => {
-                return Ok(Self::History(match *told {
+            AnswerV1::Segment(told) => {
+                return Ok(Self::Segment(match *told {
                     Ok(piece) => Ok(piece.into()),
                     Err(error) => Err(Error::try_from(error)?),
                 }));
@@ -223,7 +223,7 @@ impl From<&LeaderV1> for LeaderNews {
     }
 }
 
-impl From<&(GroupId, Vec<Behind>)> for CopiesV1 {
+impl From<&(GroupId, Vec<Behind>)> for IsrV1 {
     fn from((group, behind): &(GroupId, Vec<Behind>)) -> Self {
         let behind = behind.iter().map(|behind| BehindV1 {
             node: behind.node.0,
@@ -237,8 +237,8 @@ impl From<&(GroupId, Vec<Behind>)> for CopiesV1 {
     }
 }
 
-impl From<CopiesV1> for (GroupId, Vec<Behind>) {
-    fn from(news: CopiesV1) -> Self {
+impl From<IsrV1> for (GroupId, Vec<Behind>) {
+    fn from(news: IsrV1) -> Self {
         let behind = news.behind.into_iter().map(|behind| Behind {
             node: NodeId(behind.node),
             since: TimestampMs(behind.since),

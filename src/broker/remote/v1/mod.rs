@@ -2,10 +2,10 @@
 
 mod answers;
 mod errors;
-mod history;
 mod questions;
+mod segments;
 mod transactions;
 
-pub(super) use answers::{AnswerV1, CopiesV1, LeaderV1};
+pub(super) use answers::{AnswerV1, IsrV1, LeaderV1};
 pub(super) use errors::ErrorV1;
 pub(super) use questions::{QuestionV1, nodes_in, nodes_out};

@@ -7,7 +7,7 @@ use corelog_cluster::{
     ClusterId, ConfigChange, ConfigOperation, ConfigResource, NewPartitions, Record, TopicSpec,
 };
 
-use super::history::HistoryPartV1;
+use super::segments::SegmentPartV1;
 use super::transactions::TransactionV1;
 use crate::admin::AdminRequest;
 use crate::api::{EndMarker, MarkerEpoch};
@@ -40,7 +40,7 @@ pub(in crate::remote) enum QuestionV1 {
     Quorum,
     Markers(Vec<MarkerV1>),
     Transaction(TransactionV1),
-    History(Box<HistoryPartV1>),
+    Segment(Box<SegmentPartV1>),
 }
 
 /// Older brokers find an archive by its size.
@@ -192,8 +192,8 @@ impl From<&Question> for QuestionV1 {
                 let asked = TransactionV1::new(*group, request);
                 Self::Transaction(asked.expect("the asker has made sure of it"))
             }
-            Question::History(group, part) => {
-                Self::History(Box::new(HistoryPartV1::new(*group, part)))
+            Question::Segment(group, part) => {
+                Self::Segment(Box::new(SegmentPartV1::new(*group, part)))
             }
             Question::Share(..)
             | Question::End(_)
@@ -331,9 +331,9 @@ impl TryFrom<QuestionV1> for Question {
                 let group = GroupId(asked.group);
                 return Ok(Self::Transaction(group, asked.into_request()));
             }
-            QuestionV1::History(asked) => {
+            QuestionV1::Segment(asked) => {
                 let (group, part) = asked.into_part();
-                return Ok(Self::History(group, part));
+                return Ok(Self::Segment(group, part));
             }
         }))
     }

@@ -5,10 +5,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 use corelog_base::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use corelog_log::{Position, SegmentFile};
 
-use crate::remote::{HistoryPart, HistoryPiece};
+use crate::remote::{SegmentPart, SegmentPiece};
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct HistoryPartV1 {
+pub(in crate::remote) struct SegmentPartV1 {
     group: u64,
     part: PartV1,
 }
@@ -27,7 +27,7 @@ enum PartV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) enum HistoryPieceV1 {
+pub(in crate::remote) enum SegmentPieceV1 {
     List(Vec<SegmentV1>, Vec<i64>),
     Data(Vec<u8>),
 }
@@ -74,14 +74,14 @@ impl From<SegmentV1> for SegmentFile {
     }
 }
 
-impl HistoryPartV1 {
-    pub(super) fn new(group: GroupId, part: &HistoryPart) -> Self {
+impl SegmentPartV1 {
+    pub(super) fn new(group: GroupId, part: &SegmentPart) -> Self {
         let part = match part {
-            HistoryPart::List => PartV1::List,
-            HistoryPart::Map(file) => PartV1::Map(file.into()),
-            HistoryPart::Bytes(file, position) => PartV1::Bytes(file.into(), *position),
-            HistoryPart::Aside(name) => PartV1::Aside(name.0),
-            HistoryPart::Records { from, skip, bytes } => {
+            SegmentPart::List => PartV1::List,
+            SegmentPart::Map(file) => PartV1::Map(file.into()),
+            SegmentPart::Bytes(file, position) => PartV1::Bytes(file.into(), *position),
+            SegmentPart::Aside(name) => PartV1::Aside(name.0),
+            SegmentPart::Records { from, skip, bytes } => {
                 let asked = SegmentV1 {
                     base_offset: from.0,
                     index: 0,
@@ -98,42 +98,42 @@ impl HistoryPartV1 {
         Self { group, part }
     }
 
-    pub(super) fn into_part(self) -> (GroupId, HistoryPart) {
+    pub(super) fn into_part(self) -> (GroupId, SegmentPart) {
         let part = match self.part {
-            PartV1::List => HistoryPart::List,
-            PartV1::Map(file) => HistoryPart::Map(file.into()),
-            PartV1::Bytes(asked, skip) if asked.generation == RECORDS => HistoryPart::Records {
+            PartV1::List => SegmentPart::List,
+            PartV1::Map(file) => SegmentPart::Map(file.into()),
+            PartV1::Bytes(asked, skip) if asked.generation == RECORDS => SegmentPart::Records {
                 from: Offset(asked.base_offset),
                 skip,
                 bytes: u32::try_from(asked.bytes).unwrap_or(u32::MAX),
             },
-            PartV1::Bytes(file, position) => HistoryPart::Bytes(file.into(), position),
-            PartV1::Aside(name) => HistoryPart::Aside(Offset(name)),
+            PartV1::Bytes(file, position) => SegmentPart::Bytes(file.into(), position),
+            PartV1::Aside(name) => SegmentPart::Aside(Offset(name)),
         };
         (GroupId(self.group), part)
     }
 }
 
-impl From<&HistoryPiece> for HistoryPieceV1 {
-    fn from(piece: &HistoryPiece) -> Self {
+impl From<&SegmentPiece> for SegmentPieceV1 {
+    fn from(piece: &SegmentPiece) -> Self {
         match piece {
-            HistoryPiece::List { segments, aside } => Self::List(
+            SegmentPiece::List { segments, aside } => Self::List(
                 segments.iter().map(SegmentV1::from).collect(),
                 aside.iter().map(|name| name.0).collect(),
             ),
-            HistoryPiece::Data(data) => Self::Data(data.to_vec()),
+            SegmentPiece::Data(data) => Self::Data(data.to_vec()),
         }
     }
 }
 
-impl From<HistoryPieceV1> for HistoryPiece {
-    fn from(piece: HistoryPieceV1) -> Self {
+impl From<SegmentPieceV1> for SegmentPiece {
+    fn from(piece: SegmentPieceV1) -> Self {
         match piece {
-            HistoryPieceV1::List(segments, aside) => Self::List {
+            SegmentPieceV1::List(segments, aside) => Self::List {
                 segments: segments.into_iter().map(SegmentFile::from).collect(),
                 aside: aside.into_iter().map(Offset).collect(),
             },
-            HistoryPieceV1::Data(data) => Self::Data(data.into()),
+            SegmentPieceV1::Data(data) => Self::Data(data.into()),
         }
     }
 }

@@ -1,0 +1,40 @@
+//! Turns the shard's reply into the answer for another node.
+
+use corelog_coordinator::Reply as Coordinated;
+use corelog_rt::Runtime;
+
+use super::transport::Traffic;
+use crate::Error;
+use crate::message::Reply;
+use crate::remote::Answer;
+use crate::shard::Shard;
+
+/// None if the answer is still to come.
+pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answer, Traffic)> {
+    let answer = match reply {
+        Reply::Admin(reply) => Answer::Admin {
+            applied: shard.metadata_applied(),
+            reply,
+        },
+        Reply::Quorum(found) => Answer::Quorum(found, Some(shard.clock())),
+        Reply::Produce(outcomes) => Answer::Produced(outcomes),
+        // The coordinator has the request: its answer follows.
+        Reply::Coordinating => return None,
+        Reply::Coordinated(Err(error)) => Answer::Transaction(Err(error)),
+        Reply::Coordinated(Ok(Coordinated::Transaction(answer))) => Answer::Transaction(Ok(answer)),
+        Reply::Coordinated(Ok(Coordinated::Share(answer))) => Answer::Share(answer),
+        Reply::Offsets(ends) => {
+            let end = ends.into_iter().next().unwrap_or(Err(Error::Stopping));
+            Answer::End(end.map(|end| end.offset))
+        }
+        Reply::Remains(copy) => Answer::Remains(copy),
+        Reply::Inspected(told) => Answer::Inspected(told),
+        Reply::Segment(told) => Answer::Segment(told),
+        _ => unreachable!("no other question comes from another broker"),
+    };
+    let traffic = match answer {
+        Answer::Segment(_) => Traffic::Bulk,
+        _ => Traffic::Urgent,
+    };
+    Some((answer, traffic))
+}

@@ -1,0 +1,72 @@
+//! A core as the tasks of replication and repair see it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{GroupId, HardState, NodeId};
+use corelog_consensus::Forgot;
+use corelog_log::Log;
+use corelog_rt::{Credits, Runtime};
+
+use super::core::Core;
+use super::peers;
+use crate::job::InstallSnapshotJob;
+use crate::remote::{Answer, Question, SegmentPart};
+use crate::replica::{self, Replica};
+use crate::{repair, replication, shard};
+
+impl<R: Runtime> replication::Driver for Rc<Core<R>> {
+    type Rt = R;
+
+    fn rt(&self) -> &R {
+        &self.rt
+    }
+
+    fn log(&self) -> &Log<R> {
+        &self.log
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stopping()
+    }
+
+    fn replication_turns(&self) -> &Credits {
+        &self.replication_turns
+    }
+
+    fn replicate<O>(&self, step: impl FnOnce(&mut replication::Cx<'_>) -> O) -> O {
+        self.run(|shard, fx| shard.replicate(fx, step))
+    }
+
+    fn step_replicas(&self, groups: &[GroupId], step: impl Fn(&mut Replica, &mut replica::Cx<'_>)) {
+        self.run(|shard, fx| {
+            for group in groups {
+                shard.with(*group, fx, &step);
+            }
+        });
+    }
+}
+
+impl<R: Runtime> repair::Driver for Rc<Core<R>> {
+    fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_, R>) -> O) -> O {
+        self.run(|shard, fx| shard::repair(shard, fx, step))
+    }
+
+    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, Forgot)> {
+        self.shard.with(|shard| shard::detach(shard, job))
+    }
+
+    async fn fetch_part(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        part: SegmentPart,
+        limit: Duration,
+    ) -> Option<Answer> {
+        let core = peers::core_there(self, node, group);
+        let question = Question::Segment(group, part);
+        peers::ask_node(self, node, core, question, limit)
+            .await
+            .ok()
+    }
+}

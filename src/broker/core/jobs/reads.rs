@@ -1,0 +1,144 @@
+//! Clients' reads that need the disk: fetches, and offsets by time.
+
+use std::rc::Rc;
+
+use corelog_base::{GroupId, Offset};
+use corelog_rt::Runtime;
+
+use super::aside;
+use crate::api::{Fetched, Isolation, OffsetFound};
+use crate::core::core::Core;
+use crate::items::FetchItem;
+use crate::job::{FetchJob, OffsetsJob, Part, Sought};
+use crate::message::{FetchReply, Reply};
+use crate::replica::Share;
+use crate::shard::{Shard, requests};
+use crate::{Error, Result};
+
+/// How many clients' jobs of a core read from the disk at once: each takes a block, and what is read
+/// ahead, before the memory of an answer is known. More wait for their turn, first in, first out.
+pub(crate) const DISK_TURNS: u64 = 32;
+
+pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
+    let _turn = here.disk_turns.take(1).await;
+    if here.is_abandoned(job.reply_to) {
+        here.deliver(job.reply_to, Reply::Fetch(FetchReply::default()));
+        return;
+    }
+    let mut outcomes = Vec::new();
+    for (item, part) in job.items.iter().zip(job.parts) {
+        outcomes.push(read_part(here, item, job.isolation, part).await);
+    }
+    // Others were left out for what a part on disk would bring. If it brought nothing, because
+    // compaction has left nothing there or the read has failed, they would wait for ever.
+    let has_found = |outcome: &Result<Fetched>| {
+        let fetched = outcome.as_ref();
+        fetched.is_ok_and(|fetched| !fetched.batches.is_empty())
+    };
+    let mut is_empty = !outcomes.iter().any(has_found);
+    for (item, outcome) in job.items.iter().zip(&mut outcomes) {
+        if is_empty && outcome.as_ref().is_ok_and(|fetched| fetched.is_cut) {
+            let share = Share {
+                source: job.source,
+                isolation: job.isolation,
+                bytes_max: job.bytes_max,
+                is_first: true,
+            };
+            let read = |shard: &mut Shard<R>| requests::read(shard, item, share);
+            *outcome = read_part(here, item, job.isolation, here.shard.with(read)).await;
+            is_empty = !has_found(outcome);
+        }
+    }
+    let armed = job.armed;
+    here.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
+}
+
+async fn read_part<R: Runtime>(
+    here: &Rc<Core<R>>,
+    item: &FetchItem,
+    isolation: Isolation,
+    part: Part,
+) -> Result<Fetched> {
+    // `read_at`: how far the log was compacted when the batches were read; None while they are still to be read.
+    let (mut fetched, plan, mut read_at) = match part {
+        Part::Done(outcome) => return outcome,
+        Part::Unnamed {
+            fetched,
+            compacted,
+            plan,
+        } => (fetched, plan, Some(compacted)),
+        Part::Disk { fetched, plan } => (fetched, plan, None),
+    };
+    // Each further turn follows the first compaction of a segment.
+    loop {
+        let compacted = match read_at.take() {
+            Some(compacted) => compacted,
+            None => {
+                let batches = plan.run(&here.log).await.map_err(|error| {
+                    let from = Some(item.offset);
+                    here.shard
+                        .with(|shard| read_failed(shard, item.group, from, &error))
+                })?;
+                fetched = fetched.filled(batches, plan.upto, plan.first_whole);
+                let bytes = fetched.bytes();
+                here.shard
+                    .with(|shard| shard.counters_mut().fetched_bytes += bytes);
+                here.log.compacted_upto(item.group)
+            }
+        };
+        match aside::name_aborted(here, item, isolation, (fetched, compacted)).await? {
+            aside::Listed::Complete(complete) => return Ok(complete),
+            aside::Listed::Outdated(outdated) => fetched = outdated,
+        }
+    }
+}
+
+pub(super) async fn offsets<R: Runtime>(here: &Rc<Core<R>>, job: OffsetsJob) {
+    let _turn = here.disk_turns.take(1).await;
+    if here.is_abandoned(job.reply_to) {
+        here.deliver(job.reply_to, Reply::Offsets(Vec::new()));
+        return;
+    }
+    let mut outcomes = Vec::new();
+    for sought in job.sought {
+        let (group, found) = match sought {
+            Sought::Known(outcome) => {
+                outcomes.push(outcome);
+                continue;
+            }
+            Sought::AtTime { group, time, end } => {
+                (group, here.log.offset_at_time(group, time, end).await)
+            }
+            Sought::MaxTimestamp { group, end } => {
+                (group, here.log.max_timestamp(group, end).await)
+            }
+        };
+        outcomes.push(match found {
+            Ok(None) => Ok(OffsetFound::NONE),
+            Ok(Some((offset, timestamp))) => Ok(OffsetFound {
+                offset,
+                timestamp,
+                epoch: here
+                    .shard
+                    .with(|shard| requests::epoch_at(shard, group, offset)),
+            }),
+            Err(error) => Err(here
+                .shard
+                .with(|shard| read_failed(shard, group, None, &error))),
+        });
+    }
+    here.deliver(job.reply_to, Reply::Offsets(outcomes));
+}
+
+/// What a failed read is to its reader: meanwhile the partition may have gone.
+fn read_failed<R: Runtime>(
+    shard: &Shard<R>,
+    id: GroupId,
+    from: Option<Offset>,
+    error: &corelog_log::Error,
+) -> Error {
+    match shard.reader(id) {
+        Ok(reader) => reader.failed(from, error),
+        Err(gone) => gone,
+    }
+}

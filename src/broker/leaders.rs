@@ -1,0 +1,71 @@
+//! The leader of each group in the cluster, as far as one core has heard.
+//!
+//! A replica on this core learns its leader from consensus. All others are announced by their leaders' nodes. News may
+//! arrive late or out of order, so an older epoch never replaces a newer one.
+
+use corelog_base::{GroupId, IdMap, NodeId};
+
+use crate::api::Leadership;
+use crate::remote::LeaderNews;
+
+#[derive(Default)]
+pub(crate) struct Leaders(IdMap<GroupId, Leadership>);
+
+impl Leaders {
+    pub(crate) fn of(&self, group: GroupId) -> Leadership {
+        self.0.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
+    }
+
+    /// For a group with a replica on this core.
+    pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
+        self.0.insert(group, leadership);
+    }
+
+    pub(crate) fn remove(&mut self, group: GroupId) {
+        self.0.remove(&group);
+    }
+
+    /// Another node says which partitions it leads. Gives what the other cores may not know.
+    pub(crate) fn hear_node(&mut self, news: &[LeaderNews]) -> Vec<(GroupId, Leadership)> {
+        let mut heard = Vec::new();
+        for LeaderNews { group, leadership } in news {
+            if leadership.leader.is_some() && leadership.epoch >= self.of(*group).epoch {
+                self.set(*group, *leadership);
+                heard.push((*group, *leadership));
+            }
+        }
+        heard
+    }
+
+    /// Another core of this node may have heard less than this one. Within an epoch, "no leader" replaces no leader's
+    /// name: it may come from a follower that is cut off.
+    pub(crate) fn hear_core(&mut self, news: Vec<(GroupId, Leadership)>) {
+        for (group, leadership) in news {
+            let known = self.of(group);
+            let is_named = leadership.epoch == known.epoch && leadership.leader.is_some();
+            if leadership.epoch > known.epoch || is_named {
+                self.set(group, leadership);
+            }
+        }
+    }
+
+    /// Only the leader itself can say that a group has none, because other nodes may be cut off.
+    pub(crate) fn hear_resigned(&mut self, from: NodeId, groups: &[GroupId]) {
+        for group in groups {
+            let known = self.0.get_mut(group);
+            if let Some(known) = known.filter(|known| known.leader == Some(from)) {
+                known.leader = None;
+            }
+        }
+    }
+
+    /// A node cannot be reached, and may come back as a follower. Its groups have no leader until one is announced,
+    /// except those that are `local`: consensus on this core knows their leaders.
+    pub(crate) fn lose_node(&mut self, node: NodeId, is_local: impl Fn(GroupId) -> bool) {
+        for (group, known) in &mut self.0 {
+            if known.leader == Some(node) && !is_local(*group) {
+                known.leader = None;
+            }
+        }
+    }
+}

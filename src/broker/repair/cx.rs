@@ -1,0 +1,56 @@
+//! What a step of repair works with and leaves, and what its tasks need of their core.
+
+use std::time::Duration;
+
+use corelog_base::{GroupId, HardState, NodeId};
+use corelog_consensus::Forgot;
+use corelog_log::{Log, RestoredGroup};
+use corelog_rt::Runtime;
+
+use super::state::Repairs;
+use crate::effects::Effects;
+use crate::job::InstallSnapshotJob;
+use crate::remote::{Answer, SegmentPart};
+use crate::replication;
+use crate::view::View;
+
+pub(crate) struct Cx<'a, R: Runtime> {
+    pub(crate) view: View<'a>,
+    pub(crate) log: &'a Log<R>,
+    pub(crate) state: &'a mut Repairs,
+    pub(crate) news: &'a mut Vec<News>,
+    pub(crate) fx: &'a mut Effects,
+}
+
+/// What the shard must do to a replica after the step, in this order.
+pub(crate) enum News {
+    /// The log starts inside a batch. The leader commits the start again, so that the rebuilt follower learns it.
+    StartInsideBatch(GroupId),
+    /// A snapshot is about to replace the replica's log: the replica takes nothing until then.
+    Suspended(GroupId, Forgot),
+    /// The snapshot with this number is outdated. The replica goes on with its old log, and waits for another one.
+    Postponed(GroupId, u64),
+    /// The same, but the old log is given up already.
+    Abandoned(Box<RestoredGroup>),
+    /// The snapshot is installed: the replica starts with this log.
+    Installed(Box<RestoredGroup>, Forgot),
+}
+
+/// The core that runs a task. None of these calls may be made inside a step.
+pub(crate) trait Driver: replication::Driver {
+    /// Runs one step, and then its news and its effects.
+    fn repair<O>(&self, step: impl FnOnce(&mut Cx<'_, Self::Rt>) -> O) -> O;
+
+    /// Takes a group out of consensus, so that a snapshot can replace its log. Gives the hard state and the lost state
+    /// that the new log must record. None if the snapshot is of no use any more.
+    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, Forgot)>;
+
+    /// Asks another node's replica for a part of its files. None if no answer comes within `limit`.
+    async fn fetch_part(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        part: SegmentPart,
+        limit: Duration,
+    ) -> Option<Answer>;
+}

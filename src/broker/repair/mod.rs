@@ -1,0 +1,26 @@
+//! Brings back replicas whose logs are corrupt, lost or too old, and partitions that have lost their quorum.
+//!
+//! | file | job |
+//! |---|---|
+//! | `blocks` | fetches corrupt blocks from other replicas |
+//! | `snapshot` | rebuilds a replica from its leader |
+//! | `segments` | fetches and serves the compacted segments that belong to a snapshot |
+//! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
+//! | `force`, `leaderless` | force-reconfigure a partition to one replica, and choose that replica |
+//! | `recovery` | does the same for a whole stopped node, when the controller quorum is lost |
+//!
+//! A step reads the shard through a `View`, changes only [`Repairs`] and the log, and leaves effects and [`News`]. A task
+//! that waits reaches its core through a [`Driver`]. Nothing here starts or stops a replica: the shard does that.
+
+pub(crate) mod blocks;
+mod cx;
+pub(crate) mod force;
+pub(crate) mod leaderless;
+pub(crate) mod recovery;
+pub(crate) mod scrub;
+pub(crate) mod segments;
+pub(crate) mod snapshot;
+mod state;
+
+pub(crate) use cx::{Cx, Driver, News};
+pub(crate) use state::Repairs;

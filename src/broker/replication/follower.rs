@@ -1,0 +1,34 @@
+//! A follower admits its leader's append.
+//!
+//! The append then takes the same way as a leader's own: consensus checks it, `shard/outputs.rs` hands its entries to
+//! the log, and consensus acknowledges them once the log reports them as persisted.
+
+use corelog_base::GroupId;
+use corelog_consensus::{In, PeerMessage};
+use corelog_log::Log;
+use corelog_rt::Runtime;
+
+use crate::replica::condition::Conditions;
+
+/// The input for consensus that a peer's message makes, if any.
+///
+/// Entries that find no memory are dropped, and the leader sends them again. The rest of their message is still
+/// answered. Only from that answer does the leader learn where this log ends and say what is committed, and only
+/// committed entries leave the memory.
+pub(crate) fn admit<R: Runtime>(
+    mut message: PeerMessage,
+    conditions: &Conditions,
+    log: &Log<R>,
+) -> Option<In> {
+    let group = message.group();
+    if let Some(after) = message.appends_after() {
+        // A failed log takes nothing, so entries would pile up in consensus.
+        if conditions.of(group).has_failed() {
+            return None;
+        }
+        if group != GroupId::METADATA && !log.may_follow(group, after) {
+            message.drop_entries();
+        }
+    }
+    Some(In::Peer(message))
+}

@@ -1,0 +1,40 @@
+//! A core's shard: the replicas that the core owns, and the steps that join them to consensus, the log and the metadata.
+//!
+//! It lives on its core inside `Shared`, and tasks reach it one step at a time. A step is not async: it takes an event,
+//! changes state, and leaves what must be done outside in `Effects`. The log is the exception, because appending only
+//! fills the pending journal frame and never waits.
+//!
+//! | the event comes from | file |
+//! |---|---|
+//! | a client, through the handle | `requests` |
+//! | consensus | `outputs` |
+//! | the log | `log_events`, `checkpoints` |
+//! | the metadata | `lifecycle`, `removal` |
+//! | a repair | `repairs`, `rescue` |
+//! | the clock | `timers` |
+//!
+//! The shard's fields are private to this folder. Other folders read them through a `View`.
+
+mod checkpoints;
+mod fetch_waits;
+
+pub(crate) mod lifecycle;
+mod log_events;
+mod outputs;
+mod raft;
+mod removal;
+mod repairs;
+pub(crate) mod requests;
+pub(crate) mod rescue;
+// The shard itself: the other files are its steps.
+#[allow(clippy::module_inception)]
+mod shard;
+pub(crate) mod timers;
+mod waiting;
+
+pub(crate) use checkpoints::CheckpointSource;
+pub use checkpoints::aside_files;
+pub(crate) use log_events::log_events;
+pub(crate) use outputs::flush;
+pub(crate) use repairs::{detach, repair};
+pub(crate) use shard::Shard;

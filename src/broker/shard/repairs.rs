@@ -1,0 +1,87 @@
+//! Runs the steps of `repair`, and stops and starts replicas as their news ask.
+
+use corelog_base::{GroupId, HardState};
+use corelog_consensus::Forgot;
+use corelog_log::RestoredGroup;
+use corelog_rt::Runtime;
+
+use super::lifecycle::{metadata_spec, start_replica};
+use super::shard::{Shard, view};
+use crate::api::PartitionKey;
+use crate::effects::Effects;
+use crate::job::InstallSnapshotJob;
+use crate::metadata::Placed;
+use crate::repair::{Cx, News};
+use crate::replica::condition::Event;
+use crate::replica::{say_start, suspend};
+
+/// A step of repair, and what follows from it on this core.
+pub(crate) fn repair<R: Runtime, O>(
+    shard: &mut Shard<R>,
+    fx: &mut Effects,
+    step: impl FnOnce(&mut Cx<'_, R>) -> O,
+) -> O {
+    let mut news = Vec::new();
+    let out = step(&mut Cx {
+        view: view!(shard),
+        log: &shard.site.log,
+        state: &mut shard.repairs,
+        news: &mut news,
+        fx,
+    });
+    for item in news {
+        take_news(shard, item, fx);
+    }
+    out
+}
+
+/// See [`crate::repair::Driver::detach`].
+pub(crate) fn detach<R: Runtime>(
+    shard: &mut Shard<R>,
+    job: &InstallSnapshotJob,
+) -> Option<(HardState, Forgot)> {
+    let settled = job.settled();
+    let offered = (job.hard_state.term, settled.index);
+    shard.raft.consensus.end(job.group, offered, settled.term)
+}
+
+fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
+    match news {
+        News::StartInsideBatch(group) => {
+            shard.with(group, fx, |replica, cx| say_start(replica, cx));
+        }
+        News::Suspended(group, forgot) => {
+            shard.conditions.note(group, Event::Started(forgot));
+            let why = "its log begins anew".to_owned();
+            shard.with(group, fx, |replica, cx| suspend(replica, why, cx));
+        }
+        News::Postponed(group, number) => shard.raft.consensus.begin_later(group, number),
+        News::Abandoned(found) => {
+            if let Some(placed) = place(shard, &found) {
+                let known = (Some(&*found), Forgot::Everything);
+                shard.start_engine(placed.spec(), placed.wish.clone(), known, fx);
+            }
+        }
+        News::Installed(found, forgot) if found.group == GroupId::METADATA => {
+            let controller = shard.controller.as_ref();
+            if controller.is_some_and(|controller| controller.applied() >= found.start.index) {
+                let why = "this node had metadata that the others do not have: its next start reads it anew";
+                fx.fatal = Some(why.to_owned());
+            }
+            let (spec, wish) = metadata_spec(shard);
+            shard.start_engine(spec, wish, (Some(&found), forgot), fx);
+        }
+        News::Installed(found, forgot) => {
+            if let Some(placed) = place(shard, &found) {
+                start_replica(shard, &placed, (Some(&found), forgot), fx);
+            }
+        }
+    }
+}
+
+fn place<R: Runtime>(shard: &Shard<R>, found: &RestoredGroup) -> Option<Placed> {
+    shard.placed_at(PartitionKey {
+        topic: found.topic,
+        partition: found.partition,
+    })
+}

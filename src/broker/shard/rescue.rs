@@ -1,0 +1,156 @@
+//! The steps by which the corrupt only replica of a coordinator's partition gets a new log.
+//!
+//! `coordinators/rescue.rs` explains the procedure, and `core/jobs/rescue.rs` does its reads and writes.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use corelog_base::{GroupId, Offset, Term};
+use corelog_consensus::{Forgot, In, Wish};
+use corelog_coordinator::Kind;
+use corelog_log::RestoredGroup;
+use corelog_rt::Runtime;
+
+use super::shard::Shard;
+use crate::api::PartitionKey;
+use crate::effects::Effects;
+use crate::job::{Job, Known, RescueJob};
+use crate::metadata::{Placed, empty_log, open_replica};
+use crate::replica::Assignment;
+
+/// The only replica of an internal partition is corrupt, so its log ends. Only a coordinator that has loaded still
+/// knows what the corrupt records said.
+pub(super) fn replace<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    lost: &Range<Offset>,
+    fx: &mut Effects,
+) {
+    let known = known(shard, id, fx);
+    let why = format!("offsets {} to {} are damaged on disk", lost.start, lost.end);
+    shard.fail(id, &why, fx);
+    begin(shard, id, None, known, fx);
+}
+
+pub(crate) fn known<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    fx: &mut Effects,
+) -> Option<Known> {
+    if !shard.coordinators.serves(id) {
+        return None;
+    }
+    let upto = shard.replicas.get(&id)?.partition().high_watermark();
+    let batches = shard.with_coordinator(id, fx, |hosted, cx| hosted.retell(cx))?;
+    Some(Known { batches, upto })
+}
+
+/// The only copy of a partition is damaged. Nothing happens if it is no coordinator's.
+pub(crate) fn begin<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    found: Option<&RestoredGroup>,
+    known: Option<Known>,
+    fx: &mut Effects,
+) {
+    let Some(replica) = shard.replicas.get(&id) else {
+        return;
+    };
+    let topic = shard.image.topic(replica.assigned.key.topic);
+    let coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
+    // Others may be members that have no vote yet: they take a new log, too.
+    let voters = shard.raft.consensus.roster(id).filter(|r| !r.is_between());
+    let is_only =
+        voters.is_some_and(|r| matches!(r.voters[..], [only] if only.node == shard.site.node));
+    let is_alone = replica.assigned.is_lone() || is_only;
+    if !coordinated || !is_alone || !shard.coordinators.rescues.begin(id) {
+        return;
+    }
+    let damage = found.iter().flat_map(|found| &found.damage);
+    let damage = damage.map(|lost| lost.base_offset..lost.next_offset);
+    fx.jobs.push(Job::Rescue(RescueJob {
+        group: id,
+        damage: damage.collect(),
+        known,
+    }));
+}
+
+/// Where a partition's sound records are kept meanwhile, and the term of its last leader.
+pub(crate) fn place_of<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<(PathBuf, Term)> {
+    let key = shard.replicas.get(&id)?.assigned.key;
+    let name = format!("{}-{}", key.topic, key.partition);
+    let term = u64::try_from(shard.leadership(id).epoch.0).unwrap_or(0);
+    Some((shard.site.dir.join("rescued").join(name), Term(term)))
+}
+
+/// The partition leads no more; its clients are told to come again.
+pub(crate) fn abandon<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    fx: &mut Effects,
+) -> Option<PartitionKey> {
+    let key = shard.with(id, fx, |replica, cx| {
+        replica.step_down(cx);
+        replica.assigned.key
+    })?;
+    fx.inputs.push(In::Remove { group: id });
+    Some(key)
+}
+
+pub(crate) fn restart_empty<R: Runtime>(
+    shard: &mut Shard<R>,
+    id: GroupId,
+    term: Term,
+    fx: &mut Effects,
+) {
+    shard.coordinators.rescues.expect_file(id);
+    let Some(key) = shard.replicas.get(&id).map(|replica| replica.assigned.key) else {
+        return;
+    };
+    let Some(placed) = shard.placed_at(key) else {
+        return;
+    };
+    let none = Forgot::Nothing;
+    let replica = open_replica(
+        &placed,
+        None,
+        none,
+        &shard.image,
+        &shard.deleted,
+        &shard.site,
+    );
+    let health = replica.check_health();
+    shard.replicas.insert(id, Box::new(replica));
+    if let Err(why) = health {
+        tracing::error!(
+            partition = shard.view().label(id),
+            "begin a log anew: {why}"
+        );
+        return;
+    }
+    let found = empty_log(id, key, term);
+    let known = (Some(&found), Forgot::Nothing);
+    let wish = wish_for(shard, &placed, placed.me.id);
+    shard.start_engine(placed.spec(), wish, known, fx);
+}
+
+/// The log has all that it shall have, and others may get it.
+pub(crate) fn restored<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut Effects) {
+    shard.coordinators.rescues.restored(id);
+    let Some(Assignment { key, me, .. }) = shard.replicas.get(&id).map(|r| &r.assigned) else {
+        return;
+    };
+    let wish = shard
+        .placed_at(*key)
+        .and_then(|placed| wish_for(shard, &placed, *me));
+    fx.inputs
+        .extend(wish.map(|wish| In::Wish { group: id, wish }));
+}
+
+/// What a partition's members shall be, for the replica `me`. None while a file may have records that the only log
+/// lacks: another node with a vote could lead without them.
+pub(super) fn wish_for<R: Runtime>(shard: &Shard<R>, placed: &Placed, me: u64) -> Option<Wish> {
+    let may_lack = shard.coordinators.rescues.may_have_file(placed.group);
+    let must_wait = may_lack && placed.is_first_alone();
+    placed.wish_for(me).filter(|_| !must_wait)
+}

@@ -1,0 +1,169 @@
+//! What a shard does by the clock.
+
+use std::time::Duration;
+
+use corelog_base::{GroupId, ProducerId};
+use corelog_cluster::Silence;
+use corelog_consensus::In;
+use corelog_rt::Runtime;
+
+use super::lifecycle::end_overdue_starts;
+use super::log_events::release_blocked;
+use super::outputs::{flush, shorten_metadata};
+use super::shard::Shard;
+use crate::effects::Effects;
+use crate::replica::{self, COMMIT_WAIT_MAX, Deletion, Permit, delete};
+use crate::visits::ItemId;
+
+/// A node that is silent for this long is replaced where others can do its work.
+const LOST_AFTER: Duration = Duration::from_secs(600);
+
+/// Coordinators with more to do than this, at a tick, go on at the next one: the core has producers to serve.
+const COORDINATORS_MAX: Duration = Duration::from_millis(5);
+
+pub(crate) fn tick<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+    end_overdue_starts(shard, fx);
+    fx.inputs.push(In::Tick);
+    let (now, is_stalled) = (shard.site.rt.now(), shard.site.log.is_stalled());
+    // A node that is alone has nobody who could do better.
+    let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
+    if shard.raft.consensus.is_stuck() != is_stuck {
+        fx.inputs.push(In::Stuck(is_stuck));
+    }
+    if let Some(controller) = &mut shard.controller {
+        controller.end_follows(now, fx);
+        controller.go_on(fx);
+    }
+    for id in shard.coordinators.busy(now, is_stalled) {
+        let room = shard.check_room(id, fx);
+        shard.with_coordinator(id, fx, |hosted, cx| hosted.tick(room, cx));
+        shard.coordinators.served(id);
+        if shard.site.rt.now().since(now) >= COORDINATORS_MAX {
+            break;
+        }
+    }
+    flush(shard, fx);
+}
+
+/// Retention, expiry and the like, for a part of the replicas at a time. Gives the deletions that wait for a permit.
+pub(crate) fn upkeep<R: Runtime>(
+    shard: &mut Shard<R>,
+    fx: &mut Effects,
+) -> Vec<(GroupId, Deletion)> {
+    end_waits(shard, fx);
+    release_blocked(shard, fx);
+    shard.raft.consensus.set_short(shard.site.log.is_short());
+    if shard.site.log.is_stalled() {
+        for id in shard.replicas.keys().copied().collect::<Vec<_>>() {
+            shard.with(id, fx, |replica, cx| replica.answer_stalled(cx));
+        }
+    }
+    let next_producer = ProducerId(shard.image.next_producer());
+    let next_producer = shard.boot.is_complete().then_some(next_producer);
+    let permit = permit_alone(shard);
+    let settings = shard.image.broker_settings();
+    let mut waiting = Vec::new();
+    let round = shard.rounds.next(&shard.site, settings, next_producer);
+    for id in shard.rounds.due(shard.replicas.keys().copied()) {
+        shard.with(id, fx, |replica, cx| {
+            match (replica.look_after(&round, cx), permit) {
+                (Some(noted), Some(permit)) => delete(replica, noted, permit, cx),
+                (Some(noted), None) => waiting.push((id, noted)),
+                (None, _) => {}
+            }
+        });
+    }
+    if let Some(controller) = &mut shard.controller {
+        let (now, node) = (shard.site.rt.now(), shard.site.node);
+        let voters = shard
+            .raft
+            .consensus
+            .standings(GroupId::METADATA, now, Duration::ZERO);
+        let mut others = voters.iter().filter(|voter| voter.member.node != node);
+        controller.share_corruption(others.any(|voter| voter.is_damaged && !voter.is_away), fx);
+        controller.shorten_log(fx);
+        shorten_metadata(shard, fx);
+    }
+    waiting
+}
+
+/// Answers producers whose requests have timed out, so that their batches take no memory any more.
+/// A core may have many thousands of replicas, so they are looked at only if there is such a producer.
+fn end_waits<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+    let now = shard.site.rt.now();
+    let timed_out = shard.waiting.produces.timed_out(now);
+    let oldest = shard.waiting.produces.oldest();
+    if timed_out.is_empty() && oldest.is_none_or(|at| now.since(at) < COMMIT_WAIT_MAX) {
+        return;
+    }
+    let waiting = shard.replicas.iter().filter(|(_, r)| replica::has_waits(r));
+    let is_over = |item: ItemId| timed_out.contains(&item.visit());
+    for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
+        shard.with(id, fx, |one, cx| replica::end_waits(one, &is_over, cx));
+    }
+}
+
+/// A node that is alone asks nobody. None if it has peers.
+fn permit_alone<R: Runtime>(shard: &mut Shard<R>) -> Option<Permit> {
+    let is_own_quorum = !shard.view().has_peers() && is_current(shard);
+    is_own_quorum.then(|| shard.rounds.permit_alone(&shard.site))
+}
+
+/// The start has replayed all metadata, and recorded what was edited in this node's file.
+fn is_current<R: Runtime>(shard: &Shard<R>) -> bool {
+    shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
+}
+
+/// Whether to start a quorum read for a permit now, while so many replicas wait for one.
+pub(crate) fn start_quorum_read<R: Runtime>(shard: &mut Shard<R>, waiting: usize) -> bool {
+    let may_ask = shard.view().has_peers() && is_current(shard);
+    may_ask && shard.rounds.start_read(shard.site.rt.now(), waiting)
+}
+
+/// With a permit, these replicas delete. Without one, they ask again in their next round.
+pub(crate) fn end_quorum_read<R: Runtime>(
+    shard: &mut Shard<R>,
+    permit: Option<Permit>,
+    due: Vec<(GroupId, Deletion)>,
+    fx: &mut Effects,
+) {
+    shard.rounds.end_read(permit);
+    let Some(permit) = permit else {
+        return;
+    };
+    for (id, noted) in due {
+        shard.with(id, fx, |replica, cx| delete(replica, noted, permit, cx));
+    }
+}
+
+/// Tells the controller which nodes are silent, so that it can plan what the cluster does by itself.
+pub(crate) fn look_after_cluster<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+    let view = shard.view();
+    let (now, mut silence) = (view.now(), Silence::default());
+    for (node, at) in view.status.lost() {
+        silence.now.insert(node);
+        if now.since(at) >= LOST_AFTER {
+            silence.long.insert(node);
+        }
+    }
+    if let Some(roster) = view.consensus.roster(GroupId::METADATA) {
+        // Until all have heard of the last change, a node that has lost its vote by it may be needed.
+        let needed = match roster.is_final {
+            true => roster.voters.clone(),
+            false => roster.members(),
+        };
+        silence.votes = needed.iter().map(|member| member.node).collect();
+    }
+    let is_led = |group| {
+        let leader = view.leadership(group).leader;
+        leader.is_some_and(|leader| !silence.now.contains(&leader))
+    };
+    if view.leads_metadata() {
+        let partitions = view.image.topics().flat_map(|topic| topic.partitions());
+        let groups = partitions.map(|partition| partition.group);
+        silence.leaderless = groups.filter(|group| !is_led(*group)).collect();
+    }
+    if let Some(controller) = &mut shard.controller {
+        controller.look_after(now, silence, fx);
+    }
+}
