@@ -1,4 +1,4 @@
-//! Changes of the metadata, as a door asks for them. They go to the core that owns the metadata
+//! Changes of the metadata, as a listener asks for them. They go to the core that owns the metadata
 //! group; the answer comes once the change is committed and every core of this node serves it.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub enum AdminRequest {
         /// Refuse another number of replicas.
         keeps_count: bool,
     },
-    /// Each partition of these topics gets so many copies.
+    /// Each partition of these topics gets so many replicas.
     SetCopies(Vec<(String, u16)>),
     /// A node is drained, taken back, or leaves.
     SetNodeState {
@@ -60,7 +60,7 @@ pub enum AdminRequest {
         /// Of the move that this ends.
         epoch: u32,
     },
-    /// A partition goes on with one copy, and all others are given up.
+    /// A partition goes on with one replica, and all others are given up.
     Survive(Survivor),
     /// A node without a cluster wants to join this one. Asked again it gets the same answer. A refusal is
     /// [`AdminReply::Done`].

@@ -1,4 +1,4 @@
-//! What a door asks of the broker, and what it gets. All of it is owned: it travels to the core
+//! What a listener asks of the broker, and what it gets. All of it is owned: it travels to the core
 //! that owns the partition.
 
 use std::ops::Range;
@@ -67,7 +67,7 @@ pub enum Isolation {
     Committed,
 }
 
-/// Whose copy of the records a reader takes.
+/// Whose replica of the records a reader takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     Leader,
@@ -224,7 +224,7 @@ pub struct CopyLeft {
     pub offsets: Range<Offset>,
     /// It has all that it has acknowledged.
     pub(crate) is_whole: bool,
-    /// Who decides in this partition, as far as this copy knows.
+    /// Who decides in this partition, as far as this replica knows.
     pub(crate) roster: Roster,
 }
 

@@ -14,7 +14,7 @@ use crate::message::{MetadataUpdate, Reply, ReplyTo};
 pub(crate) struct Effects {
     pub(crate) replies: Vec<(ReplyTo, Reply)>,
     pub(crate) peers: Vec<(NodeId, PeerMessage)>,
-    /// The metadata says anew where these nodes are.
+    /// These nodes have new addresses.
     pub(crate) nodes: Vec<Node>,
     /// These have left the cluster.
     pub(crate) removed: Vec<NodeId>,

@@ -1,4 +1,4 @@
-//! Why the broker did not do what was asked. The doors translate; nothing here is Kafka's number.
+//! Why the broker did not do what was asked. The listeners translate; nothing here is Kafka's number.
 
 use std::fmt;
 
@@ -45,9 +45,9 @@ pub enum Error {
     CoordinatorFenced,
     /// The batch is not valid.
     InvalidBatch(String),
-    /// The partition's log failed or is damaged; the text names what and where.
+    /// The partition's log failed or is corrupt; the text names what and where.
     Storage(String),
-    /// The partition's only copy is damaged: it will never take an append again.
+    /// The partition's only replica is corrupt: it will never take an append again.
     ReadOnly(String),
     /// The batch is larger than one journal entry can be.
     TooLarge,

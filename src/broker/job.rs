@@ -30,7 +30,7 @@ pub(crate) enum Job {
     InstallSnapshot(InstallSnapshotJob),
     ServeSegment(ServeSegmentJob),
     Ids(IdsJob),
-    /// Damaged records of a partition that other nodes have too.
+    /// Corrupt records of a partition that other nodes have too.
     RepairBlocks(GroupId),
     /// All segments of a replica are read and verified.
     Scrub(GroupId),
@@ -215,7 +215,7 @@ pub(crate) enum Flushed {
     /// a crash took one, the transaction would stay open for ever, and hold up every reader of committed
     /// records.
     Markers(Outcomes<Produced>),
-    /// New log starts. Who was told that records are gone must not find them again.
+    /// New log starts. A client that was told that records are gone must not find them again.
     Starts(Outcomes<Offset>),
 }
 
@@ -241,7 +241,7 @@ pub(crate) struct MarkJob {
     pub(crate) mark: Mark,
 }
 
-/// A damaged partition of a coordinator, whose sound records go into a new log.
+/// A corrupt partition of a coordinator, whose sound records go into a new log.
 pub(crate) struct RescueJob {
     pub(crate) group: GroupId,
     /// What the scan found to be lost; reads may find more.
@@ -250,7 +250,7 @@ pub(crate) struct RescueJob {
     pub(crate) known: Option<Known>,
 }
 
-/// What a coordinator knew when damage was found in its partition.
+/// What a coordinator knew when corruption was found in its partition.
 pub(crate) struct Known {
     pub(crate) batches: Vec<BytesMut>,
     /// It had heard of all that is committed below.

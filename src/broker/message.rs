@@ -64,7 +64,7 @@ pub(crate) enum Message {
     MetadataApplied { version: u64 },
     /// Who leads now. Dropped: clients are sent to the old leader until the next change.
     Leaders(Vec<(GroupId, Leadership)>),
-    /// Which copies are behind, as this leader says. Dropped: this core reports an old state until the next
+    /// Which replicas are out of sync, as this leader says. Dropped: this core reports an old state until the next
     /// change.
     Isr(NodeId, IsrNews),
     /// A node leads these groups no more. Dropped: as above.

@@ -1,6 +1,6 @@
-//! What one core knows of other nodes, and of copies that are behind, wherever they are.
+//! What one core knows of other nodes, and of replicas that are out of sync, wherever they are.
 //!
-//! A partition's leader knows which copies keep up; it tells all nodes when that changes. Copies that
+//! A partition's leader knows which replicas keep up; it tells all nodes when that changes. Replicas that
 //! keep up take no room here.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::findings::METADATA_NAME;
 /// So many partitions are named in a report. The rest is counted.
 const NAMED_MAX: usize = 1_000;
 
-/// A copy of a partition that lacks committed records.
+/// A replica of a partition that lacks committed records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Behind {
     pub node: NodeId,
@@ -23,7 +23,7 @@ pub struct Behind {
     pub has_forgotten: bool,
 }
 
-/// The copies that are behind, of partitions where that has changed.
+/// The replicas that are out of sync, of partitions where that has changed.
 pub(crate) type IsrNews = Vec<(GroupId, Vec<Behind>)>;
 
 /// Whether another node can be reached from this one.
@@ -48,7 +48,7 @@ pub struct ClusterHealth {
     pub partitions: u32,
     /// Partitions that nobody leads.
     pub leaderless: u32,
-    /// Partitions with a copy that is behind or cannot be reached, or with fewer than are to acknowledge records.
+    /// Partitions with a replica that is out of sync or cannot be reached, or with fewer than are to acknowledge records.
     pub under_replicated: u32,
     /// The first of the partitions that lack something.
     pub lacking: Vec<Lacking>,
@@ -62,11 +62,11 @@ pub struct NodeHealth {
     pub since: Option<TimestampMs>,
     /// How many partitions it leads.
     pub leads: u32,
-    /// How many copies it has.
+    /// How many replicas it has.
     pub holds: u32,
 }
 
-/// A partition that lacks a leader or a copy.
+/// A partition that lacks a leader or a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lacking {
     pub topic: String,
@@ -77,7 +77,7 @@ pub struct Lacking {
 }
 
 impl ClusterStatus {
-    /// A leader says which copies are behind. True if that is news.
+    /// A leader says which replicas are out of sync. True if that is news.
     pub(crate) fn hear(&mut self, group: GroupId, behind: &[Behind]) -> bool {
         let same = |one: &Behind, other: &Behind| {
             (one.node, one.has_forgotten) == (other.node, other.has_forgotten)
@@ -86,7 +86,7 @@ impl ClusterStatus {
         if known.len() == behind.len() && known.iter().zip(behind).all(|(k, b)| same(k, b)) {
             return false;
         }
-        // A copy that was behind already has been so since then.
+        // A replica that was behind already has been so since then.
         let behind = behind.iter().map(|behind| {
             let since = known.iter().find(|known| known.node == behind.node);
             Behind {
@@ -116,7 +116,7 @@ impl ClusterStatus {
         self.behind.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    /// The copies that are behind, by the partitions that have some.
+    /// The replicas that are out of sync, by the partitions that have some.
     pub(crate) fn all_behind(&self) -> impl Iterator<Item = (GroupId, &[Behind])> {
         let all = self.behind.iter();
         all.map(|(group, behind)| (*group, behind.as_slice()))
@@ -135,7 +135,7 @@ impl ClusterStatus {
         known.filter(|known| !known.is_reachable).map(|k| k.since)
     }
 
-    /// Who leads a partition with these copies. Nobody does if the leader or the majority of the copies cannot be
+    /// Who leads a partition with these replicas. Nobody does if the leader or the majority of the replicas cannot be
     /// reached, even if the leader has not noticed that yet.
     pub(crate) fn led_by(&self, leadership: Leadership, copies: &[NodeId]) -> Option<NodeId> {
         let is_there = |node: &&NodeId| self.lost_since(**node).is_none();
@@ -150,12 +150,12 @@ impl ClusterStatus {
         lost.map(|(node, known)| (*node, known.at))
     }
 
-    /// Every copy keeps up, and every node can be reached.
+    /// Every replica keeps up, and every node can be reached.
     pub(crate) fn misses_nothing(&self) -> bool {
         self.behind.is_empty() && self.nodes.values().all(|node| node.is_reachable)
     }
 
-    /// The copies of a partition that lack records or cannot be reached, each once.
+    /// The replicas of a partition that lack records or cannot be reached, each once.
     pub(crate) fn missing(&self, group: GroupId, copies: &[NodeId]) -> Vec<Behind> {
         let mut missing = self.behind(group).to_vec();
         for node in copies {
@@ -173,7 +173,7 @@ impl ClusterStatus {
         missing
     }
 
-    /// Fewer copies acknowledge records than a majority of those that the partition should have, or than
+    /// Fewer replicas acknowledge records than a majority of those that the partition should have, or than
     /// `min.insync.replicas`. Its leader says which ones have no vote yet.
     fn has_few_votes(&self, topic: &Topic, partition: &Partition) -> bool {
         let all = partition.wished();
@@ -224,7 +224,7 @@ impl ClusterStatus {
                 }
             }
         }
-        // What it decides on waits for its copies, too.
+        // What it decides on waits for its replicas, too.
         let copies: Vec<NodeId> = image.voters().iter().map(|voter| voter.node).collect();
         let mut behind = self.behind(GroupId::METADATA).to_vec();
         behind.retain(|behind| copies.contains(&behind.node));

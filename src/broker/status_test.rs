@@ -8,7 +8,7 @@ use super::*;
 
 const THEN: TimestampMs = TimestampMs(1_000);
 
-/// Three nodes, and one topic of three partitions with a copy on each.
+/// Three nodes, and one topic of three partitions with a replica on each.
 fn cluster() -> Image {
     let mut image = Image::default();
     let take = |records: Vec<Record>, image: &mut Image| {
@@ -104,7 +104,7 @@ fn a_copy_is_behind_until_its_leader_says_otherwise() {
     assert_eq!((health.under_replicated, health.leaderless), (1, 0));
     assert_eq!(health.lacking[0].partition, PartitionIndex(0));
     assert!(status.hear(group, &[]) && status.behind.is_empty());
-    // A node that has no copy any more lacks nothing.
+    // A node that has no replica any more lacks nothing.
     status.hear(group, &[behind(9)]);
     assert_eq!(status.report(&image, |_| led_by(1)).under_replicated, 0);
 }
@@ -125,7 +125,7 @@ fn nobody_leads_without_a_majority() {
     assert_eq!((health.leaderless, health.nodes[0].leads), (3, 0));
 }
 
-/// A partition goes on with one copy, and two others are made.
+/// A partition goes on with one replica, and two others are made.
 #[test]
 fn a_partition_lacks_something_until_as_many_copies_acknowledge_as_are_asked_for() {
     let (mut status, mut image) = (ClusterStatus::default(), cluster());

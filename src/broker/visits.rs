@@ -24,7 +24,7 @@ struct Visit<T> {
     wait: Option<Range<Monotonic>>,
 }
 
-/// Bounded by the requests that the doors have in flight.
+/// Bounded by the requests that the listeners have in flight.
 pub(crate) struct Visits<T>(Numbered<Visit<T>>);
 
 impl<T> Default for Visits<T> {

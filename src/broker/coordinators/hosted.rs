@@ -262,7 +262,7 @@ impl Hosted {
         }
     }
 
-    /// Nothing can be stored: who waits is told to come again, and hears so now, not when the time
+    /// Nothing can be stored: waiting clients are told to come again, and hear so now, not when the time
     /// for an answer is over.
     fn starve(&mut self, why: &Error, cx: &mut Cx<'_>) {
         self.tell_starved(why);

@@ -21,7 +21,7 @@ pub(crate) struct Coordinators {
     pub(crate) rescues: Rescues,
 }
 
-/// Damaged partitions of coordinators whose sound records go into new logs, by way of a file.
+/// Corrupt partitions of coordinators whose sound records go into new logs, by way of a file.
 #[derive(Default)]
 pub(crate) struct Rescues {
     /// Their old logs are still read, or are being removed.
@@ -71,7 +71,7 @@ impl Coordinators {
         self.instances
     }
 
-    /// Leadership or an append is lost: who waits is sent to ask for the coordinator again. Fine
+    /// Leadership or an append is lost: waiting clients are sent to ask for the coordinator again. Fine
     /// where there is none.
     pub(crate) fn unhost(&mut self, id: GroupId, fx: &mut Effects) {
         if let Some(hosted) = self.hosted.remove(&id) {

@@ -1,7 +1,7 @@
 //! The coordinators of this core: one in each partition of an internal topic that it leads.
 //!
 //! Nothing here waits or reads a disk: `core` loads coordinators, writes their markers, and puts what
-//! is sound of a damaged partition into a new log.
+//! is sound of a corrupt partition into a new log.
 
 mod cx;
 mod hosted;

@@ -1,8 +1,8 @@
-//! A partition of an internal topic whose only copy is damaged: what is sound goes into a new log.
+//! A partition of an internal topic whose only replica is corrupt: what is sound goes into a new log.
 //!
 //! Nobody writes there but the partition's coordinator, which needs the last record of each key and
 //! nothing else. These records are put into a file of their own; then the log is removed and begun
-//! anew, and the records are appended to it before the coordinator loads. The file is there from
+//! again, and the records are appended to it before the coordinator loads. The file is there from
 //! before the old log goes until the new one has all of it: a start that finds one begins the new log
 //! once more.
 

@@ -45,7 +45,7 @@ pub(super) fn tell_nodes<R: Runtime>(here: &Core<R>, leaders: &[(GroupId, Leader
     tell_led(here, news, &others);
 }
 
-/// What this node led has no leader. Nodes without a copy would send clients here until there is one.
+/// What this node led has no leader. Nodes without a replica would send clients here until there is one.
 pub(super) fn tell_resigned<R: Runtime>(here: &Core<R>, groups: &[GroupId], nodes: &[NodeId]) {
     let news = here.view(|view| {
         let groups = groups.iter().map(|group| LeaderNews {
@@ -92,7 +92,7 @@ fn tell_led<R: Runtime>(here: &Core<R>, news: Vec<LeaderNews>, nodes: &[NodeId])
     tell(here, &Frame::Isr(isr), nodes);
 }
 
-/// A node to which this was surely not sent is told everything anew.
+/// A node to which this was surely not sent is told everything again.
 fn tell<R: Runtime>(here: &Core<R>, news: &Frame, nodes: &[NodeId]) {
     for node in nodes {
         if !send_news(here, *node, news) {

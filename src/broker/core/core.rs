@@ -49,7 +49,7 @@ pub(crate) struct Core<R: Runtime> {
     pub(super) disk_turns: Credits,
     /// The same for reads on behalf of other replicas.
     pub(super) replication_turns: Credits,
-    /// Work in flight: jobs, and requests from the doors.
+    /// Work in flight: jobs, and requests from the listeners.
     pub(crate) gate: Gate,
     /// `effects::carry_out`. Effects start jobs and jobs run steps, so naming it here would make all of them one circle.
     pub(super) carry_out: fn(&Rc<Self>, Effects),

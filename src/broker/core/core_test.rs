@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use corelog_base::{
@@ -49,7 +49,7 @@ fn nobody_waits_longer_than_he_wants_for_a_core_that_does_not_answer() {
     });
 }
 
-/// Its copy may be the one that has most.
+/// Its replica may be the one that has most.
 #[test]
 fn a_node_that_starts_does_not_say_that_it_has_nothing() {
     check(3, |bench| async move {
@@ -255,7 +255,7 @@ fn a_share_groups_place_is_soon_asked_for_again() {
     });
 }
 
-/// While a copy is damaged, it matters who lacks nothing: `replica.lag.time.max.ms` is 30 s.
+/// While a replica is corrupt, it matters who lacks nothing: `replica.lag.time.max.ms` is 30 s.
 #[test]
 fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
     check(3, |bench| async move {
@@ -310,7 +310,7 @@ fn copies_that_are_being_added_hold_up_no_coordinator() {
     });
 }
 
-/// All copies that can vote are enough, however many are asked for.
+/// All replicas that can vote are enough, however many are asked for.
 #[test]
 fn copies_that_are_being_added_hold_up_no_producer() {
     check(3, |bench| async move {

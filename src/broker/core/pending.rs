@@ -25,7 +25,7 @@ pub(crate) struct Pending {
 const FIRST_MAX: u64 = 1 << 47;
 
 impl Pending {
-    /// Another broker may answer late, when this one has been started anew. So each start begins with
+    /// Another broker may answer late, when this one has restarted. So each start begins with
     /// other slots: `random` says where.
     pub(crate) fn new(random: u64) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl Pending {
         self.insert(credit, None)
     }
 
-    /// For a question to another broker, whose answer may get lost: whoever asks closes the slot.
+    /// For a question to another broker, whose answer may get lost: the asker closes the slot.
     pub(crate) fn open_to(&mut self, node: NodeId) -> (u64, Receiver<Reply>) {
         self.insert(None, Some(node))
     }

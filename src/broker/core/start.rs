@@ -64,7 +64,7 @@ pub struct Setup {
     /// This data directory took the place of one that was lost, and has not served yet: any replica that its log does
     /// not have may have voted and acknowledged before.
     pub is_replaced: bool,
-    /// The machine may have lost power since all copies here were whole: those of topics that acknowledge
+    /// The machine may have lost power since all replicas here were whole: those of topics that acknowledge
     /// before a flush may lack records that they have acknowledged.
     pub lost_power: bool,
 }
@@ -138,7 +138,7 @@ impl<R: Runtime> Opened<R> {
         })
     }
 
-    /// The data directory is a restored copy: all of its replicas start as ones that have lost their state. Their logs
+    /// The data directory is a restored backup: all of its replicas start as ones that have lost their state. Their logs
     /// remember that once [`crate::Broker::ready`] and then [`crate::Broker::flush`] have returned.
     pub fn lose_state(&self) {
         self.here.shard.with(|shard| shard.boot_mut().lose_state());

@@ -96,7 +96,7 @@ pub(crate) fn member(node: i32) -> Member {
     }
 }
 
-/// That partition's only copy shall be one of three.
+/// That partition's only replica shall be one of three.
 pub(crate) fn grows() -> Record {
     Record::Moving {
         topic: TOPIC,
@@ -156,12 +156,12 @@ impl Bench {
         keys.collect()
     }
 
-    /// This core hears of a topic with one partition, of which nodes 1, 2 and 3 have a copy.
+    /// This core hears of a topic with one partition, of which nodes 1, 2 and 3 have a replica.
     pub(crate) fn create_replicated(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, (1..=3).map(member).collect())
     }
 
-    /// The same, but only node 1 has a copy.
+    /// The same, but only node 1 has a replica.
     pub(crate) fn create_lone(&self, name: &str) -> (PartitionKey, Spec) {
         self.create(name, vec![member(1)])
     }

@@ -1,4 +1,4 @@
-//! The broker as the doors of one core see it: a handle that plans, asks the owning cores, and
+//! The broker as the listeners of one core see it: a handle that plans, asks the owning cores, and
 //! gathers. It lives on one core, like everything that it reaches.
 
 use std::rc::Rc;
@@ -14,9 +14,9 @@ use crate::core::{Core, Opened, Setup, inbox};
 use crate::replication::transfer::hand_over;
 use crate::status::{Behind, ClusterHealth};
 
-/// How often whoever waits for readiness looks for itself.
+/// How often a task that waits for readiness checks it.
 const READY_LOOK: Duration = Duration::from_millis(20);
-/// The same for whoever waits until a leader resigns.
+/// The same for a task that waits until a leader resigns.
 const LEADER_LOOK: Duration = Duration::from_millis(50);
 
 /// A core's broker. Clones share it.
@@ -33,7 +33,7 @@ impl<R: Runtime> Opened<R> {
     /// tells the others; [`Broker::ready`] says when all is up.
     ///
     /// # Errors
-    /// Damaged or lost metadata, on core 0: the boot must stop.
+    /// Corrupt or lost metadata, on core 0: the boot must stop.
     pub async fn start(self) -> Result<Broker<R>, String> {
         self.serve().await.map(Broker)
     }
@@ -77,7 +77,7 @@ impl<R: Runtime> Broker<R> {
         })
     }
 
-    /// Who leads a partition, if it can be reached together with a majority of the copies. A leader that has lost
+    /// Who leads a partition, if it can be reached together with a majority of the replicas. A leader that has lost
     /// its majority doesn't notice at once.
     pub fn led_by(&self, key: PartitionKey) -> Option<NodeId> {
         self.0.view(|view| view.led_by(key))
@@ -101,7 +101,7 @@ impl<R: Runtime> Broker<R> {
         self.0.view(|view| view.cluster_health())
     }
 
-    /// The copies of a partition that lack records or cannot be reached.
+    /// The replicas of a partition that lack records or cannot be reached.
     pub fn missing(&self, key: PartitionKey) -> Vec<Behind> {
         self.0.view(|view| view.missing(key))
     }

@@ -194,7 +194,7 @@ impl<R: Runtime> Broker<R> {
         let topic = TopicSpec {
             name: kind.topic().to_owned(),
             partitions: i32::try_from(partitions).unwrap_or(1),
-            // Without this topic no group works. So a file that asks for more copies than there are nodes gets as
+            // Without this topic no group works. So a file that asks for more replicas than there are nodes gets as
             // many as there are.
             replication: i16::try_from(usize::from(replication).min(replicas_max)).unwrap_or(1),
             configs: configs.into_iter().map(set).collect(),

@@ -41,7 +41,7 @@ struct Visit {
     armed: Option<(ReplyTo, Receiver<Reply>)>,
     /// It says so once this much has come.
     armed_bytes: u64,
-    /// What the last read found. Who waits keeps this number only.
+    /// What the last read found. A waiting fetch keeps this number only.
     bytes: u64,
     /// The batches of that read were let go.
     is_let_go: bool,
@@ -183,7 +183,7 @@ impl<R: Runtime> Fetch<R> {
         is_cut || self.is_final() || self.missing() == 0 || self.request.wait_max.is_zero()
     }
 
-    /// Who waits holds no records: they are read again at the end.
+    /// A waiting fetch holds no records: they are read again at the end.
     fn let_go(&mut self) {
         for fetched in self.outcomes.iter_mut().flatten().flatten() {
             fetched.batches = Vec::new();

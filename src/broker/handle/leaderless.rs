@@ -18,7 +18,7 @@ use crate::{Broker, Error, Result};
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 impl<R: Runtime> Broker<R> {
-    /// Asks all nodes with a copy of a partition what they have of it.
+    /// Asks all nodes with a replica of a partition what they have of it.
     ///
     /// # Errors
     /// `UnknownPartition`.
@@ -83,7 +83,7 @@ impl<R: Runtime> Broker<R> {
         told.is_some_and(|told| told.is_read)
     }
 
-    /// A partition goes on with this copy, and all others are set aside. Without one, it starts empty on this node.
+    /// A partition goes on with this replica, and all others are set aside. Without one, it starts empty on this node.
     ///
     /// # Errors
     /// What the controller refuses; those of [`Broker::admin`].

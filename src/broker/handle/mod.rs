@@ -1,4 +1,4 @@
-//! What the doors call, one file an operation: plan by owning core, ask, gather.
+//! What the listeners call, one file an operation: plan by owning core, ask, gather.
 
 mod admin;
 mod broker;

@@ -31,9 +31,9 @@ struct Starting {
 /// What this data directory may lack.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Lost {
-    /// The scan lost what may have named groups: one that it did not find counts as damaged.
+    /// The scan lost what may have named groups: one that it did not find counts as corrupt.
     pub(crate) names: bool,
-    /// It took the place of one that was lost (see `Setup`), or is a restored copy.
+    /// It took the place of one that was lost (see `Setup`), or is a restored backup.
     pub(crate) all_before: bool,
     /// Records that were not flushed: see `Setup`.
     pub(crate) power: bool,

@@ -48,7 +48,7 @@ pub(crate) struct Controller {
     /// Where the log starts, and whether a snapshot is on its way.
     start: LogIndex,
     snapshot_proposed: bool,
-    /// Damage was found in the log since its latest snapshot.
+    /// Corruption was found in the log since its latest snapshot.
     is_damaged: bool,
     /// What consensus was told of that.
     damage_said: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Controller {
     version: u64,
     /// Committed changes that some core has not applied yet.
     applying: BTreeMap<u64, Applying>,
-    /// Who waits for entries that have not committed here.
+    /// Requests that wait for entries that have not committed here.
     following: Vec<Following>,
     /// Which nodes are not heard.
     silence: Silence,
@@ -68,7 +68,7 @@ pub(crate) struct Controller {
     moves: BTreeMap<u32, Monotonic>,
     /// The cluster may have something to do by itself.
     is_due: bool,
-    /// Why this copy takes no more changes.
+    /// Why this replica takes no more changes.
     failure: Option<Error>,
 }
 
@@ -81,7 +81,7 @@ struct Following {
 struct Applying {
     cores: BTreeSet<CoreId>,
     answers: Vec<(ReplyTo, AdminReply)>,
-    /// Who waits for this change, or for one before it.
+    /// Requests that wait for this change, or for one before it.
     followers: Vec<ReplyTo>,
 }
 
@@ -154,8 +154,8 @@ impl Controller {
         self.answer_proposed(from, &error, fx);
     }
 
-    /// This copy's log takes no more entries, or its engine has failed. Where other nodes go on with
-    /// the metadata, this one would serve an old image for ever, so its process ends. The only copy
+    /// This replica's log takes no more entries, or its engine has failed. Where other nodes go on with
+    /// the metadata, this one would serve an old image for ever, so its process ends. The only replica
     /// serves what it has, and refuses changes.
     pub(crate) fn fail(&mut self, why: &str, has_peers: bool, fx: &mut Effects) {
         if has_peers {
@@ -199,7 +199,7 @@ impl Controller {
         not_controller(self.leadership, self.node)
     }
 
-    /// A change that a door asks for: it is planned and proposed.
+    /// A change that a listener asks for: it is planned and proposed.
     pub(crate) fn admin(
         &mut self,
         to: ReplyTo,
@@ -303,7 +303,7 @@ impl Controller {
     }
 
     /// Entries of the metadata's log are committed. `term_at` tells of the log, which may start
-    /// anew with a snapshot: that start is kept for `take_start`.
+    /// again with a snapshot: that start is kept for `take_start`.
     pub(crate) fn committed(
         &mut self,
         entries: &[Entry],
@@ -349,7 +349,7 @@ impl Controller {
         published
     }
 
-    /// Where the log may start anew: at the latest snapshot, unless it waits for a member.
+    /// Where the log may start next: at the latest snapshot, unless it waits for a member.
     pub(crate) fn take_start(&mut self, consensus: &Consensus, now: Monotonic) -> Option<LogStart> {
         let index = self.start_due?.index;
         let starts = Starts {
@@ -370,7 +370,7 @@ impl Controller {
     ) {
         match index <= self.applied {
             true => self.follow_applying(to, fx),
-            // Bounded by the requests that cores and doors may have under way.
+            // Bounded by the requests that cores and listeners may have under way.
             false => self.following.push(Following { index, until, to }),
         }
     }
@@ -432,9 +432,9 @@ impl Controller {
         }
     }
 
-    /// The next start would read what is damaged on disk. The image in memory is whole.
+    /// The next start would read what is corrupt on disk. The image in memory is whole.
     pub(crate) fn report_corruption(&mut self, range: &Range<Offset>) {
-        // Each member that is behind finds it anew.
+        // Each member that is behind finds it again.
         if !std::mem::replace(&mut self.is_damaged, true) {
             let Range { start, end } = range;
             tracing::error!("offsets {start} to {end} of the metadata are damaged on disk");
@@ -453,7 +453,7 @@ impl Controller {
         }
     }
 
-    /// Writes the image as one record when the log of changes has grown long, or is damaged.
+    /// Writes the image as one record when the log of changes has grown long, or is corrupt.
     pub(crate) fn shorten_log(&mut self, fx: &mut Effects) {
         let long = self.applied.0.saturating_sub(self.start.0) > ENTRIES_MAX;
         if long || self.is_damaged {

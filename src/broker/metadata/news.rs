@@ -67,7 +67,7 @@ impl News {
     }
 }
 
-/// The topics that a snapshot of the metadata does not have any more: a copy that was away has not heard of their
+/// The topics that a snapshot of the metadata does not have any more: a replica that was away has not heard of their
 /// end.
 fn gone_with(image: &Image, record: &Record) -> Vec<Change> {
     let Record::Snapshot(_) = record else {

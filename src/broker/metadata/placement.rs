@@ -87,7 +87,7 @@ impl Placed {
         }
     }
 
-    /// How many copies there are, as far as its log or the metadata knows. One that is damaged counts alone while the
+    /// How many replicas there are, as far as its log or the metadata knows. One that is corrupt counts alone while the
     /// others have no vote: no leader would ever give it what it lacks.
     pub(crate) fn replica_count(&self, found: Option<&RestoredGroup>) -> usize {
         if found.is_some_and(|found| self.is_corrupt_voter(found)) {
@@ -97,7 +97,7 @@ impl Placed {
         said.unwrap_or(0).max(1 + self.others.len())
     }
 
-    /// Whether what the log has of this replica is damaged, and no other one has a vote beside it.
+    /// Whether what the log has of this replica is corrupt, and no other one has a vote beside it.
     fn is_corrupt_voter(&self, found: &RestoredGroup) -> bool {
         if found.damage.is_empty() || !self.is_first_alone() {
             return false;
@@ -127,7 +127,7 @@ pub(crate) fn placed<R: Runtime>(image: &Image, topic: TopicId, site: &Site<R>) 
 
 /// Brings up a replica, with what its log has. It may have failed already: see
 /// [`Replica::check_health`].
-pub(crate) fn raise<R: Runtime>(
+pub(crate) fn open_replica<R: Runtime>(
     placed: &Placed,
     found: Option<&RestoredGroup>,
     forgot: Forgot,
@@ -284,7 +284,7 @@ pub(crate) fn create_metadata_log<R: Runtime>(site: &Site<R>) {
     made.unwrap_or_else(|error| panic!("the metadata's log cannot be made: {error}"));
 }
 
-/// What the log does with a replica. One of several copies must keep what it has acknowledged when its
+/// What the log does with a replica. One of several replicas must keep what it has acknowledged when its
 /// process is killed, because the others count on it: nothing of it stays in memory only.
 pub(crate) fn config(assigned: &Assignment) -> GroupConfig {
     let mut config = group_config(&assigned.settings);

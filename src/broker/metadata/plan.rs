@@ -24,7 +24,7 @@ pub(crate) struct Planned {
 pub(crate) struct Planner<'a> {
     random: &'a dyn Fn() -> u64,
     image: Image,
-    /// Where the image goes back to, with the plan in it; None only validates a copy.
+    /// Where the image goes back to, with the plan in it; None only validates a clone.
     into: Option<&'a mut Image>,
     records: Vec<Record>,
 }

@@ -15,7 +15,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// What the log has is damaged.
+    /// What the log has is corrupt.
     pub(crate) fn nothing_of(found: &corelog_log::RestoredGroup) -> Self {
         Self {
             image: Image::default(),

@@ -85,7 +85,7 @@ fn count(image: &Image, topic: &str) -> i32 {
     })
 }
 
-/// Whether the partition goes on with this copy alone.
+/// Whether the partition goes on with this replica alone.
 fn goes_on(image: &Image, asked: &Survivor) -> bool {
     let topic = image.topic(asked.topic);
     let partition = topic.and_then(|topic| topic.partition(asked.partition));

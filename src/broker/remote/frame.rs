@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 copies that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says, 30 what a replica holds, 31 its answer |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 replicas that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says, 30 what a replica holds, 31 its answer |
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
@@ -94,7 +94,7 @@ pub(crate) enum Question {
     Remains(GroupId),
     /// What the replica there holds, before records are given up.
     Inspect(GroupId, Inspection),
-    /// For a copy that begins anew.
+    /// For a replica that is rebuilt.
     Segment(GroupId, SegmentPart),
 }
 
@@ -112,7 +112,7 @@ pub(crate) enum Answer {
     Transaction(corelog_coordinator::Result<transactions::Reply>),
     Share(shares::Reply),
     End(Result<Offset>),
-    /// None if there is no copy that is of use; an error if the node can't say that yet.
+    /// None if there is no replica that is of use; an error if the node can't say that yet.
     Remains(Result<Option<CopyLeft>>),
     /// None if the node can't say that yet.
     Inspected(Option<Inspected>),

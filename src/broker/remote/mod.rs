@@ -3,7 +3,7 @@
 //!
 //! The transport belongs to whoever implements [`Peers`]; here is only what the frames mean. A frame
 //! may be lost at any time: Raft repeats its messages, a request ends with its deadline or with the
-//! connection, and leaderships are told anew once a node is reachable again.
+//! connection, and leaderships are told again once a node is reachable again.
 
 mod file;
 mod findings;

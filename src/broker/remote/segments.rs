@@ -1,5 +1,5 @@
-//! Parts of a partition's files, as another broker copies them: what compaction has left below its log's start
-//! index, and records that are damaged there.
+//! Parts of a partition's files, as another broker fetches them: what compaction has left below its log's start
+//! index, and records that are corrupt there.
 
 use bytes::Bytes;
 use corelog_base::Offset;

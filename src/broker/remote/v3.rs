@@ -39,7 +39,7 @@ pub(super) enum QuestionV3 {
 pub(super) enum AnswerV3 {
     Share(SharedV3),
     End(Result<i64, ErrorV1>),
-    /// None if there is no copy that is of use; an error if the node can't say that yet.
+    /// None if there is no replica that is of use; an error if the node can't say that yet.
     Remains(Result<Option<RemainsV3>, ErrorV1>),
 }
 

@@ -25,13 +25,13 @@ const PLACES_MAX: usize = 1_024;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// After a try that failed.
 const RETRY: Duration = Duration::from_secs(1);
-/// So many tries fail until another copy leads, or this one begins anew.
+/// So many tries fail until another replica leads, or this one is rebuilt.
 const TRIES_MAX: u32 = 3;
 
-/// Something stays damaged.
+/// Something stays corrupt.
 struct Unrepaired {
     why: String,
-    /// Bytes of other copies cannot help. Else some may come later.
+    /// Bytes of other replicas cannot help. Else some may come later.
     is_final: bool,
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
         })
 }
 
-/// Damage was found in a partition that others have too.
+/// Corruption was found in a partition that others have too.
 pub(crate) fn start<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, range: Range<Offset>) {
     let is_new = !cx.state.corrupt.contains_key(&group);
     let places = cx.state.corrupt.entry(group).or_default();
@@ -76,7 +76,7 @@ pub(crate) fn start<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, range: Range
     }
 }
 
-/// Until nothing that was found is damaged any more.
+/// Until nothing that was found is corrupt any more.
 pub(crate) async fn run(core: &impl Driver, group: GroupId) {
     let (mut told, mut tries, mut final_tries) = (None, 0, 0);
     while let Some(range) = core.repair(|cx| next(cx, group)) {
@@ -142,7 +142,7 @@ fn forget<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, repaired: &Range<Offse
     }
 }
 
-/// First what was asked for, and then the rest of its segment: damage seldom comes alone.
+/// First what was asked for, and then the rest of its segment: corruption seldom comes alone.
 async fn repair(
     core: &impl Driver,
     group: GroupId,
@@ -153,7 +153,7 @@ async fn repair(
         for hole in holes? {
             let is_needed = hole.is_needed;
             match fill(core, group, hole).await {
-                // The other copies may have removed it. The next compaction finds it again.
+                // The other replicas may have removed it. The next compaction finds it again.
                 Err(_) if !is_needed && !core.is_stopping() => {}
                 filled => filled?,
             }

@@ -35,7 +35,7 @@ fn entry(index: u64) -> Entry {
     }
 }
 
-/// A copy with a chunk that is damaged in its first segment. Gives that chunk as it was.
+/// A replica with a chunk that is corrupt in its first segment. Gives that chunk as it was.
 async fn damaged(bench: &Bench) -> (GroupId, Bytes) {
     let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
     let config = GroupConfig {
@@ -68,7 +68,7 @@ fn follow_node_2(bench: &Bench, group: GroupId) {
     inbox::peer_frame(&bench.here, NodeId(2), news.encode().concat().into());
 }
 
-/// Whether a copy gives its log up if the others say this.
+/// Whether a replica gives its log up if the others say this.
 fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
     check(3, move |bench| async move {
         let (group, _) = damaged(&bench).await;

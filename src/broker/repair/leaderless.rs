@@ -21,7 +21,7 @@ pub struct Leaderless {
 }
 
 impl Leaderless {
-    /// The copy that the partition can go on with, if the majority is lost for good.
+    /// The replica that the partition can go on with, if the majority is lost for good.
     pub fn survivor(&self) -> Option<&CopyLeft> {
         let is_lost = self.silent.is_empty() && !self.can_elect();
         self.copies.first().filter(|_| is_lost)
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    /// A copy of a partition that has three.
+    /// A replica of a partition that has three.
     fn copy(id: u64) -> CopyLeft {
         CopyLeft {
             replica: member(id),

@@ -31,12 +31,12 @@ const READ_BYTES: u32 = 4 << 20;
 pub struct Left {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// None if it has no copy: the partition would begin anew, empty.
+    /// None if it has no replica: the partition would start empty.
     pub offsets: Option<Range<Offset>>,
-    /// Some of them are damaged, and it would be read only. Without offsets: it has had a copy, which may be lost with a
-    /// damaged journal.
+    /// Some of them are corrupt, and it would be read only. Without offsets: it has had a replica, which may be lost with a
+    /// corrupt journal.
     pub is_damaged: bool,
-    /// Other nodes that have a copy.
+    /// Other nodes that have a replica.
     pub others: Vec<NodeId>,
 }
 
@@ -47,7 +47,7 @@ pub struct Remains {
     image: Image,
     /// Of their entries only the last one is here, without its data.
     groups: BTreeMap<GroupId, RestoredGroup>,
-    /// There may have been more groups, whose names are damaged.
+    /// There may have been more groups, whose names are corrupt.
     is_incomplete: bool,
     /// Of entries that are in no segment yet.
     pub unsettled_bytes: u64,
@@ -198,7 +198,7 @@ async fn image<R: Runtime>(log: &Log<R>, found: Option<&RestoredGroup>) -> Resul
             apply_entry(&mut image, &mut deleted, entry)?;
         }
     }
-    // A damaged log begins anew, and may have got nothing from the leader since.
+    // A corrupt log is rebuilt, and may have got nothing from the leader since.
     image.cluster_id().ok_or_else(lost)?;
     Ok(image)
 }
@@ -219,7 +219,7 @@ impl<R: Runtime> Alone<'_, R> {
         &self.logs[usize::from(core_of(group, cores).0)]
     }
 
-    /// False if its log is damaged: it is read only then.
+    /// False if its log is corrupt: it is read only then.
     fn take(&self, partition: &Partition) -> Result<bool, corelog_log::Error> {
         let (group, me) = (partition.group, partition.replicas[0]);
         let log = self.log(group);
@@ -461,7 +461,7 @@ mod tests {
         assert_eq!(behind_members(&found), LogIndex(101));
         found.members = Some((LogIndex(70), Bytes::new()));
         assert_eq!(behind_members(&found), LogIndex(101));
-        // The damage has taken the entry itself.
+        // The corruption has taken the entry itself.
         found.members = Some((LogIndex(150), Bytes::new()));
         assert_eq!(behind_members(&found), LogIndex(151));
     }

@@ -99,7 +99,7 @@ async fn read<R: Runtime>(
     Ok(SegmentPiece::Data(data))
 }
 
-/// Copies all that lies below the new log's first entry, for [`Log::begin_at`] to take over.
+/// Fetches all that lies below the new log's first entry, for [`Log::begin_at`] to take over.
 pub(super) async fn fetch(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
     let SegmentPiece::List { segments, aside } = ask(core, job, SegmentPart::List).await? else {
@@ -160,7 +160,7 @@ async fn ask_data(
     }
 }
 
-/// Asks until there is an answer, or another leader. What the copy was told of aborted transactions names
+/// Asks until there is an answer, or another leader. What the replica was told of aborted transactions names
 /// files of this leader, and each replica has its own.
 async fn ask(
     core: &impl Driver,

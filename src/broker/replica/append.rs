@@ -20,7 +20,7 @@ use crate::visits::ItemId;
 use crate::{Error, Result};
 
 /// Between nodes, a batch travels in one frame, which has 64 MiB at most. One that is longer would never get to the
-/// other copies, and keep all that follow it waiting.
+/// other replicas, and keep all that follow it waiting.
 const COPIED_BYTES_MAX: u64 = 63 << 20;
 
 /// A batch on its way into a partition.
@@ -34,7 +34,7 @@ pub(crate) struct Append {
     pub(crate) in_sync: bool,
 }
 
-/// Who is told what becomes of a batch.
+/// The party that is told what becomes of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Appender {
     /// A produce request.
@@ -47,7 +47,7 @@ pub(crate) enum Appender {
     Nobody,
 }
 
-/// Batches of one partition that wait; bounded by the doors' requests in flight.
+/// Batches of one partition that wait; bounded by the listeners' requests in flight.
 #[derive(Default)]
 pub(super) struct Batches {
     /// For their commit.
@@ -125,7 +125,7 @@ impl Batches {
         markers.any(|marker| marker.header.producer_id == producer)
     }
 
-    /// Takes those that were held, for who appends something before them.
+    /// Takes those that were held, so that the caller can append something before them.
     pub(super) fn take_held(&mut self) -> Vec<Append> {
         std::mem::take(&mut self.held)
     }
@@ -208,7 +208,7 @@ impl Replica {
     pub(crate) fn room(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
         check_leads(self, cx.node)?;
         self.check_health()?;
-        // Who would be refused afterwards is refused before: else each try is written.
+        // Check the minimum ISR before the append. Otherwise each retry would add the record again.
         let lag_max = match self.assigned.settings.min_insync_replicas {
             ..=2 => cx.image.broker_settings().replica_lag_time_max,
             _ => SPREADING_MAX,
@@ -396,7 +396,7 @@ fn produced(replica: &Replica, base: Offset, append_time: TimestampMs) -> Produc
 }
 
 /// Whether `min.insync.replicas` voters have kept up within `lag_max`, this one included. All are enough,
-/// however many are asked for. Copies that are being added have no vote until they have caught up.
+/// however many are asked for. Replicas that are being added have no vote until they have caught up.
 pub(super) fn has_in_sync(replica: &Replica, lag_max: Duration, cx: &Cx<'_>) -> bool {
     let least = replica.assigned.settings.min_insync_replicas;
     // A leader is in sync with itself.

@@ -1,4 +1,4 @@
-//! Entries are committed: the partition follows, who waits is told, and the log may settle them.
+//! Entries are committed: the partition follows, waiting requests are answered, and the log may settle them.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ pub(crate) fn settle(replica: &Replica, upto: LogIndex, cx: &mut Cx<'_>) {
     }
 }
 
-/// Proposes the log start that there is: a copy that began anew may know an earlier one.
+/// Proposes the log start that there is: a replica that was rebuilt may know an earlier one.
 pub(crate) fn say_start(replica: &Replica, cx: &mut Cx<'_>) {
     if replica.takes_appends() {
         propose_start(replica, replica.partition.log_start(), cx);

@@ -1,4 +1,4 @@
-//! Leading: what a new role, a loss and a failure mean to who waits here.
+//! Leading: what a new role, a loss and a failure mean to the requests that wait here.
 
 use corelog_base::Offset;
 use corelog_consensus::Role;
@@ -67,14 +67,14 @@ impl Replica {
         cx.tell(News::Started);
     }
 
-    /// This replica leads no more. Whatever was proposed is in doubt, so everybody who waits is told
+    /// This replica leads no more. Whatever was proposed is in doubt, so every waiting request is told
     /// to ask the leader.
     pub(crate) fn step_down(&mut self, cx: &mut Cx<'_>) {
         self.partition.follow();
         self.turn_away(&self.leadership.not_leader(cx.node), cx);
     }
 
-    /// Its log or its engine failed: it takes no appends, and everybody who waits is told.
+    /// Its log or its engine failed: it takes no appends, and every waiting request is told.
     pub(crate) fn fail(&mut self, why: String, cx: &mut Cx<'_>) {
         tracing::error!(group = self.assigned.group.0, "partition failed: {why}");
         suspend(self, why, cx);
@@ -97,7 +97,7 @@ impl Replica {
     }
 }
 
-/// A replica takes no appends from now on, and everybody who waits is told why.
+/// A replica takes no appends from now on, and every waiting request is told why.
 pub(crate) fn suspend(replica: &mut Replica, why: String, cx: &mut Cx<'_>) {
     let error = Error::Storage(why.clone());
     replica.health = Health::Failed(why);
@@ -106,7 +106,7 @@ pub(crate) fn suspend(replica: &mut Replica, why: String, cx: &mut Cx<'_>) {
     cx.tell(News::Started);
 }
 
-/// Leadership, deletion or an error: whoever waits for this partition reads again.
+/// Leadership, deletion or an error: every fetch that waits for this partition reads again.
 pub(super) fn tell_all_readers(replica: &Replica, cx: &mut Cx<'_>) {
     tell_readers(replica, Isolation::Uncommitted, u64::MAX, cx);
     tell_readers(replica, Isolation::Committed, u64::MAX, cx);

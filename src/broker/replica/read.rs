@@ -24,7 +24,7 @@ pub(crate) enum Named {
     Missing(Fetched, Vec<Offset>),
 }
 
-/// One replica, for somebody who reads.
+/// One replica, as a reader sees it.
 pub(crate) struct Reader<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) node: NodeId,
@@ -198,7 +198,7 @@ impl Reader<'_> {
         fetched
             .aborted
             .sort_unstable_by_key(|aborted| aborted.first);
-        // Nothing is left of those, nor of their markers: who was told of them would take what
+        // Nothing is left of those, nor of their markers: a consumer that was told of them would take what
         // their producers wrote later for aborted, too.
         let compacted = self.outside.compacted_upto(self.replica.assigned.group);
         fetched.aborted.retain(|aborted| aborted.last >= compacted);

@@ -1,4 +1,4 @@
-//! One partition's copy on this node, at the core that owns it.
+//! One partition's replica on this node, at the core that owns it.
 
 use corelog_base::{GroupId, IdMap, Key, LogIndex, NodeId, Offset};
 use corelog_cluster::TopicSettings;
@@ -78,7 +78,7 @@ pub(super) struct TrimWait {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Health {
     Sound,
-    /// Failed or damaged; the text says what.
+    /// Failed or corrupt; the text says what.
     Failed(String),
 }
 

@@ -11,7 +11,7 @@ use corelog_record::{BatchHeader, EndMarker};
 use super::replica::Replica;
 use crate::api::Leadership;
 
-/// A lone copy that is damaged leads without consensus and serves what is sound; appends are refused
+/// A lone replica that is corrupt leads without consensus and serves what is sound; appends are refused
 /// by its health. What was flushed counts as committed, because nobody else could have taken another
 /// decision.
 pub(crate) fn lead_read_only(
@@ -43,14 +43,14 @@ pub(crate) fn lead_read_only(
     replica.leadership
 }
 
-/// Ids from `next` on were never given out: a producer that has one begins anew. To be said once all
+/// Ids from `next` on were never given out: a producer that has one starts afresh. To be said once all
 /// metadata is known, and before producers get new ids.
 pub(crate) fn bound_producers(replica: &mut Replica, next: ProducerId) {
     replica.partition.producers_mut().bound_forgotten(next);
 }
 
-/// All copies have lost the end of the log: producers may have written more than anybody knows, and go on
-/// behind it. The other copies hear of that once this one leads.
+/// All replicas have lost the end of the log: producers may have written more than anybody knows, and go on
+/// behind it. The other replicas hear of that once this one leads.
 pub(crate) fn lose_end(replica: &mut Replica, next: ProducerId) {
     replica.partition.producers_mut().assume_torn();
     replica.upkeep.end_lost = true;
@@ -60,7 +60,7 @@ pub(crate) fn lose_end(replica: &mut Replica, next: ProducerId) {
 /// No log start that anybody asks for: earlier versions do nothing about it.
 pub(super) const END_LOST: Offset = Offset(0);
 
-/// Whether producers may have written more before this entry than any copy has.
+/// Whether producers may have written more before this entry than any replica has.
 pub(super) fn says_end_lost(entry: &Entry) -> bool {
     entry.kind == EntryKind::LogStart && entry.data[..] == END_LOST.0.to_le_bytes()
 }
@@ -70,7 +70,7 @@ pub(super) fn says_end_lost(entry: &Entry) -> bool {
 pub(crate) enum Kept {
     /// In this log, because it was flushed first.
     Here,
-    /// What this log lacks is in those of other copies, and their leader sends it again.
+    /// What this log lacks is in those of other replicas, and their leader sends it again.
     ByOthers,
     /// The last of it may be gone.
     Unsure,
@@ -123,7 +123,7 @@ impl Restored {
             }
         }
         // A crash takes what is not flushed. The state may have been written ahead of it. Where
-        // flushed entries are damaged, what it says of those before them still holds.
+        // flushed entries are corrupt, what it says of those before them still holds.
         let known = last_known(found);
         let is_lost = match kept {
             Kept::Here => restored.checkpointed > found.last().index,
@@ -228,8 +228,8 @@ fn batches(
     })
 }
 
-/// Where a damaged log ends for readers. Where nobody knows how much is lost, the first offset of
-/// that is below the end, so that who reads on to it is refused instead of being told of an end.
+/// Where a corrupt log ends for readers. Where nobody knows how much is lost, the first offset of
+/// that is below the end, so that a consumer that reads on to it is refused instead of being told of an end.
 fn readable_end(found: &RestoredGroup) -> Offset {
     let lost = found.damage.iter().map(|damage| match damage.next_offset {
         Offset(i64::MAX) => damage.base_offset.plus(1),

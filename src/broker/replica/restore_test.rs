@@ -1,4 +1,4 @@
-//! Starts after a crash, and on damage.
+//! Starts after a crash, and on corruption.
 
 use corelog_base::{
     Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Offset, PartitionIndex,
@@ -153,7 +153,7 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
     assert_eq!(partition.last_stable(), Offset(6));
 }
 
-/// A power loss took the end of this copy, and its leader sends it again. So the copy knows later what each
+/// A power loss took the end of this replica, and its leader sends it again. So the replica knows later what each
 /// producer has written, and takes no batch whose predecessor was refused.
 #[test]
 fn a_copy_that_gets_its_end_back_knows_its_producers() {

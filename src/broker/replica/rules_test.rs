@@ -254,7 +254,7 @@ fn where_nobody_tells_of_ids_a_producer_comes_again() {
     assert_eq!(told(bench.commit()), [(item(0), Ok(Offset(0)))]);
 }
 
-/// Its last acknowledged batch was only written, and every copy has lost its power.
+/// Its last acknowledged batch was only written, and every replica has lost its power.
 #[test]
 fn a_producer_goes_on_behind_what_all_copies_have_lost() {
     for is_lost in [true, false] {

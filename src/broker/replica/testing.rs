@@ -117,7 +117,7 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    /// A new partition with so many copies.
+    /// A new partition with so many replicas.
     pub(super) fn new(replica_count: u32) -> Self {
         Self::restored(replica_count, Restored::default())
     }

@@ -1,4 +1,4 @@
-//! Handing over: another replica is about to lead, and whoever comes meanwhile waits until it does. So producers and
+//! Leader transfer: another replica is about to lead, and requests that come meanwhile wait until it does. So producers and
 //! consumers are told at once where to go, and nothing that was appended here is in doubt.
 
 use super::cx::{Cx, News};

@@ -18,7 +18,7 @@ use super::write_times::{Look, Written};
 use crate::Error;
 use crate::job::{AsideJob, Job};
 
-/// Damaged places of one partition that are logged.
+/// Corrupt places of one partition that are logged.
 const CORRUPT_RANGES_MAX: usize = 64;
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Upkeep {
     unended: Vec<Aborted>,
     /// Aborted transactions are on their way into a file, or files are being removed.
     puts_aside: bool,
-    /// Where damage begins and ends that was found by reads and logged; bounded by who adds to it.
+    /// Where corruption begins and ends that was found by reads and logged; at most [`CORRUPT_RANGES_MAX`].
     corrupt_ranges: BTreeMap<Offset, Offset>,
     /// When the log was asked last whether to compact it.
     pub(super) compaction_asked: Monotonic,
@@ -40,7 +40,7 @@ pub(crate) struct Upkeep {
     /// Of a committed log start, and of compaction.
     pub(super) start_waits: Patience,
     pub(super) compaction_waits: Patience,
-    /// All copies have lost the end of the log, and the log doesn't say so yet.
+    /// All replicas have lost the end of the log, and the log doesn't say so yet.
     pub(super) end_lost: bool,
 }
 
@@ -62,10 +62,10 @@ impl Upkeep {
         left.reduce(|all, next| all.start..all.end.max(next.end))
     }
 
-    /// A read has found damage in a segment. Whoever asks for these offsets is refused; everything
+    /// A read has found corruption in a segment. Reads of these offsets are refused; everything
     /// else goes on, as it does after a start, which does not read its segments.
     pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
-        // Each try of a client finds it anew.
+        // Each try of a client finds it again.
         if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
             && self.corrupt_ranges.insert(range.start, range.end).is_none()
         {

@@ -57,7 +57,7 @@ pub(super) struct Throttles {
     pub(super) all: BTreeMap<Limited, Bucket>,
     /// The places of senders that will ask again. Each partition has one at most.
     pub(super) kept: BTreeMap<GroupId, Places>,
-    /// How many cores send to each node whose copies catch up, and when that was counted.
+    /// How many cores send to each node whose replicas catch up, and when that was counted.
     pub(super) senders: (Option<Monotonic>, BTreeMap<NodeId, u64>),
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Throttles {
 pub(super) enum Limited {
     /// What this core sends.
     Leader,
-    /// What this core sends to copies on a node.
+    /// What this core sends to replicas on a node.
     Follower(NodeId),
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn out_of_sync(view: &View<'_>) -> IsrNews {
     found
 }
 
-/// Partitions with one copy that takes nothing, because it is damaged or its disk has failed; and those that were so
+/// Partitions with one replica that takes nothing, because it is corrupt or its disk has failed; and those that were so
 /// until now.
 fn out_of_use(view: &View<'_>, now: TimestampMs) -> IsrNews {
     let is_lone = |group| {
@@ -64,7 +64,7 @@ fn metadata_behind(view: &View<'_>, now: TimestampMs) -> Option<(GroupId, Vec<Be
     leads.then(|| (group, behind(view, group, now).collect()))
 }
 
-/// The copies that are behind, for every partition with several that this core leads, or had when some were.
+/// The replicas that are out of sync, for every partition with several that this core leads, or had when some were.
 fn behind_here(view: &View<'_>, now: TimestampMs) -> IsrNews {
     let was_behind = |group| !view.status.behind(group).is_empty();
     let partitions = view.image.topics().flat_map(|topic| topic.partitions());
@@ -81,7 +81,7 @@ fn behind_here(view: &View<'_>, now: TimestampMs) -> IsrNews {
     .collect()
 }
 
-/// The copies of a group that is led here that lack something, or may.
+/// The replicas of a group that is led here that lack something, or may.
 fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<Item = Behind> {
     let lag_max = view.image.broker_settings().replica_lag_time_max;
     let clock = view.now();
@@ -107,12 +107,12 @@ fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<It
 
 fn is_growing(partition: &Partition) -> bool {
     let moving = partition.moving.as_ref();
-    // Some begin without copies that somebody has asked for by name.
+    // Some begin without replicas that somebody has asked for by name.
     let is_more = |moving: &Moving| moving.target.len() > partition.replicas.len();
     moving.is_some_and(|moving| moving.reason == MoveReason::Copies || is_more(moving))
 }
 
-/// The copies that a partition should have, and that don't acknowledge anything yet.
+/// The replicas that a partition should have, and that don't acknowledge anything yet.
 fn without_vote(
     view: &View<'_>,
     partition: &Partition,

@@ -28,7 +28,7 @@ fn copies_that_were_asked_for_by_name_are_missed_until_they_vote() {
     });
 }
 
-/// The leader may reach copies that this node doesn't.
+/// The leader may reach replicas that this node doesn't.
 #[test]
 fn a_leader_has_time_to_notice_that_it_has_lost_its_majority() {
     check(3, |bench| async move {

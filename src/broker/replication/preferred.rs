@@ -44,7 +44,7 @@ struct Taker {
 }
 
 impl PreferredLeaders {
-    /// To be called once a second. `in_sync` are the preferred copies of the partitions that this core leads
+    /// To be called once a second. `in_sync` are the preferred replicas of the partitions that this core leads
     /// in their place, as far as they lack nothing. Gives those that are to take over now.
     pub(super) fn look(
         &mut self,
@@ -59,7 +59,7 @@ impl PreferredLeaders {
         self.0.retain(|node, taker| {
             let is_able = by_node.contains_key(node);
             taker.able_since.take_if(|_| !is_able);
-            // The copies on a full disk lag now and then. That must not end a pause, nor make the next one short.
+            // The replicas on a full disk lag now and then. That must not end a pause, nor make the next one short.
             is_able || now < taker.given_at.max(taker.paused_until) + MEMORY
         });
         let given = by_node.into_iter().flat_map(|(node, in_sync)| {
@@ -97,7 +97,7 @@ pub(super) fn in_sync(view: &View<'_>) -> Vec<(GroupId, Member)> {
     able.collect()
 }
 
-/// The preferred copy of a partition that is led here in its place, if it could take over now.
+/// The preferred replica of a partition that is led here in its place, if it could take over now.
 fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)> {
     replica.partition().leading()?;
     let (group, key) = (replica.assigned.group, replica.assigned.key);

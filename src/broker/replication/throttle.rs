@@ -142,7 +142,7 @@ fn part(rate: u64, cores: u64) -> u64 {
     (rate / cores).max(RATE_MIN)
 }
 
-/// The nodes whose copies of a partition catch up. None if there are none, or if no majority could do without them.
+/// The nodes whose replicas of a partition catch up. None if there are none, or if no majority could do without them.
 fn catching_up(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<NodeId>)> {
     let key = view.replicas.get(&group)?.assigned.key;
     let lag_max = view.image.broker_settings().replica_lag_time_max;

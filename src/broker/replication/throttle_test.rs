@@ -68,7 +68,7 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
     check(&[], false);
 }
 
-/// It gets all records anew, however short its leader has led.
+/// It gets all records again, however short its leader has led.
 #[test]
 fn a_copy_that_has_lost_its_log_catches_up() {
     check(3, |bench| async move {
@@ -135,7 +135,7 @@ fn copies_that_catch_up_get_no_more_than_the_rate_says() {
     });
 }
 
-/// Two nodes get copies from one core. Only that of node 3 has a limit.
+/// Two nodes get replicas from one core. Only that of node 3 has a limit.
 #[test]
 fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
     check(3, |bench| async move {

@@ -12,7 +12,7 @@ use corelog_base::{GroupId, LogIndex, Monotonic, NodeId};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::oneshot;
 
-/// The window of copies that nobody waits for, while nothing is produced. A flush of so much takes milliseconds.
+/// The window of replicas that nobody waits for, while nothing is produced. A flush of so much takes milliseconds.
 const WINDOW_BYTES_MIN: u64 = 1 << 20;
 /// Both windows of a node fit into the queue for its connection, and leave room for what producers write.
 const WINDOW_BYTES_MAX: u64 = 6 << 20;
@@ -29,7 +29,7 @@ const FLIGHT_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Way {
     pub(super) node: NodeId,
-    /// The copy catches up, and a majority does without it.
+    /// The replica catches up, and a majority does without it.
     pub(super) may_wait: bool,
 }
 
@@ -66,7 +66,7 @@ impl Window {
         });
     }
 
-    /// A copy must gain on the producers, or it never catches up. So its window grows by twice what they write while
+    /// A replica must gain on the producers, or it never catches up. So its window grows by twice what they write while
     /// one answer is awaited.
     fn bytes_max(&self, way: Way, produced: Produced) -> u64 {
         let more = 2 * produced.within(self.answer_time);

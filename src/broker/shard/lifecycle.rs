@@ -27,7 +27,7 @@ use crate::replica::condition::{Condition, Event};
 use crate::replica::lead_read_only;
 
 /// How long a change waits for leaders of the partitions that it makes. Nodes that would elect them
-/// may be down; whoever made the partitions learns of the leaders as everybody else does.
+/// may be down; the client that made the partitions learns of the leaders as all others do.
 const START_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Core 0 at a start: takes the replayed image and brings up the metadata's group. The other cores

@@ -23,7 +23,7 @@ use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
 use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
 
-/// A request from a door of this core or of another.
+/// A request from a listener of this core or of another.
 pub(crate) fn handle<R: Runtime>(
     shard: &mut Shard<R>,
     to: ReplyTo,

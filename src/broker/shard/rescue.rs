@@ -45,7 +45,7 @@ pub(crate) fn known<R: Runtime>(
     Some(Known { batches, upto })
 }
 
-/// The only copy of a partition is damaged. Nothing happens if it is no coordinator's.
+/// The only replica of a partition is corrupt. Nothing happens if it is no coordinator's.
 pub(crate) fn begin<R: Runtime>(
     shard: &mut Shard<R>,
     id: GroupId,

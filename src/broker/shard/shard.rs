@@ -163,7 +163,7 @@ impl<R: Runtime> Shard<R> {
     }
 
     /// Whether a majority has followed this leader until a moment ago, so that no other one can know more.
-    pub(super) fn is_confirmed(&self, id: GroupId) -> bool {
+    pub(super) fn is_confirmed(&mut self, id: GroupId) -> bool {
         let Some(assigned) = self.replicas.get(&id).map(|replica| &replica.assigned) else {
             return false;
         };
@@ -176,7 +176,7 @@ impl<R: Runtime> Shard<R> {
             let following = voters.iter().filter(|voter| following.contains(voter));
             2 * following.count() > voters.len()
         };
-        // Copies without a vote may take hours until they follow, and nobody needs them for it.
+        // Replicas without a vote may take hours until they follow, and nobody needs them for it.
         let roster = self.raft.consensus.roster(id);
         roster.is_some_and(|r| agree(&r.voters) && (!r.is_between() || agree(&r.before)))
     }
@@ -398,7 +398,7 @@ impl<R: Runtime> Shard<R> {
         self.boot.check_ready();
     }
 
-    /// A group's log or engine failed: other copies go on. Fine if the group is not here.
+    /// A group's log or engine failed: other replicas go on. Fine if the group is not here.
     pub(crate) fn fail(&mut self, id: GroupId, why: &str, fx: &mut Effects) {
         let has_peers = self.view().has_peers();
         if id == GroupId::METADATA || self.replicas.contains_key(&id) {

@@ -84,7 +84,7 @@ async fn flush<R: Runtime>(here: &Rc<Core<R>>, job: FlushJob) {
     let flushing = here.log.flush();
     let is_flushed = match here.other_nodes().is_empty() {
         true => Some(flushing.await),
-        // A disk that hangs holds up nobody whom another copy's leader can answer.
+        // A disk that hangs holds up nobody whom another replica's leader can answer.
         false => timeout(&here.rt, FLUSH_MAX, flushing).await.ok(),
     };
     let reply = match flushed {

@@ -45,7 +45,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
 ///
 /// A transaction knows its topics by name, and this node may not have heard that a name belongs to a new topic. Then the
 /// marker goes to the old topic, whose leader refuses it, or takes it because it is late too. So names are looked up
-/// anew for each try, and once more after this node has caught up with the metadata.
+/// again for each try, and once more after this node has caught up with the metadata.
 async fn mark_all<R: Runtime>(
     here: &Rc<Core<R>>,
     job: &MarkJob,

@@ -62,7 +62,7 @@ async fn rescue<R: Runtime>(here: &Rc<Core<R>>, job: &RescueJob) -> Result<(), S
         return renew_now(here, id, saved.term.max(term)).await;
     }
     let Some(sound) = read_sound(here, job).await? else {
-        // The next start begins anew, with the old log.
+        // The next start tries again, with the old log.
         return Ok(());
     };
     let partition = here.view(|view| view.label(id));
@@ -137,7 +137,7 @@ async fn read_sound<R: Runtime>(
         if here.stopping() {
             return Ok(None);
         }
-        // A read ends before damage that is known.
+        // A read ends before corruption that is known.
         let begins = job.damage.iter().map(|lost| lost.start);
         let upto = begins.filter(|at| *at > from).min();
         let upto = upto.map_or(end, |at| at.min(end));
@@ -179,7 +179,7 @@ async fn read_sound<R: Runtime>(
     Ok(Some(sound))
 }
 
-/// Removes the log and begins it anew, without a record. Its coordinator finds the file.
+/// Replaces the log by an empty one. Its coordinator finds the file.
 pub(crate) async fn renew<R: Runtime>(
     here: &Rc<Core<R>>,
     id: GroupId,
@@ -194,7 +194,7 @@ pub(crate) async fn renew<R: Runtime>(
     Ok(())
 }
 
-/// Appends what was rescued, if the coordinator's log is one that was begun anew. False if the load
+/// Appends what was rescued, if the coordinator's log is a new one. False if the load
 /// is over: another one follows.
 pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Result<bool, String> {
     let id = job.group;

@@ -64,7 +64,7 @@ fn fetch(group: i64) -> Request {
     })
 }
 
-/// A coordinator with so many groups, of which the first segment is damaged. What clients are told of each.
+/// A coordinator with so many groups, of which the first segment is corrupt. What clients are told of each.
 async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
     let (key, spec) = bench.create_lone(Coordinates::Groups.topic());
     let (here, group) = (&bench.here, spec.group);
@@ -94,7 +94,7 @@ fn tell(bench: &Bench, group: GroupId) {
     bench.here.run(|shard, fx| log_events(shard, events, fx));
 }
 
-/// The damage lies in what the coordinator knows since it was written, or since it has loaded.
+/// The corruption lies in what the coordinator knows since it was written, or since it has loaded.
 #[test]
 fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
     check(1, |bench| async move {
@@ -108,14 +108,14 @@ fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
     });
 }
 
-/// They have no more than the damaged copy has given them.
+/// They have no more than the corrupt replica has given them.
 #[test]
 fn a_damaged_log_is_written_anew_while_others_learn_from_it() {
     check(3, |bench| async move {
         let (key, group, expected) = damaged(&bench).await;
         bench.hear([Fresh::Records(vec![grows()])]);
         bench.here.rt.sleep(Duration::from_secs(2)).await;
-        // By now its coordinator has loaded anew, as far as it could.
+        // By now its coordinator has loaded again, as far as it could.
         tell(&bench, group);
         let last = ask(&bench, key, fetch(GROUPS - 1)).await;
         assert_eq!(last, expected[expected.len() - 1]);

@@ -1,4 +1,4 @@
-//! Files of a partition, for a copy that begins anew.
+//! Files of a partition, for a replica that is rebuilt.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
