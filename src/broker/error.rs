@@ -116,8 +116,8 @@ impl fmt::Display for Error {
                  is room",
             ),
             Error::NotController { leader } => match leader {
-                Some(node) => write!(f, "node {node} decides on metadata"),
-                None => f.write_str("no node decides on metadata at present"),
+                Some(node) => write!(f, "node {node} is the controller"),
+                None => f.write_str("there is no controller at present"),
             },
             Error::Stopping => f.write_str("this broker is stopping"),
             Error::Cluster(error) => error.fmt(f),

@@ -100,7 +100,7 @@ async fn admin_at<R: Runtime>(
         return Err(Error::Cluster(corelog_cluster::Error {
             kind: Kind::InvalidRequest,
             message: format!(
-                "node {node} decides about the metadata and may run an older version of corelog, which doesn't \
+                "node {node} is the controller and may run an older version of corelog, which doesn't \
                  know how to do that: start the newer version there"
             ),
         }));

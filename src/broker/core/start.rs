@@ -23,7 +23,7 @@ use crate::shard::{CheckpointSource, Shard};
 use crate::site::Site;
 
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
-    segments; restore the data directory from a copy, or take what is sound out of it with \
+    segments; restore the data directory from a backup, or take what is sound out of it with \
     `corelog log salvage`";
 
 /// How much of the metadata's log is read at a time when it is replayed.
@@ -164,7 +164,7 @@ impl<R: Runtime> Opened<R> {
                 Some(found) if has_peers && !found.damage.is_empty() => Replay::nothing_of(found),
                 _ => match (replay(&here, found).await, found) {
                     (Err(Unread::Corrupt(why)), Some(found)) if has_peers => {
-                        tracing::error!("the metadata comes from the other nodes anew: {why}");
+                        tracing::error!("the metadata is rebuilt from the other nodes: {why}");
                         Replay::nothing_of(&all_corrupt(found))
                     }
                     (Err(Unread::Corrupt(why) | Unread::Refused(why)), _) => return Err(why),
@@ -226,7 +226,7 @@ async fn replay<R: Runtime>(
     };
     if let Some(damage) = group.damage.first() {
         return Err(Unread::Refused(format!(
-            "the metadata is damaged from index {} on: restore the data directory from a copy",
+            "the metadata is corrupt from index {} on: restore the data directory from a backup",
             damage.first
         )));
     }

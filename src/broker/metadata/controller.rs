@@ -159,7 +159,7 @@ impl Controller {
     /// serves what it has, and refuses changes.
     pub(crate) fn fail(&mut self, why: &str, has_peers: bool, fx: &mut Effects) {
         if has_peers {
-            fx.fatal = Some(format!("this node's copy of the metadata failed: {why}"));
+            fx.fatal = Some(format!("this node's replica of the metadata failed: {why}"));
             return;
         }
         if self.failure.is_none() {
@@ -437,7 +437,7 @@ impl Controller {
         // Each member that is behind finds it again.
         if !std::mem::replace(&mut self.is_damaged, true) {
             let Range { start, end } = range;
-            tracing::error!("offsets {start} to {end} of the metadata are damaged on disk");
+            tracing::error!("offsets {start} to {end} of the metadata are corrupt on disk");
         }
     }
 
@@ -476,10 +476,10 @@ fn tell(record: &Record) {
     match record {
         Record::Voters(voters) => {
             let nodes: Vec<i32> = voters.iter().map(|voter| voter.node.0).collect();
-            tracing::info!("nodes {nodes:?} shall decide about the metadata");
+            tracing::info!("the controller quorum changes to nodes {nodes:?}");
         }
         Record::NodeRemoved(node) => tracing::info!("node {node} leaves the cluster"),
-        Record::Feature { name, level } => tracing::info!("{name} rises to level {level}"),
+        Record::Feature { name, level } => tracing::info!("{name} rises to feature level {level}"),
         _ => {}
     }
 }

@@ -164,7 +164,7 @@ pub(crate) fn open_replica<R: Runtime>(
             if image.changes() > 0 {
                 log.set_replica(*group, me.id);
             }
-            let damage = lost.then(|| "its journal is damaged beyond naming it".to_owned());
+            let damage = lost.then(|| "its journal is corrupt and no longer names it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
             let failure = made.err().map(|error| error.to_string());
             Restored::begun(deleted.partition(name), failure.or(damage))

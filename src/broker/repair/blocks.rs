@@ -86,7 +86,7 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
             told = Some(from);
             tracing::error!(
                 partition,
-                "offsets {from} to {upto} are damaged on disk: they are fetched from the other copies"
+                "offsets {from} to {upto} are corrupt on disk: they are fetched from the other replicas"
             );
         }
         match repair(core, group, &range).await {
@@ -95,14 +95,14 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
                 // All of the segment from there on is whole.
                 let repaired = from..core.log().segment_end(group, from);
                 core.repair(|cx| forget(cx, group, &repaired));
-                tracing::info!(partition, "offsets {from} to {upto} are whole again");
+                tracing::info!(partition, "offsets {from} to {upto} are repaired");
             }
             Err(_) if core.is_stopping() => return,
             Err(Unrepaired { why, is_final }) => {
                 tries += 1;
                 final_tries += u32::from(is_final);
                 if tries == 1 {
-                    tracing::warn!(partition, "offsets {from} to {upto} stay damaged: {why}");
+                    tracing::warn!(partition, "offsets {from} to {upto} stay corrupt: {why}");
                 }
                 if tries >= TRIES_MAX {
                     core.repair(|cx| {
@@ -166,7 +166,7 @@ async fn repair(
 
 async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unrepaired> {
     let mut unrepaired = Unrepaired {
-        why: "no other copy can be reached".to_owned(),
+        why: "no other replica can be reached".to_owned(),
         is_final: false,
     };
     let (nodes, mut differ) = (core.repair(|cx| others(&cx.view, group)), 0);
@@ -252,7 +252,7 @@ fn rebuild(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
         && 2 * sound.len() > roster.voters.len()
         && !roster.is_between()
         && !view.conditions.of(group).is_recovering();
-    let why = "its log is damaged, and begins anew".to_owned();
+    let why = "its log is corrupt, and is rebuilt from the leader".to_owned();
     is_safe.then_some(In::Forget { group, why })
 }
 

@@ -178,7 +178,7 @@ impl Remains {
 /// As the log has it, to its last entry.
 async fn image<R: Runtime>(log: &Log<R>, found: Option<&RestoredGroup>) -> Result<Image, String> {
     let lost = || {
-        "this node's copy of the metadata is lost or damaged: take another node that is left, or take the records out with \
+        "this node's replica of the metadata is lost or corrupt: take another node that is left, or take the records out with \
          `corelog log salvage`"
             .to_owned()
     };
@@ -449,7 +449,7 @@ mod tests {
                 ..found()
             };
             let why = image(&log, Some(&begun)).await.unwrap_err();
-            assert!(why.contains("lost or damaged"), "{why}");
+            assert!(why.contains("lost or corrupt"), "{why}");
         });
         sim.shut_down();
     }

@@ -30,7 +30,7 @@ pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
         Ok(found) => found,
         Err(error) => {
             let partition = core.repair(|cx| cx.view.label(group));
-            return tracing::warn!(partition, "a copy waits for where the log begins: {error}");
+            return tracing::warn!(partition, "cannot make a snapshot for a follower: {error}");
         }
     };
     core.repair(|cx| {
@@ -65,7 +65,7 @@ pub(crate) fn receive<R: Runtime>(cx: &mut Cx<'_, R>, job: InstallSnapshotJob) {
     let index = job.beginning.start.index;
     tracing::info!(
         partition,
-        "this copy begins anew, at index {index}, and gets its records from its leader"
+        "installing a snapshot from the leader at index {index}"
     );
     cx.fx.jobs.push(Job::InstallSnapshot(job));
 }
@@ -122,7 +122,7 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
                 let why = error.to_string();
                 if why != told {
                     let partition = label();
-                    tracing::error!(partition, "this copy cannot begin anew yet: {why}");
+                    tracing::error!(partition, "cannot install the snapshot yet: {why}");
                     told = why;
                 }
             }

@@ -158,7 +158,7 @@ impl Restored {
         restored.checkpointed = known.max(committed);
         if let Some(damage) = found.damage.first() {
             let (from, upto) = (damage.base_offset, damage.next_offset);
-            restored.failure = Some(format!("damaged from offset {from} to {upto}"));
+            restored.failure = Some(format!("corrupt from offset {from} to {upto}"));
         }
         restored
     }

@@ -72,7 +72,7 @@ impl Upkeep {
             let Range { start, end } = range;
             tracing::error!(
                 partition,
-                "offsets {start} to {end} are damaged on disk: who asks for them is refused"
+                "offsets {start} to {end} are corrupt on disk: reads of them are refused"
             );
         }
     }

@@ -166,6 +166,6 @@ fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
         let replicas = "follower.replication.throttled.replicas";
         let others = set(ConfigScope::Topic(TOPIC), replicas, "0:2");
         bench.hear([Fresh::Records(vec![others])]);
-        assert_eq!(wait().await, Duration::ZERO, "another copy is named");
+        assert_eq!(wait().await, Duration::ZERO, "another replica is named");
     });
 }

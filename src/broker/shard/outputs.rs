@@ -157,7 +157,10 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
             }
             shard.conditions.note(group, condition::Event::Lost(forgot));
             let partition = shard.view().label(group);
-            tracing::warn!(partition, "this copy waits to be whole again: {why}");
+            tracing::warn!(
+                partition,
+                "this replica waits to be repaired by its leader: {why}"
+            );
         }
         Out::Contradicted { group, why } => {
             let partition = shard.view().label(group);
@@ -176,7 +179,7 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
             shard.site.log.set_forgetful(group, false);
             shard.conditions.note(group, condition::Event::Repaired);
             let partition = shard.view().label(group);
-            tracing::info!(partition, "this copy is whole again");
+            tracing::info!(partition, "this replica is repaired and in sync again");
         }
         _ => unreachable!("all other news is taken where it comes in"),
     }

@@ -52,7 +52,7 @@ fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
         }
         News::Suspended(group, forgot) => {
             shard.conditions.note(group, Event::Started(forgot));
-            let why = "its log begins anew".to_owned();
+            let why = "it is being rebuilt from the leader".to_owned();
             shard.with(group, fx, |replica, cx| suspend(replica, why, cx));
         }
         News::Postponed(group, number) => shard.raft.consensus.begin_later(group, number),
@@ -65,7 +65,7 @@ fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
         News::Installed(found, forgot) if found.group == GroupId::METADATA => {
             let controller = shard.controller.as_ref();
             if controller.is_some_and(|controller| controller.applied() >= found.start.index) {
-                let why = "this node had metadata that the others do not have: its next start reads it anew";
+                let why = "this node had metadata that the others do not have: its next start reads the metadata again";
                 fx.fatal = Some(why.to_owned());
             }
             let (spec, wish) = metadata_spec(shard);

@@ -27,7 +27,7 @@ pub(super) fn replace<R: Runtime>(
     fx: &mut Effects,
 ) {
     let known = known(shard, id, fx);
-    let why = format!("offsets {} to {} are damaged on disk", lost.start, lost.end);
+    let why = format!("offsets {} to {} are corrupt on disk", lost.start, lost.end);
     shard.fail(id, &why, fx);
     begin(shard, id, None, known, fx);
 }
@@ -124,7 +124,7 @@ pub(crate) fn restart_empty<R: Runtime>(
     if let Err(why) = health {
         tracing::error!(
             partition = shard.view().label(id),
-            "begin a log anew: {why}"
+            "start an empty log: {why}"
         );
         return;
     }

@@ -64,7 +64,10 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: LoadJob) {
         if let Some(why) = failed {
             if why != told {
                 let partition = here.view(|view| view.label(job.group));
-                tracing::error!(partition, "load a coordinator, again and again: {why}");
+                tracing::error!(
+                    partition,
+                    "cannot load a coordinator, and will retry: {why}"
+                );
                 told = why;
             }
             here.rt.sleep(RETRY).await;
@@ -99,7 +102,7 @@ async fn replay<R: Runtime>(
     let mut bytes = 0;
     for chunk in found {
         for batch in batches(chunk) {
-            let (header, batch) = batch.map_err(|e| format!("behind offset {}: {e}", job.from))?;
+            let (header, batch) = batch.map_err(|e| format!("after offset {}: {e}", job.from))?;
             here.run(|shard, fx| give(shard, job, (&header, batch), fx));
             job.from = header.next_offset();
             bytes += batch.len();

@@ -43,10 +43,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: RescueJob) {
         }
         if why != told {
             let partition = here.view(|view| view.label(job.group));
-            tracing::error!(
-                partition,
-                "a damaged partition is not written anew yet: {why}"
-            );
+            tracing::error!(partition, "a corrupt partition is not rebuilt yet: {why}");
             told = why;
         }
         here.rt.sleep(RETRY).await;
@@ -103,7 +100,7 @@ async fn read<R: Runtime>(here: &Rc<Core<R>>, path: &Path) -> Result<Option<Save
         Err(error) => return Err(format!("{}: {error}", path.display())),
     };
     let saved = Saved::decode(&bytes);
-    let damaged = || format!("{} is damaged: restore it from a copy", path.display());
+    let damaged = || format!("{} is corrupt: restore it from a backup", path.display());
     saved.map(Some).ok_or_else(damaged)
 }
 
@@ -248,7 +245,10 @@ pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Re
     }
     here.run(|shard, fx| restored(shard, id, fx));
     let partition = here.view(|view| view.label(id));
-    tracing::info!(partition, "a damaged partition is written anew");
+    tracing::info!(
+        partition,
+        "a corrupt partition is rebuilt from its sound records"
+    );
     Ok(true)
 }
 
