@@ -15,6 +15,7 @@
 //!
 //! The shard's fields are private to this folder. Other folders read them through a `View`.
 
+mod access;
 mod checkpoints;
 mod fetch_waits;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, LogIndex, Member, Monotonic, NodeId, TimestampMs};
+use corelog_base::{GroupId, Member};
 use corelog_cluster::Image;
 use corelog_consensus::{Consensus, Forgot, In, Spec, Wish};
 use corelog_coordinator::{At, Event, Kind};
@@ -16,7 +16,7 @@ use crate::admin::AdminRequest;
 use crate::api::{Counters, Leadership, PartitionKey, Produced, Quorum};
 use crate::coordinators::{self, Coordinators, Hosted, ImageTopics, label};
 use crate::effects::Effects;
-use crate::findings::{Findings, Reported};
+use crate::findings::Findings;
 use crate::job::{Job, LoadJob};
 use crate::leaders::Leaders;
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
@@ -26,9 +26,9 @@ use crate::replica::condition::{self, Conditions};
 use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Replicas, Rounds};
 use crate::replication::{self, Replication};
 use crate::site::Site;
-use crate::status::{ClusterStatus, IsrNews, Reached};
+use crate::status::ClusterStatus;
 use crate::view::View;
-use crate::{Error, Result, health};
+use crate::{Error, Result};
 
 /// Shorter than a follower waits for its leader before it campaigns.
 const CONFIRMED_MAX: Duration = Duration::from_millis(400);
@@ -417,104 +417,5 @@ impl<R: Runtime> Shard<R> {
                 self.with(id, fx, |replica, cx| replica.fail(why.to_owned(), cx));
             }
         }
-    }
-}
-
-/// The parts that the core feeds or reads directly.
-impl<R: Runtime> Shard<R> {
-    pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
-        &mut self.leaders
-    }
-
-    /// Takes what a leader says of its ISR, and gives what was news. A leader that was cut off may say it late. The
-    /// leader that has replaced it knows better, and doesn't repeat itself.
-    pub(crate) fn hear_isr(&mut self, from: NodeId, mut news: IsrNews) -> IsrNews {
-        news.retain(|(group, behind)| {
-            let leader = self.leaders.of(*group).leader;
-            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, behind)
-        });
-        news
-    }
-
-    /// The metadata's core says whether a node can be reached. It knows first, because it always talks to the voters.
-    pub(crate) fn hear_reach(&mut self, node: NodeId, reached: Reached) {
-        let is_new = self.image.admitted().any(|admitted| admitted.node == node);
-        // A node that has left the cluster stops after that.
-        match self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
-            true => self.status.forget(&[node], &[]),
-            false => self.status.reach(node, reached),
-        }
-        if !reached.is_reachable {
-            self.leaders.lose_node(node, |group| {
-                self.replicas.contains_key(&group)
-                    || group == GroupId::METADATA && self.controller.is_some()
-            });
-        }
-    }
-
-    pub(crate) fn status_mut(&mut self) -> &mut ClusterStatus {
-        &mut self.status
-    }
-
-    pub(crate) fn findings_mut(&mut self) -> &mut Findings {
-        &mut self.findings
-    }
-
-    pub(crate) fn coordinators_mut(&mut self) -> &mut Coordinators {
-        &mut self.coordinators
-    }
-
-    pub(crate) fn counters_mut(&mut self) -> &mut Counters {
-        &mut self.counters
-    }
-
-    pub(crate) fn boot_mut(&mut self) -> &mut Boot {
-        &mut self.boot
-    }
-
-    pub(crate) fn image(&self) -> &Arc<Image> {
-        &self.image
-    }
-
-    pub(crate) fn deleted(&self) -> &Deleted {
-        &self.deleted
-    }
-
-    /// When the flush loop must run, if nothing happens before.
-    pub(crate) fn flush_due(&self) -> Option<Monotonic> {
-        self.raft.due()
-    }
-
-    /// The wall clock without its jumps ahead.
-    pub(crate) fn clock(&self) -> TimestampMs {
-        self.rounds.clock(&self.site)
-    }
-
-    /// The last entry of the metadata that the controller on this core has applied; 0 on other cores.
-    pub(crate) fn metadata_applied(&self) -> LogIndex {
-        self.controller
-            .as_ref()
-            .map_or(LogIndex(0), Controller::applied)
-    }
-
-    /// All findings of this core.
-    pub(crate) fn report(&self) -> Vec<Reported> {
-        let log = self.site.log.core_stats();
-        health::report(&self.view(), &log, &self.repairs, &self.findings)
-    }
-
-    /// A fetch does not wait here any more.
-    pub(crate) fn disarm(&mut self, wait: u64) {
-        self.waiting.fetches.disarm(wait, &mut self.replicas);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn image_mut(&mut self) -> &mut Image {
-        Arc::make_mut(&mut self.image)
-    }
-
-    #[cfg(test)]
-    pub(crate) fn conditions_mut(&mut self) -> &mut Conditions {
-        &mut self.conditions
     }
 }

@@ -1,0 +1,116 @@
+//! The parts of a shard that its core feeds or reads directly, outside of a step.
+
+use std::sync::Arc;
+
+use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
+use corelog_cluster::Image;
+use corelog_rt::Runtime;
+
+use super::shard::Shard;
+use crate::api::Counters;
+use crate::coordinators::Coordinators;
+use crate::findings::{Findings, Reported};
+use crate::health;
+use crate::leaders::Leaders;
+use crate::metadata::{Boot, Controller, Deleted};
+#[cfg(test)]
+use crate::replica::condition::Conditions;
+use crate::status::{ClusterStatus, IsrNews, Reached};
+
+impl<R: Runtime> Shard<R> {
+    pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
+        &mut self.leaders
+    }
+
+    /// Takes what a leader says of its ISR, and gives what was news. A leader that was cut off may say it late. The
+    /// leader that has replaced it knows better, and doesn't repeat itself.
+    pub(crate) fn hear_isr(&mut self, from: NodeId, mut news: IsrNews) -> IsrNews {
+        news.retain(|(group, behind)| {
+            let leader = self.leaders.of(*group).leader;
+            leader.is_none_or(|leader| leader == from) && self.status.hear(*group, behind)
+        });
+        news
+    }
+
+    /// The metadata's core says whether a node can be reached. It knows first, because it always talks to the voters.
+    pub(crate) fn hear_reach(&mut self, node: NodeId, reached: Reached) {
+        let is_new = self.image.admitted().any(|admitted| admitted.node == node);
+        // A node that has left the cluster stops after that.
+        match self.boot.is_complete() && self.image.node(node).is_none() && !is_new {
+            true => self.status.forget(&[node], &[]),
+            false => self.status.reach(node, reached),
+        }
+        if !reached.is_reachable {
+            self.leaders.lose_node(node, |group| {
+                self.replicas.contains_key(&group)
+                    || group == GroupId::METADATA && self.controller.is_some()
+            });
+        }
+    }
+
+    pub(crate) fn status_mut(&mut self) -> &mut ClusterStatus {
+        &mut self.status
+    }
+
+    pub(crate) fn findings_mut(&mut self) -> &mut Findings {
+        &mut self.findings
+    }
+
+    pub(crate) fn coordinators_mut(&mut self) -> &mut Coordinators {
+        &mut self.coordinators
+    }
+
+    pub(crate) fn counters_mut(&mut self) -> &mut Counters {
+        &mut self.counters
+    }
+
+    pub(crate) fn boot_mut(&mut self) -> &mut Boot {
+        &mut self.boot
+    }
+
+    pub(crate) fn image(&self) -> &Arc<Image> {
+        &self.image
+    }
+
+    pub(crate) fn deleted(&self) -> &Deleted {
+        &self.deleted
+    }
+
+    /// When the flush loop must run, if nothing happens before.
+    pub(crate) fn flush_due(&self) -> Option<Monotonic> {
+        self.raft.due()
+    }
+
+    /// The wall clock without its jumps ahead.
+    pub(crate) fn clock(&self) -> TimestampMs {
+        self.rounds.clock(&self.site)
+    }
+
+    /// The last entry of the metadata that the controller on this core has applied; 0 on other cores.
+    pub(crate) fn metadata_applied(&self) -> LogIndex {
+        self.controller
+            .as_ref()
+            .map_or(LogIndex(0), Controller::applied)
+    }
+
+    /// All findings of this core.
+    pub(crate) fn report(&self) -> Vec<Reported> {
+        let log = self.site.log.core_stats();
+        health::report(&self.view(), &log, &self.repairs, &self.findings)
+    }
+
+    /// A fetch does not wait here any more.
+    pub(crate) fn disarm(&mut self, wait: u64) {
+        self.waiting.fetches.disarm(wait, &mut self.replicas);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn image_mut(&mut self) -> &mut Image {
+        Arc::make_mut(&mut self.image)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn conditions_mut(&mut self) -> &mut Conditions {
+        &mut self.conditions
+    }
+}
