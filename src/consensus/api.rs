@@ -6,7 +6,7 @@ use corelog_base::{
     Term,
 };
 
-use crate::change::Wish;
+use crate::reconfiguration::Wish;
 use crate::{PeerMessage, Roster};
 
 /// Who a replica is, and with whom it agrees unless its log says otherwise. It may be none of them yet.
@@ -39,7 +39,7 @@ pub struct Restored {
     pub forgot: Forgot,
 }
 
-/// What a replica may have forgotten of what it has told the others.
+/// What a replica may have lost of what it has told the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Forgot {
     #[default]
@@ -49,7 +49,7 @@ pub enum Forgot {
     Records,
     /// Votes too. What its log holds is sound.
     Votes,
-    /// Anything: another disk under the same id, or a damaged log. It takes entries once its leader has
+    /// Anything: another disk under the same id, or a corrupt log. It takes entries once its leader has
     /// said where its log begins.
     Everything,
 }
@@ -61,7 +61,7 @@ impl Forgot {
     }
 }
 
-/// Where a log begins that its leader gives to a member.
+/// A snapshot: where a member's new log starts, and the state as of there.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Beginning {
     /// The offset in it is the first that may be read.
@@ -78,7 +78,7 @@ pub struct Beginning {
 pub enum Role {
     Leader,
     Follower,
-    /// Stands for election, or asks whether it would win one.
+    /// Campaigns, or asks whether it would win one.
     Candidate,
 }
 
@@ -98,7 +98,7 @@ pub enum In {
     Remove {
         group: GroupId,
     },
-    /// Stand for election now, and again within milliseconds while there is no leader: the other
+    /// Campaign now, and again within milliseconds while there is no leader: the other
     /// members of a new group may not know of it yet. A present leader is not disturbed.
     Campaign {
         group: GroupId,
@@ -120,7 +120,7 @@ pub enum In {
         group: GroupId,
         to: u64,
     },
-    /// Hand the leadership to the member that is furthest ahead, and stand for election no more,
+    /// Hand the leadership to the member that is furthest ahead, and campaign no more,
     /// until `Campaign`: the disk has failed, or the process is about to stop.
     GiveUp {
         group: GroupId,
@@ -171,13 +171,13 @@ pub enum In {
         group: GroupId,
         start: LogStart,
     },
-    /// Whether records are damaged in the log of this copy. Its leader is told, and others lead rather than this
+    /// Whether records are corrupt in the log of this replica. Its leader is told, and others lead rather than this
     /// one.
     Damaged {
         group: GroupId,
         is_damaged: bool,
     },
-    /// Nothing can make the log of this copy whole: it is to begin anew, if all other members hold what it has
+    /// This log cannot be repaired: it is to be rebuilt from the leader, if all other members hold what it has
     /// acknowledged. Else nothing comes of it. Ignored if this replica leads.
     Forget {
         group: GroupId,
@@ -267,19 +267,19 @@ pub enum Out {
         forgot: Forgot,
         beginning: Beginning,
     },
-    /// This replica has forgotten something that others rely on. It neither leads nor decides
+    /// This replica has lost something that others rely on. It neither leads nor decides
     /// anything until `Recalled`; the reason is for whoever asks about the cluster's health.
     Forgotten {
         group: GroupId,
         forgot: Forgot,
         why: String,
     },
-    /// This replica holds again all that it had forgotten. Or it was elected, and what it has is all that there
+    /// This replica holds again all that it had lost. Or it was elected, and what it has is all that there
     /// is.
     Recalled {
         group: GroupId,
     },
-    /// This replica is about to lead, and so many members have forgotten something that nobody may have the end of
+    /// This replica is about to lead, and so many members have lost something that nobody may have the end of
     /// what was acknowledged.
     Shortened {
         group: GroupId,
@@ -309,9 +309,9 @@ pub struct Standing {
     pub back_since: Option<Monotonic>,
     /// Its node is lost, or it has not answered this leader yet. It counts as in sync for a while all the same.
     pub is_away: bool,
-    /// It has forgotten records, and holds them not yet again.
+    /// It has lost records, and holds them not yet again.
     pub has_forgotten: bool,
-    /// Some of its records are damaged.
+    /// Some of its records are corrupt.
     pub is_damaged: bool,
     /// Its disk takes nothing at present: it hangs, or is full.
     pub is_stuck: bool,

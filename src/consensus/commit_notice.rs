@@ -12,9 +12,9 @@ const QUIET: Duration = Duration::from_millis(2);
 
 /// A commit that some follower was not told: until when it waits for entries, and its index.
 #[derive(Default)]
-pub(crate) struct Untold(Option<(Monotonic, u64)>);
+pub(crate) struct CommitNotice(Option<(Monotonic, u64)>);
 
-impl Untold {
+impl CommitNotice {
     pub(crate) fn due(&self) -> Option<Monotonic> {
         self.0.map(|(at, _)| at)
     }
@@ -23,19 +23,19 @@ impl Untold {
 impl Engine {
     /// After each turn.
     pub(crate) fn note_commit(&mut self, now: Monotonic) {
-        if self.untold.0.is_some() || self.members.is_lone() || !self.leads() {
+        if self.commit_notice.0.is_some() || self.members.is_lone() || !self.leads() {
             return;
         }
         let committed = self.node.raft.raft_log.committed;
         if self.members.others().any(|peer| peer.told < committed) {
-            self.untold.0 = Some((now + QUIET, committed));
+            self.commit_notice.0 = Some((now + QUIET, committed));
         }
     }
 
     /// No entries have taken the commit along: the followers get an append without any. One that
     /// does not take entries at present hears of it by the next heartbeat.
-    pub(crate) fn tell(&mut self, now: Monotonic) {
-        let Some((_, committed)) = self.untold.0.take() else {
+    pub(crate) fn send_commit_notice(&mut self, now: Monotonic) {
+        let Some((_, committed)) = self.commit_notice.0.take() else {
             return;
         };
         if !self.leads() {

@@ -1,10 +1,10 @@
-//! Who agrees in a group. Its log says so: an entry has all members, as they are from then on.
+//! A group's configuration: its voters and learners. Each change is an entry of its log that lists all members.
 //!
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
 //! | 3 | number of voters, of those before, of learners |
-//! | 4 | epoch of the wish that it follows |
+//! | 4 | epoch of the target that it follows |
 //! | 1 | 1 if it is final, else 0 |
 //! | 3 | 0 |
 //! | 12 each | id u64, node i32: in this order |
@@ -18,7 +18,7 @@ const MEMBER_BYTES: usize = 12;
 /// Of each kind.
 pub(crate) const MEMBERS_MAX: usize = 255;
 
-/// Who agrees in a group.
+/// A group's voters and learners.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
     /// The preferred leader first.
@@ -28,7 +28,7 @@ pub struct Roster {
     pub before: Vec<Member>,
     /// They get the log, and decide nothing.
     pub learners: Vec<Member>,
-    /// Of the wish that it follows.
+    /// Of the target that it follows.
     pub epoch: u32,
     /// The same as before, once more. Whoever has this entry knows that the one before it is committed, and needs
     /// nobody else to lead. So others may go when it is committed.

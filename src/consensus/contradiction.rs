@@ -48,7 +48,7 @@ impl Engine {
         out: &mut Vec<Out>,
     ) {
         if !self.node.raft.promotable() {
-            return self.forget_more(Forgot::Everything, why, out);
+            return self.note_lost_state(Forgot::Everything, why, out);
         }
         let known = &mut self.contradiction;
         if known.leaders.len() == REFUSED_MAX {

@@ -13,7 +13,7 @@ pub(crate) struct Unflushed {
     pub(crate) number: u64,
     /// The last entry, if there are entries.
     pub(crate) last: Option<LogIndex>,
-    /// Set if the term or the vote changed. A commit index may be forgotten.
+    /// Set if the term or the vote changed. A commit index may be lost.
     pub(crate) hard_state: Option<HardState>,
     pub(crate) messages: Vec<Message>,
 }

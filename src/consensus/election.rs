@@ -8,14 +8,14 @@ use raft::{INVALID_ID, ProgressState, StateRole};
 
 use crate::api::Out;
 use crate::engine::Engine;
-use crate::judge::TERM_MAX;
+use crate::validation::TERM_MAX;
 
-/// How long it takes to ask for votes: each voter stands for election so much later than the one before it, when their
+/// How long it takes to ask for votes: each voter campaigns so much later than the one before it, when their
 /// leader is gone. It takes longer if many groups ask at a time.
 const ROUND: Duration = Duration::from_millis(4);
 const ROUND_PER_GROUP: Duration = Duration::from_micros(250);
 const ROUND_MAX: Duration = Duration::from_millis(400);
-/// So many rounds until a hasty candidate asks again. Each time it waits twice as long,
+/// So many rounds until an early candidate asks again. Each time it waits twice as long,
 const PATIENCE: u32 = 2;
 /// and from then on the clock decides.
 const PATIENCE_MAX: Duration = Duration::from_millis(300);
@@ -29,23 +29,23 @@ const FLUSH_MAX: Duration = Duration::from_secs(1);
 /// A member that was silent for longer does not take over.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// Whether, and when, this replica stands for election by itself.
+/// Whether and when this replica campaigns without waiting for the election timeout.
 #[derive(Default)]
-pub(crate) struct Stand {
+pub(crate) struct Election {
     /// Before the clock says so.
-    hasty: Option<Haste>,
+    early: Option<EarlyCampaign>,
     /// Never, and it hands over what it leads.
     gives_up: bool,
 }
 
-struct Haste {
+struct EarlyCampaign {
     at: Monotonic,
     /// How long to wait after that.
     pause: Duration,
     round: Duration,
 }
 
-impl Haste {
+impl EarlyCampaign {
     fn new(at: Monotonic, round: Duration) -> Self {
         Self {
             at,
@@ -60,9 +60,9 @@ impl Haste {
     }
 }
 
-impl Stand {
+impl Election {
     pub(crate) fn due(&self) -> Option<Monotonic> {
-        self.hasty.as_ref().map(|haste| haste.at)
+        self.early.as_ref().map(|haste| haste.at)
     }
 
     pub(crate) fn has_given_up(&self) -> bool {
@@ -70,8 +70,8 @@ impl Stand {
     }
 
     /// It wants to lead, or to lead no more.
-    pub(crate) fn is_up(&self) -> bool {
-        self.hasty.is_some() || self.gives_up
+    pub(crate) fn is_pending(&self) -> bool {
+        self.early.is_some() || self.gives_up
     }
 }
 
@@ -82,26 +82,26 @@ impl Engine {
         log.persisted == log.last_index()
     }
 
-    pub(crate) fn may_stand(&self) -> bool {
+    pub(crate) fn may_campaign(&self) -> bool {
         let raft = &self.node.raft;
-        !self.memory.forgot.is_state()
-            && !self.stand.gives_up
+        !self.lost_state.forgot.is_state()
+            && !self.election.gives_up
             && raft.promotable()
             && raft.term < TERM_MAX
             && self.is_flushed()
     }
 
     pub(crate) fn campaign(&mut self, now: Monotonic) -> Result<(), String> {
-        self.stand = Stand {
-            hasty: Some(Haste::new(now, ROUND)),
+        self.election = Election {
+            early: Some(EarlyCampaign::new(now, ROUND)),
             gives_up: false,
         };
-        self.stand_now(now)
+        self.campaign_now(now)
     }
 
     /// Asks for votes if there is no leader, and says when to ask again.
-    pub(crate) fn stand_now(&mut self, now: Monotonic) -> Result<(), String> {
-        let Some(mut haste) = self.stand.hasty.take() else {
+    pub(crate) fn campaign_now(&mut self, now: Monotonic) -> Result<(), String> {
+        let Some(mut haste) = self.election.early.take() else {
             return Ok(());
         };
         if self.node.raft.leader_id != INVALID_ID || haste.pause > haste.calm(PATIENCE_MAX) {
@@ -113,14 +113,14 @@ impl Engine {
         let is_candidate = self.node.raft.state == StateRole::Candidate;
         let (_, refused, _) = self.node.raft.prs().tally_votes();
         let awaits_votes = is_candidate && (refused == 0 || haste.pause < haste.calm(COURTESY));
-        if !awaits_votes && self.may_stand() {
+        if !awaits_votes && self.may_campaign() {
             self.node.campaign().map_err(|error| error.to_string())?;
         }
         if !self.leads() {
-            // Those who stood at a time don't do so again.
+            // Candidates that collided must not collide again.
             haste.at = now + haste.pause + haste.round * self.turn(None);
             haste.pause *= 2;
-            self.stand.hasty = Some(haste);
+            self.election.early = Some(haste);
         }
         Ok(())
     }
@@ -145,9 +145,9 @@ impl Engine {
         let turn = self.turn(Some(node));
         let round = ROUND_PER_GROUP.saturating_mul(groups);
         let round = round.clamp(ROUND, ROUND_MAX);
-        self.stand.hasty = Some(Haste::new(now + round * turn, round));
+        self.election.early = Some(EarlyCampaign::new(now + round * turn, round));
         match turn {
-            0 => self.stand_now(now),
+            0 => self.campaign_now(now),
             _ => Ok(()),
         }
     }
@@ -170,7 +170,7 @@ impl Engine {
         };
         let answer = self.node.raft.msgs.iter().rev().find(is_answer);
         if let Some(is_refused) = answer.map(|answer| answer.reject)
-            && let Some(haste) = &mut self.stand.hasty
+            && let Some(haste) = &mut self.election.early
         {
             haste.at = match is_refused {
                 true => now,
@@ -228,9 +228,9 @@ impl Engine {
     }
 
     pub(crate) fn give_up(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        self.rouse(now, out);
-        self.stand = Stand {
-            hasty: None,
+        self.unquiesce(now, out);
+        self.election = Election {
+            early: None,
             gives_up: true,
         };
         self.hand_over(now);
@@ -254,7 +254,7 @@ impl Engine {
         let committed = self.node.raft.raft_log.committed;
         let is_useless =
             is_slow && committed > self.durable.index.0 || self.members.is_outdone(&self.node);
-        if self.stand.gives_up || self.is_leaving() || is_useless {
+        if self.election.gives_up || self.is_leaving() || is_useless {
             self.hand_over(now);
         }
     }

@@ -9,21 +9,21 @@ use raft::prelude::{ConfState, Config, Entry as RaftEntry, Message, MessageType}
 use raft::{RawNode, StateRole};
 
 use crate::api::{Forgot, Out, Restored, Spec};
-use crate::change::Wish;
+use crate::catch_up::Fetches;
+use crate::commit_notice::CommitNotice;
+use crate::configuration::Roster;
 use crate::contradiction::Contradiction;
-use crate::durable::Durable;
-use crate::fetch::Fetches;
-use crate::judge::Verdict;
-use crate::members::{Members, Says};
-use crate::memory::Memory;
+use crate::durability::Durable;
+use crate::election::Election;
+use crate::lost_state::LostState;
+use crate::members::{Members, Status};
 use crate::message::PeerMessage;
-use crate::rest::{Rest, asks_to_rest};
-use crate::roster::Roster;
-use crate::stand::Stand;
+use crate::quiesce::{Quiescence, asks_to_quiesce};
+use crate::reconfiguration::Wish;
 use crate::store::{Store, context};
-use crate::tell::Untold;
+use crate::validation::Verdict;
 
-/// Ticks without a heartbeat until a follower stands for election: 10 to 19 of them.
+/// Ticks without a heartbeat until a follower campaigns: 10 to 19 of them.
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
 /// Of one message to a follower.
@@ -44,18 +44,18 @@ pub(crate) struct Engine {
     pub(crate) wish: Option<Wish>,
     /// They are not that yet.
     pub(crate) wants_change: bool,
-    /// The only member that this replica becomes, in this term at least: see `survive.rs`.
-    pub(crate) survives: Option<(Member, Term)>,
+    /// The only member that this replica becomes, in this term at least: see `force.rs`.
+    pub(crate) forced: Option<(Member, Term)>,
     pub(crate) node: RawNode<Store>,
     pub(crate) durable: Durable,
     /// A number that no earlier life of this replica had.
     pub(crate) life: u64,
-    /// How often its log was to begin anew.
+    /// How many snapshots it has accepted.
     pub(crate) begun: u64,
-    pub(crate) memory: Memory,
+    pub(crate) lost_state: LostState,
     pub(crate) contradiction: Contradiction,
-    pub(crate) stand: Stand,
-    pub(crate) rest: Rest,
+    pub(crate) election: Election,
+    pub(crate) quiescence: Quiescence,
     pub(crate) said: Option<Said>,
     /// A proposal was refused although this replica leads: the leadership is said again once
     /// proposals are taken, because whoever proposed has given up on it.
@@ -65,9 +65,9 @@ pub(crate) struct Engine {
     /// The key for which the election timeout was drawn, and the draw.
     timeout: (Said, usize),
     pub(crate) applied: LogIndex,
-    pub(crate) untold: Untold,
+    pub(crate) commit_notice: CommitNotice,
     pub(crate) fetches: Fetches,
-    /// What was proposed and not taken yet, of a leader that agrees with nobody: see `alone.rs`.
+    /// What was proposed and not taken yet, of a single voter: see `single_voter.rs`.
     pub(crate) alone: Option<Vec<Entry>>,
     pub(crate) turn: Turn,
 }
@@ -80,7 +80,7 @@ pub(crate) struct Turn {
     /// When it is to be woken.
     pub(crate) alarm: Option<Monotonic>,
     /// Its log is to go on with a new engine.
-    pub(crate) starts_anew: bool,
+    pub(crate) restarts: bool,
     /// Its members, or what they shall be, are others.
     pub(crate) is_changed: bool,
 }
@@ -128,21 +128,21 @@ impl Engine {
             members_at,
             wish: None,
             wants_change: false,
-            survives: None,
+            forced: None,
             node,
             durable,
             life,
             begun: 0,
-            memory: Memory::new(forgot, life),
+            lost_state: LostState::new(forgot, life),
             contradiction: Contradiction::default(),
-            stand: Stand::default(),
-            rest: Rest::default(),
+            election: Election::default(),
+            quiescence: Quiescence::default(),
             said: None,
             refused: false,
             opening: None,
             timeout: ((u64::MAX, 0, StateRole::Follower), ELECTION_TICKS),
             applied,
-            untold: Untold::default(),
+            commit_notice: CommitNotice::default(),
             fetches: Fetches::default(),
             alone: None,
             turn: Turn::default(),
@@ -160,7 +160,7 @@ impl Engine {
 
     /// After each call: notes a new role, and sets the election timeout. The engine draws timeouts
     /// from a generator of its own: ours replaces the draw.
-    pub(crate) fn take_stock(&mut self, now: Monotonic, random: &mut Random, out: &mut Vec<Out>) {
+    pub(crate) fn note_role(&mut self, now: Monotonic, random: &mut Random, out: &mut Vec<Out>) {
         if self.alone.is_some() {
             return;
         }
@@ -174,30 +174,30 @@ impl Engine {
                 if self.is_shortened() {
                     out.push(Out::Shortened { group: self.group });
                 }
-                self.recall_as_leader(out);
+                self.recover_as_leader(out);
             }
         }
         let ticks = self.timeout.1;
         self.node.raft.set_randomized_election_timeout(ticks);
-        self.rouse_if_busy(now, out);
+        self.unquiesce_if_busy(now, out);
     }
 
     pub(crate) fn tick(&mut self, now: Monotonic) {
-        if self.leads() || self.may_stand() {
+        if self.leads() || self.may_campaign() {
             self.node.tick();
         } else {
             // The clock goes on: a leader that is gone is not waited for.
             self.node.raft.election_elapsed += 1;
         }
         self.members.round += 1;
-        self.memory.parting.take_if(|parting| parting.is_over());
-        self.survive_if_flushed();
+        self.lost_state.discard.take_if(|discard| discard.is_over());
+        self.force_if_flushed();
         if self.leads() {
             self.members.look(&self.node, now);
             self.members.held = self.held_by_all();
             self.leave_if_useless(now);
             self.change(now);
-            self.rest_if_quiet(now);
+            self.quiesce_if_idle(now);
         }
     }
 
@@ -223,18 +223,22 @@ impl Engine {
 
     /// When it wants to be woken.
     pub(crate) fn due(&self) -> Option<Monotonic> {
-        let all = [self.stand.due(), self.untold.due(), self.rest.due()];
+        let all = [
+            self.election.due(),
+            self.commit_notice.due(),
+            self.quiescence.due(),
+        ];
         all.into_iter().flatten().min()
     }
 
     pub(crate) fn wake(&mut self, now: Monotonic, out: &mut Vec<Out>) -> Result<(), String> {
-        if self.stand.due().is_some_and(|at| at <= now) {
-            self.stand_now(now)?;
+        if self.election.due().is_some_and(|at| at <= now) {
+            self.campaign_now(now)?;
         }
-        if self.untold.due().is_some_and(|at| at <= now) {
-            self.tell(now);
+        if self.commit_notice.due().is_some_and(|at| at <= now) {
+            self.send_commit_notice(now);
         }
-        if self.rest.due().is_some_and(|at| at <= now) {
+        if self.quiescence.due().is_some_and(|at| at <= now) {
             self.beat(now, out);
         }
         Ok(())
@@ -251,11 +255,11 @@ impl Engine {
         if self.contradiction.refuses(from) {
             return;
         }
-        self.memory.restrain(&mut message);
-        match self.judge(&message.raft) {
+        self.lost_state.restrain(&mut message);
+        match self.validate(&message.raft) {
             Verdict::Sound => {}
             Verdict::Senseless => return,
-            Verdict::LostState(why) => return self.forget_more(Forgot::Votes, why, out),
+            Verdict::LostState(why) => return self.note_lost_state(Forgot::Votes, why, out),
             Verdict::Contradiction(why) => {
                 return self.contradict((from, message.raft.term), why, out);
             }
@@ -275,36 +279,36 @@ impl Engine {
                     self.see(message.raft);
                 }
                 if is_heartbeat || is_refusal {
-                    self.reach_back(now, (from, last), out);
+                    self.check_snapshot_needed(now, (from, last), out);
                 }
                 if is_heartbeat {
                     self.trust();
                 }
             }
-            MsgSnapshot => self.begin(&message.raft, out),
+            MsgSnapshot => self.receive_snapshot(&message.raft, out),
             MsgRequestVoteResponse | MsgRequestPreVoteResponse if !message.raft.reject => {
                 for vote in self.count(message) {
                     self.see(vote);
                 }
             }
             MsgRequestVote | MsgRequestPreVote => {
-                self.memory.waive_log(&mut message.raft);
+                self.lost_state.waive_log(&mut message.raft);
                 self.see(message.raft);
                 self.answered_candidate(now, from);
                 // Somebody hears no leader.
-                self.rouse(now, out);
+                self.unquiesce(now, out);
             }
             MsgHeartbeat => {
                 let is_late = term < self.node.raft.term;
                 if !is_late {
                     self.members.held = message.held;
                 }
-                let is_asked = asks_to_rest(&message.raft);
+                let is_asked = asks_to_quiesce(&message.raft);
                 self.see(message.raft);
                 if !is_late {
-                    self.rest_if_asked(now, is_asked, out);
+                    self.quiesce_if_asked(now, is_asked, out);
                 }
-                self.part_if_held(out);
+                self.discard_if_held(out);
                 self.answer_heartbeats(out);
             }
             _ => self.see(message.raft),
@@ -391,35 +395,35 @@ impl Engine {
 
     pub(crate) fn send(&mut self, messages: Vec<Message>, out: &mut Vec<Out>) {
         let leads = self.leads();
-        let says = Says {
+        let says = Status {
             is_short: self.members.is_short,
-            may_begin: self.memory.begins.is_none(),
-            must_begin: self.memory.forgot == Forgot::Everything,
+            accepts_snapshot: self.lost_state.begins.is_none(),
+            needs_snapshot: self.lost_state.forgot == Forgot::Everything,
             is_damaged: self.members.is_damaged,
-            rests: self.rests(),
+            is_quiesced: self.is_quiesced(),
             // One that has given up has a disk that has failed, or is about to stop.
-            is_stuck: self.members.is_stuck || self.stand.has_given_up(),
+            is_stuck: self.members.is_stuck || self.election.has_given_up(),
         };
         for mut message in messages {
             let log = &self.node.raft.raft_log;
             let known = |index| log.term(index).unwrap_or(0);
             match message.get_msg_type() {
-                // A follower that has forgotten something finds it out by the term.
+                // A follower that has lost something finds it out by the term.
                 MessageType::MsgHeartbeat => {
                     message.commit_term = known(message.commit);
                     if message.commit_term == 0 {
                         message.commit = 0;
                     }
                     message.context = self.round_to_tell();
-                    message.reject_hint = self.rest_to_tell();
+                    message.reject_hint = self.quiesce_hint();
                 }
                 MessageType::MsgHeartbeatResponse => message.index = log.last_index(),
                 MessageType::MsgAppendResponse if !message.reject => {
-                    if let Some(parting) = &self.memory.parting {
-                        message.index = message.index.min(parting.last);
+                    if let Some(discard) = &self.lost_state.discard {
+                        message.index = message.index.min(discard.last);
                     }
                     message.log_term = known(message.index);
-                    if self.memory.recalls(&message) {
+                    if self.lost_state.recovers(&message) {
                         out.push(Out::Recalled { group: self.group });
                     }
                 }
@@ -434,10 +438,10 @@ impl Engine {
             if leads && let Some(peer) = self.members.get_mut(sent.raft.to) {
                 peer.told = peer.told.max(sent.raft.commit);
                 sent.held = held;
-                peer.memory.tell(&mut sent, last);
+                peer.lost_state.tell(&mut sent, last);
             } else {
                 sent.held = says.held();
-                self.memory.tell(&mut sent);
+                self.lost_state.tell(&mut sent);
             }
             out.push(Out::Send { to, message: sent });
         }

@@ -1,6 +1,6 @@
-//! The majority of a group is lost for good, and one replica goes on with what it has.
+//! Forced reconfiguration: the quorum of a group is lost for good, and one replica goes on with what it has.
 //!
-//! Somebody has decided that, and nobody here can know whether it is true. So this replica goes on under another id,
+//! The metadata has decided that, and this crate cannot check it. So this replica goes on under another id,
 //! as the only member. Whatever the lost ones may still say is for a replica that is not there any more, and their
 //! votes count for nothing. Its term is above any that they can have reached, because clients and nodes go by it.
 //! Others join it as they join any group.
@@ -11,52 +11,52 @@
 use corelog_base::{EntryKind, HardState, LogIndex, Member, Monotonic, Term};
 
 use crate::api::{Forgot, Out, Restored, Spec};
+use crate::configuration::Roster;
 use crate::engine::Engine;
-use crate::roster::Roster;
 
 impl Engine {
     /// Repeated, it changes nothing. A replica without a usable log has nothing to go on with.
-    pub(crate) fn survive(
+    pub(crate) fn force_configuration(
         &mut self,
         now: Monotonic,
         (me, term): (Member, Term),
         out: &mut Vec<Out>,
     ) {
-        if is_since(self.members.roster(), me) || self.memory.forgot == Forgot::Everything {
+        if is_since(self.members.roster(), me) || self.lost_state.forgot == Forgot::Everything {
             return;
         }
-        self.rouse(now, out);
-        if went_on_at(&self.node.store().to_restored(), me).is_none() {
+        self.unquiesce(now, out);
+        if forced_at(&self.node.store().to_restored(), me).is_none() {
             // What it holds is what there is. Producers may have written more.
-            self.recall_as_leader(out);
+            self.recover_as_leader(out);
             out.push(Out::Shortened { group: self.group });
         }
-        self.survives = Some((me, term));
+        self.forced = Some((me, term));
         if self.leads() {
             // It has not noticed yet that it is alone. It takes nothing more, so that all that it has gets flushed.
             let raft = &mut self.node.raft;
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
-        self.survive_if_flushed();
+        self.force_if_flushed();
     }
 
     /// The next engine takes all that the log has for durable. What was proposed last may not be in the log yet. Called
     /// at each tick, too.
-    pub(crate) fn survive_if_flushed(&mut self) {
+    pub(crate) fn force_if_flushed(&mut self) {
         let is_stored = self.node.raft.raft_log.last_index() == self.node.store().last().0.0;
         let is_flushed = is_stored && self.durable.unflushed.is_empty();
-        self.turn.starts_anew |= self.survives.is_some() && is_flushed;
+        self.turn.restarts |= self.forced.is_some() && is_flushed;
     }
 
     /// What the next engine begins with.
-    pub(crate) fn as_survivor(&self, me: Member, term: Term) -> (Spec, Restored) {
+    pub(crate) fn as_forced(&self, me: Member, term: Term) -> (Spec, Restored) {
         let spec = Spec {
             group: self.group,
             me: me.id,
             voters: vec![me],
             learners: Vec::new(),
         };
-        // No entry says so yet: the wish that comes next makes one.
+        // No entry says so yet: the target that comes next makes one.
         let roster = Roster {
             voters: spec.voters.clone(),
             epoch: self.members.roster().epoch,
@@ -64,7 +64,7 @@ impl Engine {
         };
         let raft = &self.node.raft;
         let restored = self.node.store().to_restored();
-        let (members_at, hard_state, forgot) = match went_on_at(&restored, me) {
+        let (members_at, hard_state, forgot) = match forced_at(&restored, me) {
             // Those that came since may have voted for others, and hold more.
             Some(index) => {
                 let hard_state = HardState {
@@ -72,7 +72,7 @@ impl Engine {
                     vote: raft.vote,
                     commit: LogIndex(raft.raft_log.committed),
                 };
-                (index, hard_state, self.memory.forgot)
+                (index, hard_state, self.lost_state.forgot)
             }
             None => {
                 let hard_state = HardState {
@@ -99,7 +99,7 @@ fn is_since(roster: &Roster, me: Member) -> bool {
 }
 
 /// The entry before the first one with members that `me` has made. None if its log has no such entry yet.
-fn went_on_at(restored: &Restored, me: Member) -> Option<LogIndex> {
+fn forced_at(restored: &Restored, me: Member) -> Option<LogIndex> {
     let mut changes = restored.entries.iter();
     let first = changes.find(|entry| {
         let is_change = entry.kind == EntryKind::Members;

@@ -1,8 +1,8 @@
 //! The Raft groups of one core, as a machine: `step(now, in)` and `flush(now) -> out`.
 //!
 //! No I/O, no clock, no randomness but a generator seeded at start; on raft-rs 0.7, which never
-//! leaves this room. The engine ends the process where a message contradicts what a replica holds,
-//! so it only sees messages that were judged (`judge.rs`).
+//! leaves this crate. The engine ends the process where a message contradicts what a replica holds,
+//! so it only sees messages that were validated (`validation.rs`).
 //!
 //! The rules that whoever drives it keeps: appends go to the log in their order, and the log's
 //! events come back in theirs; `Persisted` for a frame names the group's last entry in it; a
@@ -10,26 +10,36 @@
 //! `Leadership` says where the log ends; `flush` is called when it is [`due`](Consensus::due).
 //!
 //! [`compactable`](Consensus::compactable) says how far the log may be cut without making a member
-//! begin anew.
+//! need a snapshot.
+//!
+//! Start with `machine.rs` (all groups of a core) and `engine.rs` (one group). Each addition to plain Raft has a file:
+//!
+//! | file | job |
+//! |---|---|
+//! | `election` | campaigns before the timeout; leader transfer |
+//! | `configuration`, `reconfiguration` | voters and learners; joint consensus |
+//! | `force` | a forced configuration after the quorum is lost |
+//! | `snapshot`, `catch_up` | rebuilding a member; reads from disk for one that lags |
+//! | `lost_state`, `contradiction` | replicas that have lost votes or entries; leaders that disagree with a commit |
+//! | `quiesce` | idle groups |
+//! | `single_voter` | the fast path without replication |
 
-mod alone;
 #[cfg(test)]
 mod any_test;
 mod api;
-mod begin;
-mod change;
-#[cfg(test)]
-mod changing_test;
+mod catch_up;
+mod commit_notice;
+mod configuration;
 mod contradiction;
-mod durable;
+mod durability;
+mod election;
 mod engine;
-mod fetch;
-mod judge;
+mod force;
+mod lost_state;
 mod machine;
 #[cfg(test)]
 mod machine_test;
 mod members;
-mod memory;
 mod message;
 #[cfg(test)]
 mod message_test;
@@ -37,24 +47,26 @@ mod message_test;
 mod peers_test;
 #[cfg(feature = "planted")]
 pub mod planted;
+mod quiesce;
 mod ready;
-mod rest;
-mod roster;
+mod reconfiguration;
+#[cfg(test)]
+mod reconfiguration_test;
 #[cfg(test)]
 mod scenario_test;
 #[cfg(test)]
 mod simulated_node_test;
 #[cfg(test)]
 mod simulation_test;
-mod stand;
+mod single_voter;
+mod snapshot;
 mod store;
 #[cfg(test)]
 mod stuck_test;
-mod survive;
-mod tell;
+mod validation;
 
 pub use api::{Beginning, Forgot, In, Limits, Out, Restored, Role, Spec, Standing};
-pub use change::Wish;
+pub use configuration::Roster;
 pub use machine::Consensus;
 pub use message::{MessageError, PeerMessage};
-pub use roster::Roster;
+pub use reconfiguration::Wish;

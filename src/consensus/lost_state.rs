@@ -1,4 +1,4 @@
-//! Replicas that have forgotten what they once acknowledged.
+//! Replicas that have lost entries which they acknowledged, or votes which they gave.
 //!
 //! An entry is safe because a majority holds it, and any later leader needs the vote of one of
 //! them. A replica that stopped uncleanly with a durability that flushes no entries, may hold less
@@ -6,17 +6,17 @@
 //! and bring it back without anybody's help:
 //!
 //! 1. Its vote, and an election that it wins, count only if **all** voters agree. A leader that was
-//!    elected otherwise had a majority of members that have forgotten nothing, so it has every
+//!    elected otherwise had a majority of members that have lost nothing, so it has every
 //!    committed entry. And where all agree, nobody has more than the elected one: a cluster whose
 //!    members lost power together goes on from the longest log.
 //! 2. It takes nothing from a leader that still counts what it said before. *Forgot* is the number
 //!    of its present life, in all that it says. The leader that hears a new number takes back what
 //!    it knew of this member, sends the rest of the log again, and puts the number, and the last
 //!    index of its own log, into each message to it.
-//! 3. Once it holds the log up to the first such index (*recall*), it has forgotten nothing that
+//! 3. Once it holds the log up to the first such index (*recall*), it has lost nothing that
 //!    counts: whatever it acknowledged before, to this leader or to an earlier one, is in there.
 //!
-//! A replica that may have forgotten its votes too *has lost its state*. It never campaigns, whatever members its log
+//! A replica that may have lost its votes too *has lost its state*. It never campaigns, whatever members its log
 //! names: that log may end before the others came. Its vote never makes up for that of a replica with its state. It only
 //! completes an election in which all voters agree, and those with their state meet every quorum, as one of two does.
 //! Then the elected replica has every committed entry. Without that, the group waits for an operator.
@@ -26,9 +26,9 @@
 //! answers a heartbeat that was sent after the new life was heard of, and so is in no later term. Only
 //! then do the rules above go on. The leader's number of the heartbeat comes back in the answer.
 //! Nobody waits for voters because of a learner: nothing rests on what it acknowledges, and it gets a
-//! vote only once it is whole. It may be there to replace a voter that never answers again.
+//! vote only once it has recovered. It may be there to replace a voter that never answers again.
 //!
-//! A replica whose log is damaged, or that has none any more, gets a new one first: see `begin.rs`.
+//! A replica whose log is corrupt, or that has none any more, gets a new one first: see `snapshot.rs`.
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex};
@@ -36,24 +36,24 @@ use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
 use crate::api::{Forgot, Out};
-use crate::begin::Parting;
 use crate::engine::Engine;
-use crate::members::{Peer, Says};
+use crate::members::{Peer, Status};
 use crate::message::PeerMessage;
+use crate::snapshot::Discard;
 
-/// In the place of a life's number: votes may be forgotten too. The number is in *recall* then.
+/// In the place of a life's number: votes may be lost too. The number is in *recall* then.
 const VOTES: u64 = u64::MAX;
 
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct LostState {
     pub(crate) forgot: Forgot,
     /// The number of this life; 0 while nothing is missing.
     life: u64,
     /// The term of the leader that gives the memory back, and the index up to which it does.
     goal: Option<(u64, LogIndex)>,
     /// It is to forget everything.
-    pub(crate) parting: Option<Parting>,
-    /// Its leader has said where its log is to begin, and that log is on its way: see `begin.rs`. The number says which
+    pub(crate) discard: Option<Discard>,
+    /// Its leader has said where its log is to begin, and that log is on its way: see `snapshot.rs`. The number says which
     /// one, for an earlier one may still be under way.
     pub(crate) begins: Option<u64>,
     ballot: Ballot,
@@ -66,7 +66,7 @@ struct Ballot {
     granted: Vec<PeerMessage>,
 }
 
-impl Memory {
+impl LostState {
     /// `life` is a number that no earlier life of this replica had.
     pub(crate) fn new(forgot: Forgot, life: u64) -> Self {
         let life = match forgot {
@@ -88,7 +88,7 @@ impl Memory {
         };
     }
 
-    /// What a follower that has forgotten records may take of a leader's message. From one that
+    /// What a follower that has lost records may take of a leader's message. From one that
     /// does not know of it, no more than that it leads.
     pub(crate) fn restrain(&mut self, message: &mut PeerMessage) {
         let raft = &mut message.raft;
@@ -117,8 +117,8 @@ impl Memory {
     }
 
     /// An answer to a leader is about to leave. True if by it, this replica holds again all that
-    /// it had forgotten.
-    pub(crate) fn recalls(&mut self, answer: &Message) -> bool {
+    /// it had lost.
+    pub(crate) fn recovers(&mut self, answer: &Message) -> bool {
         let is_whole = self.goal.is_some_and(|(term, index)| {
             answer.term == term && !answer.reject && answer.index >= index.0.max(1)
         });
@@ -131,28 +131,28 @@ impl Memory {
 
 /// What a leader knows of a member's memory.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Known {
-    /// The number of the member's life; 0 if it has forgotten nothing, `VOTES` if it is too old to say.
+pub(crate) struct PeerLoss {
+    /// The number of the member's life; 0 if it has lost nothing, `VOTES` if it is too old to say.
     life: u64,
-    /// It may have forgotten votes: the last heartbeat that was sent before this was known.
+    /// It may have lost votes: the last heartbeat that was sent before this was known.
     doubted: Option<u64>,
     /// The last heartbeat that it has answered.
     answered: u64,
 }
 
-impl Known {
-    pub(crate) fn is_whole(&self) -> bool {
+impl PeerLoss {
+    pub(crate) fn is_intact(&self) -> bool {
         self.life == 0
     }
 
-    /// It can become whole again.
-    pub(crate) fn may_return(&self) -> bool {
+    /// It can recover.
+    pub(crate) fn may_recover(&self) -> bool {
         self.life != VOTES
     }
 
     /// Its leader tells it that it knows.
     pub(crate) fn tell(&self, message: &mut PeerMessage, last: LogIndex) {
-        if !self.is_whole() {
+        if !self.is_intact() {
             message.forgot = if self.doubted.is_some() {
                 VOTES
             } else {
@@ -164,29 +164,29 @@ impl Known {
 }
 
 impl Engine {
-    /// Something has shown that more is forgotten than anybody knew.
-    pub(crate) fn forget_more(&mut self, forgot: Forgot, why: String, out: &mut Vec<Out>) {
+    /// Something has shown that more is lost than anybody knew.
+    pub(crate) fn note_lost_state(&mut self, forgot: Forgot, why: String, out: &mut Vec<Out>) {
         let group = self.group;
         self.life = self.life.wrapping_add(1);
-        self.memory = Memory::new(forgot, self.life);
+        self.lost_state = LostState::new(forgot, self.life);
         out.push(Out::Forgotten { group, forgot, why });
     }
 
     /// Whether entries may have been lost that a majority had acknowledged, to this newly elected leader.
     pub(crate) fn is_shortened(&self) -> bool {
-        let ballot = &self.memory.ballot;
+        let ballot = &self.lost_state.ballot;
         let is_of_now = ballot.election == (self.node.raft.term, StateRole::Candidate);
-        let forgetful = ballot.granted.iter().filter(|vote| vote.forgot != 0);
-        let others = if is_of_now { forgetful.count() } else { 0 };
-        let forgetful = others + usize::from(self.memory.forgot != Forgot::Nothing);
+        let lost = ballot.granted.iter().filter(|vote| vote.forgot != 0);
+        let others = if is_of_now { lost.count() } else { 0 };
+        let lost = others + usize::from(self.lost_state.forgot != Forgot::Nothing);
         let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
-        forgetful > voters / 2
+        lost > voters / 2
     }
 
     /// It was elected: whatever it holds is what there is.
-    pub(crate) fn recall_as_leader(&mut self, out: &mut Vec<Out>) {
-        if self.memory.forgot != Forgot::Nothing {
-            self.memory = Memory::default();
+    pub(crate) fn recover_as_leader(&mut self, out: &mut Vec<Out>) {
+        if self.lost_state.forgot != Forgot::Nothing {
+            self.lost_state = LostState::default();
             out.push(Out::Recalled { group: self.group });
         }
     }
@@ -199,29 +199,29 @@ impl Engine {
         let Some(peer) = self.members.get_mut(from) else {
             return false;
         };
-        peer.says = Says::of(message.held);
-        let says_stuck = peer.says.is_stuck;
+        peer.status = Status::of(message.held);
+        let is_stuck = peer.status.is_stuck;
         if let Some(answered) = round_of(&message.raft.context) {
-            peer.memory.answered = answered;
+            peer.lost_state.answered = answered;
         }
         let (life, lost_votes) = match message.forgot {
             VOTES if message.recall == LogIndex(0) => (VOTES, true),
             VOTES => (message.recall.0, true),
             life => (life, false),
         };
-        let is_new = std::mem::replace(&mut peer.memory.life, life) != life;
+        let is_new = std::mem::replace(&mut peer.lost_state.life, life) != life;
         if is_new {
-            peer.memory.doubted = lost_votes.then_some(round);
+            peer.lost_state.doubted = lost_votes.then_some(round);
         }
         // Entries are for one that has a log, and that may take them.
-        let waits = peer.memory.doubted.is_some() || peer.says.must_begin;
+        let waits = peer.lost_state.doubted.is_some() || peer.status.needs_snapshot;
         let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
             return false;
         };
         progress.recent_active = true;
         // Each answer has the engine send entries, which this member's disk doesn't take.
         let is_heartbeat = message.raft.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        if is_heartbeat && says_stuck {
+        if is_heartbeat && is_stuck {
             return false;
         }
         if life == 0 && is_new {
@@ -242,22 +242,22 @@ impl Engine {
         false
     }
 
-    /// Members that may have forgotten votes are sent entries, once nobody can be in a later term by
+    /// Members that may have lost votes are sent entries, once nobody can be in a later term by
     /// one of those votes.
     pub(crate) fn trust(&mut self) {
         let voters = self.members.others().filter(|peer| peer.is_voter);
-        let sound = voters.filter(|peer| peer.memory.doubted.is_none());
+        let sound = voters.filter(|peer| peer.lost_state.doubted.is_none());
         let answered = sound
-            .map(|peer| peer.memory.answered)
+            .map(|peer| peer.lost_state.answered)
             .min()
             .unwrap_or(u64::MAX);
         let may = |peer: &&mut Peer| {
-            let known = peer.memory;
+            let known = peer.lost_state;
             let is_in_no_later_term = |round| !peer.is_voter || round < answered;
-            known.may_return() && known.doubted.is_some_and(is_in_no_later_term)
+            known.may_recover() && known.doubted.is_some_and(is_in_no_later_term)
         };
         let trusted = self.members.all.iter_mut().filter(may).map(|peer| {
-            peer.memory.doubted = None;
+            peer.lost_state.doubted = None;
             peer.member.id
         });
         for id in trusted.collect::<Vec<u64>>() {
@@ -270,7 +270,7 @@ impl Engine {
 
     /// The number that goes with this leader's heartbeats; none while nobody needs it.
     pub(crate) fn round_to_tell(&self) -> Bytes {
-        let is_doubted = |peer: &Peer| peer.memory.doubted.is_some();
+        let is_doubted = |peer: &Peer| peer.lost_state.doubted.is_some();
         match self.members.others().any(is_doubted) {
             true => Bytes::copy_from_slice(&self.members.round.to_le_bytes()),
             false => Bytes::new(),
@@ -294,7 +294,7 @@ impl Engine {
             return Vec::new();
         }
         let election = (self.node.raft.term, self.node.raft.state);
-        let ballot = &mut self.memory.ballot;
+        let ballot = &mut self.lost_state.ballot;
         if ballot.election != election {
             *ballot = Ballot {
                 election,
@@ -303,7 +303,7 @@ impl Engine {
         }
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let is_sound = self.memory.forgot == Forgot::Nothing && message.forgot == 0;
+        let is_sound = self.lost_state.forgot == Forgot::Nothing && message.forgot == 0;
         let vote = message.raft.clone();
         ballot
             .granted
@@ -327,8 +327,8 @@ impl Engine {
     }
 }
 
-/// What a replica has forgotten when it starts.
-pub(crate) fn say_forgotten(group: GroupId, forgot: Forgot, out: &mut Vec<Out>) {
+/// What a replica has lost when it starts.
+pub(crate) fn report_lost_state(group: GroupId, forgot: Forgot, out: &mut Vec<Out>) {
     let why = match forgot {
         Forgot::Nothing => return,
         Forgot::Records => "it stopped before its last records were flushed",

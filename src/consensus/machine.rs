@@ -9,9 +9,9 @@ use corelog_base::{
 };
 
 use crate::api::{Forgot, In, Limits, Out, Restored, Spec, Standing};
+use crate::configuration::Roster;
 use crate::engine::Engine;
-use crate::memory::say_forgotten;
-use crate::roster::Roster;
+use crate::lost_state::report_lost_state;
 
 /// The groups of one core.
 pub struct Consensus {
@@ -88,10 +88,10 @@ impl Consensus {
                 self.call(now, group, out, |engine, _| engine.campaign(now));
             }
             In::Wish { group, wish } => {
-                self.call(now, group, out, |engine, _| engine.take_wish(now, wish));
+                self.call(now, group, out, |engine, _| engine.set_target(now, wish));
             }
             In::Survive { group, me, term } => self.call(now, group, out, |engine, out| {
-                engine.survive(now, (me, term), out);
+                engine.force_configuration(now, (me, term), out);
                 Ok(())
             }),
             In::Transfer { group, to } => self.call(now, group, out, |engine, _| {
@@ -140,20 +140,22 @@ impl Consensus {
             In::Compact { group, start } => {
                 self.call(now, group, out, |engine, _| engine.compact(start));
             }
-            In::Damaged { .. } | In::Forget { .. } | In::Offer { .. } => self.mend(now, input, out),
+            In::Damaged { .. } | In::Forget { .. } | In::Offer { .. } => {
+                self.step_repair(now, input, out)
+            }
         }
     }
 
     /// Something of a log is lost, here or at another member.
-    fn mend(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
+    fn step_repair(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
         match input {
             In::Damaged { group, is_damaged } => self.call(now, group, out, |engine, out| {
                 engine.members.is_damaged = is_damaged;
-                engine.rouse(now, out);
+                engine.unquiesce(now, out);
                 Ok(())
             }),
             In::Forget { group, why } => self.call(now, group, out, |engine, out| {
-                engine.part(now, why, out);
+                engine.discard_log(now, why, out);
                 Ok(())
             }),
             In::Offer {
@@ -161,7 +163,7 @@ impl Consensus {
                 to,
                 beginning,
             } => self.call(now, group, out, |engine, out| {
-                engine.offer(to, &beginning, out);
+                engine.send_snapshot(to, &beginning, out);
                 Ok(())
             }),
             _ => unreachable!("all other input is taken where it comes in"),
@@ -185,7 +187,7 @@ impl Consensus {
     /// The group's leader answers for what it knows: it must know all the time that it is followed.
     pub fn keep_awake(&mut self, group: GroupId) {
         if let Some(engine) = self.groups.get_mut(&group) {
-            engine.rest.never = true;
+            engine.quiescence.never = true;
         }
     }
 
@@ -239,7 +241,7 @@ impl Consensus {
         term_before: Term,
     ) -> Option<(HardState, Forgot)> {
         let engine = self.groups.get_mut(&group)?;
-        if !engine.still_begins((term, index), term_before) {
+        if !engine.still_needs_snapshot((term, index), term_before) {
             return None;
         }
         let kept = engine.keeps(index.0);
@@ -250,13 +252,13 @@ impl Consensus {
     /// The number of the [`Out::Begin`] whose log is awaited.
     pub fn begins(&self, group: GroupId) -> Option<u64> {
         let engine = self.groups.get(&group);
-        engine.and_then(|engine| engine.memory.begins)
+        engine.and_then(|engine| engine.lost_state.begins)
     }
 
     /// Nobody can give the log that this [`Out::Begin`] asked for: another one may be offered.
     pub fn begin_later(&mut self, group: GroupId, number: u64) {
         if let Some(engine) = self.groups.get_mut(&group) {
-            engine.memory.begins.take_if(|begins| *begins == number);
+            engine.lost_state.begins.take_if(|begins| *begins == number);
         }
     }
 
@@ -267,7 +269,7 @@ impl Consensus {
         let Some(engine) = self.groups.get_mut(&group).filter(|engine| engine.leads()) else {
             return Vec::new();
         };
-        if engine.look_around(now) {
+        if engine.probe_followers(now) {
             engine.turn.alarm = Some(now);
             self.alarms.insert((now, group));
         }
@@ -330,7 +332,7 @@ impl Consensus {
     /// The last entry of a group's log here. None if there is no such group, or its log is of no use.
     pub fn last(&self, group: GroupId) -> Option<(Term, LogIndex)> {
         let engine = self.groups.get(&group);
-        let engine = engine.filter(|engine| engine.memory.forgot != Forgot::Everything)?;
+        let engine = engine.filter(|engine| engine.lost_state.forgot != Forgot::Everything)?;
         let (index, term) = engine.node.store().last();
         Some((term, index))
     }
@@ -363,10 +365,10 @@ impl Consensus {
         );
         match Engine::new(&spec, restored, self.random.next_u64()) {
             Ok(mut engine) => {
-                engine.take_stock(now, &mut self.random, out);
+                engine.note_role(now, &mut self.random, out);
                 if engine.needs_clock() {
                     self.ticking.insert(group);
-                    say_forgotten(group, engine.memory.forgot, out);
+                    report_lost_state(group, engine.lost_state.forgot, out);
                 }
                 if !engine.members.is_lone() {
                     self.shared.insert(group);
@@ -403,9 +405,9 @@ impl Consensus {
             if engine.leads() {
                 engine.hold_back(now, node);
                 match engine.members.may_decide() {
-                    true => engine.rouse_if_busy(now, out),
+                    true => engine.unquiesce_if_busy(now, out),
                     // It leads nobody any more, and the clock shows it.
-                    false => engine.rouse(now, out),
+                    false => engine.unquiesce(now, out),
                 }
                 if std::mem::take(&mut engine.turn.is_changed) && engine.needs_clock() {
                     self.ticking.insert(group);
@@ -422,13 +424,13 @@ impl Consensus {
         }
     }
 
-    /// Leaders on that node that rest are to say whether they are there.
+    /// Leaders on that node that are quiesced are to say whether they are there.
     fn ask(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<Out>) {
         for group in self.shared() {
             let engine = self.groups.get(&group);
-            if engine.is_some_and(|e| e.rests() && !e.leads() && e.is_led_by(node)) {
+            if engine.is_some_and(|e| e.is_quiesced() && !e.leads() && e.is_led_by(node)) {
                 self.call(now, group, out, |engine, out| {
-                    engine.rouse(now, out);
+                    engine.unquiesce(now, out);
                     Ok(())
                 });
             }
@@ -467,19 +469,19 @@ impl Consensus {
         let before = out.len();
         if let Err(reason) = work(engine, out) {
             out.truncate(before);
-            engine.leave_awake(out);
+            engine.unquiesce_followers(out);
             self.forget(group);
             out.push(Out::Quarantined { group, reason });
             return;
         }
-        if std::mem::take(&mut engine.turn.starts_anew)
-            && let Err(reason) = engine.start_anew(now, self.random.next_u64())
+        if std::mem::take(&mut engine.turn.restarts)
+            && let Err(reason) = engine.restart(now, self.random.next_u64())
         {
             self.forget(group);
             out.push(Out::Quarantined { group, reason });
             return;
         }
-        engine.take_stock(now, &mut self.random, out);
+        engine.note_role(now, &mut self.random, out);
         if std::mem::take(&mut engine.turn.is_changed) {
             match engine.needs_clock() {
                 true => self.ticking.insert(group),

@@ -6,8 +6,8 @@ use corelog_base::{LogIndex, Member, Monotonic, NodeId};
 use raft::RawNode;
 
 use crate::api::Standing;
-use crate::memory::Known;
-use crate::roster::Roster;
+use crate::configuration::Roster;
+use crate::lost_state::PeerLoss;
 use crate::store::Store;
 
 /// How long a member may say nothing, and how much longer if its node is there: see [`Engine::patience`].
@@ -33,11 +33,11 @@ pub(crate) struct Peer {
     caught_up: Option<Monotonic>,
     /// The highest commit index that was sent to it.
     pub(crate) told: u64,
-    pub(crate) memory: Known,
-    pub(crate) says: Says,
-    /// When it was last offered the begin of a log.
+    pub(crate) lost_state: PeerLoss,
+    pub(crate) status: Status,
+    /// When it was last sent a snapshot.
     pub(crate) offered: Option<Monotonic>,
-    /// The last entry before that begin. What follows is kept for it, as if it held that entry.
+    /// The last entry that this snapshot covers. What follows is kept for it, as if it held that entry.
     pub(crate) begins: Option<u64>,
 }
 
@@ -53,8 +53,8 @@ impl Peer {
             is_back: false,
             caught_up: None,
             told: 0,
-            memory: Known::default(),
-            says: Says::default(),
+            lost_state: PeerLoss::default(),
+            status: Status::default(),
             offered: None,
             begins: None,
         }
@@ -76,30 +76,30 @@ impl Peer {
 
 /// What a follower says of itself in its answers, in the place of the leader's *held*.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Says {
+pub(crate) struct Status {
     /// Its disk has little room.
     pub(crate) is_short: bool,
-    /// It can begin its log where its leader says.
-    pub(crate) may_begin: bool,
+    /// It can install a snapshot.
+    pub(crate) accepts_snapshot: bool,
     /// It must: it has no log that could go on.
-    pub(crate) must_begin: bool,
-    /// Some of its records are damaged.
+    pub(crate) needs_snapshot: bool,
+    /// Some of its records are corrupt.
     pub(crate) is_damaged: bool,
-    /// It waits for no heartbeat: see `rest.rs`.
-    pub(crate) rests: bool,
+    /// It waits for no heartbeat: see `quiesce.rs`.
+    pub(crate) is_quiesced: bool,
     /// Its disk takes nothing at present.
     pub(crate) is_stuck: bool,
 }
 
-impl Says {
+impl Status {
     pub(crate) fn of(held: LogIndex) -> Self {
         let has = |bit: u64| held.0 & bit != 0;
         Self {
             is_short: has(1),
-            may_begin: has(2),
-            must_begin: has(4),
+            accepts_snapshot: has(2),
+            needs_snapshot: has(4),
             is_damaged: has(8),
-            rests: has(16),
+            is_quiesced: has(16),
             is_stuck: has(32),
         }
     }
@@ -107,10 +107,10 @@ impl Says {
     pub(crate) fn held(self) -> LogIndex {
         let all = [
             (self.is_short, 1),
-            (self.may_begin, 2),
-            (self.must_begin, 4),
+            (self.accepts_snapshot, 2),
+            (self.needs_snapshot, 4),
             (self.is_damaged, 8),
-            (self.rests, 16),
+            (self.is_quiesced, 16),
             (self.is_stuck, 32),
         ];
         LogIndex(all.into_iter().map(|(is, bit)| u64::from(is) * bit).sum())
@@ -138,7 +138,7 @@ pub(crate) struct Members {
     pub(crate) is_short: bool,
     /// This replica's disk takes nothing at present: it hangs, or is full.
     pub(crate) is_stuck: bool,
-    /// Some records of this replica are damaged.
+    /// Some records of this replica are corrupt.
     pub(crate) is_damaged: bool,
     /// Counts the ticks, and by them the heartbeats.
     pub(crate) round: u64,
@@ -204,7 +204,7 @@ impl Members {
         }
     }
 
-    /// The order of preference is said by the wish.
+    /// The order of preference is said by the target.
     pub(crate) fn prefer(&mut self, voters: &[Member]) {
         let place = |peer: &Peer| voters.iter().position(|m| *m == peer.member);
         self.all
@@ -264,7 +264,7 @@ impl Members {
             (peer.heard, peer.is_silent, peer.caught_up) = (now, true, None);
             peer.is_back = false;
             peer.told = 0;
-            (peer.memory, peer.offered, peer.begins) = (Known::default(), None, None);
+            (peer.lost_state, peer.offered, peer.begins) = (PeerLoss::default(), None, None);
         }
     }
 
@@ -293,22 +293,22 @@ impl Members {
     /// Whether a member holds what was committed at the last tick: it can decide, or take over, at once.
     pub(crate) fn is_close(&self, node: &RawNode<Store>, id: u64) -> bool {
         self.get(id)
-            .is_some_and(|peer| peer.memory.is_whole() && matched(node, peer) >= self.ticked.1)
+            .is_some_and(|peer| peer.lost_state.is_intact() && matched(node, peer) >= self.ticked.1)
     }
 
     /// What a member says of its records and its disk. This replica knows that of itself.
-    fn health(&self, id: u64) -> Says {
+    fn health(&self, id: u64) -> Status {
         match id == self.me {
-            true => Says {
+            true => Status {
                 is_damaged: self.is_damaged,
                 is_stuck: self.is_stuck,
-                ..Says::default()
+                ..Status::default()
             },
-            false => self.get(id).map(|peer| peer.says).unwrap_or_default(),
+            false => self.get(id).map(|peer| peer.status).unwrap_or_default(),
         }
     }
 
-    /// Whether some records of a member are damaged.
+    /// Whether some records of a member are corrupt.
     pub(crate) fn is_damaged(&self, id: u64) -> bool {
         self.health(id).is_damaged
     }
@@ -316,14 +316,14 @@ impl Members {
     /// Some other voter could take over now, and do what this replica's disk can't do at present.
     pub(crate) fn is_outdone(&self, node: &RawNode<Store>) -> bool {
         let could = |peer: &Peer| {
-            let works = peer.stays && !peer.is_silent && !peer.says.is_stuck;
+            let works = peer.stays && !peer.is_silent && !peer.status.is_stuck;
             works && self.is_close(node, peer.member.id)
         };
         self.is_stuck && self.others().any(could)
     }
 
     /// The voter that holds most of the log, of those that were heard from within `silence_max`. Of those that can take
-    /// over at once, the ones whose disks work and whose records are whole come first.
+    /// over at once, the ones whose disks work and whose records are sound come first.
     pub(crate) fn furthest(
         &self,
         node: &RawNode<Store>,
@@ -332,11 +332,11 @@ impl Members {
     ) -> Option<u64> {
         let able = self.others().filter(|peer| {
             let is_heard = now.since(peer.heard) <= peer.within(silence_max);
-            peer.stays && peer.memory.is_whole() && is_heard
+            peer.stays && peer.lost_state.is_intact() && is_heard
         });
         // Of equals, the last of the reversed: the preferred one.
         let worth = |peer: &&Peer| {
-            let (says, is_close) = (peer.says, self.is_close(node, peer.member.id));
+            let (says, is_close) = (peer.status, self.is_close(node, peer.member.id));
             let is_sound = (!says.is_stuck, !says.is_damaged);
             (is_close, is_sound, matched(node, peer))
         };
@@ -352,11 +352,11 @@ impl Members {
         let holds = |peer: &Peer| holds(node, peer).max(peer.begins.unwrap_or(0));
         let lacks_begin = |peer: &Peer| {
             let holds = holds(peer);
-            holds + 1 < start && (holds > 0 || !peer.memory.is_whole())
+            holds + 1 < start && (holds > 0 || !peer.lost_state.is_intact())
         };
         let waited_for = self
             .others()
-            .filter(|peer| peer.memory.may_return() && !lacks_begin(peer));
+            .filter(|peer| peer.lost_state.may_recover() && !lacks_begin(peer));
         LogIndex(waited_for.map(holds).min().unwrap_or(u64::MAX))
     }
 
@@ -381,7 +381,8 @@ impl Members {
             let caught_up = self.caught_up(peer, node);
             let lag_max = peer.within(lag_max);
             let is_in_sync = peer.member.id == self.me
-                || peer.memory.is_whole() && caught_up.is_some_and(|at| now.since(at) <= lag_max);
+                || peer.lost_state.is_intact()
+                    && caught_up.is_some_and(|at| now.since(at) <= lag_max);
             Standing {
                 member: peer.member,
                 behind_since: (!is_in_sync).then(|| caught_up.unwrap_or(self.led_since)),
@@ -389,7 +390,7 @@ impl Members {
                     .lost
                     .filter(|lost| peer.is_there() && caught_up.is_none_or(|at| at <= *lost)),
                 is_away: peer.member.id != self.me && !peer.is_there(),
-                has_forgotten: !peer.memory.is_whole(),
+                has_forgotten: !peer.lost_state.is_intact(),
                 is_damaged: self.is_damaged(peer.member.id),
                 is_stuck: self.health(peer.member.id).is_stuck,
             }
@@ -397,12 +398,12 @@ impl Members {
     }
 }
 
-/// How much of the leader's log a member has. What one has acknowledged that has forgotten something
+/// How much of the leader's log a member has. What one has acknowledged that has lost something
 /// counts no more, but where its log ended is known.
 fn holds(node: &RawNode<Store>, peer: &Peer) -> u64 {
     let progress = node.raft.prs().get(peer.member.id);
     progress.map_or(0, |progress| match progress.matched {
-        0 if !peer.memory.is_whole() => progress.next_idx.saturating_sub(1),
+        0 if !peer.lost_state.is_intact() => progress.next_idx.saturating_sub(1),
         matched => matched,
     })
 }

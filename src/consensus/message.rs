@@ -19,12 +19,12 @@
 //!
 //! Three fields are ours, the others are the engine's. *Held* is said by a leader: all members hold
 //! the log up to this index, as far as it still waits for them. A follower says in its place what it
-//! is: 1 if its disk has little room, 2 if it knows the last kind, 4 if it must begin anew,
-//! 8 if some of its records are damaged, 16 if it waits for no heartbeat, 32 if its disk takes nothing; the sum of them. A heartbeat
-//! with the *reject hint* 1 asks for the last (`rest.rs`).
-//! *Forgot* and *recall* are explained in `memory.rs`.
+//! is: 1 if its disk has little room, 2 if it knows the last kind, 4 if it needs a snapshot,
+//! 8 if some of its records are corrupt, 16 if it waits for no heartbeat, 32 if its disk takes nothing; the sum of them. A heartbeat
+//! with the *reject hint* 1 asks for the last (`quiesce.rs`).
+//! *Forgot* and *recall* are explained in `lost_state.rs`.
 //!
-//! The last kind, where a log begins (`begin.rs`), has in its context the first offset that may be read i64,
+//! The last kind, where a log begins (`snapshot.rs`), has in its context the first offset that may be read i64,
 //! the offset before the first entry i64, and the state as of there. With *reject* there are members before the
 //! state: the index of their entry u64, its length u32, and its data. Only members that say that they know
 //! it are sent it. In a heartbeat, the context is a number that comes back with the answer.
@@ -44,9 +44,9 @@ pub struct PeerMessage {
     pub(crate) raft: Message,
     /// All members hold the log up to here; from a follower, what it says of itself.
     pub(crate) held: LogIndex,
-    /// Not 0 if the sender, or the follower that it is for, has forgotten records.
+    /// Not 0 if the sender, or the follower that it is for, has lost records.
     pub(crate) forgot: u64,
-    /// To such a follower: who holds the log up to here has forgotten nothing that counts.
+    /// To such a follower: who holds the log up to here has lost nothing that counts.
     pub(crate) recall: LogIndex,
     /// The node that it came from, as the way between nodes knows it. It does not travel.
     pub(crate) sender: Option<NodeId>,

@@ -159,7 +159,7 @@ pub(crate) fn leader_of_three() -> Consensus {
     consensus
 }
 
-/// It may be the leader that has just died. Once its vote is needed, no other wish takes it back.
+/// It may be the leader that has just died. Once its vote is needed, no other target takes it back.
 #[test]
 fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
     let mut consensus = leader_of_three();

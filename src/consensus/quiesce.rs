@@ -1,11 +1,11 @@
-//! Groups where nothing happens hear the clock seldom, so that idle partitions cost next to nothing.
+//! Quiescence: idle groups stop ticking, so that idle partitions cost next to nothing.
 //!
-//! Once every member holds everything, the leader's heartbeats ask them to rest. When all do that can
-//! be heard, the leader rests too: it sends one heartbeat every [`BEAT`]. Whatever happens to a group
+//! Once every member holds everything, the leader's heartbeats ask them to quiesce. When all reachable
+//! members have, the leader quiesces too: it sends one heartbeat every [`BEAT`]. Whatever happens to a group
 //! wakes who sees it, and the messages that follow wake the others. Meanwhile connections show which
 //! nodes are there: a lost one is said by [`In::Unreachable`](crate::In::Unreachable).
 //!
-//! A member that doesn't know of all this never says that it rests, and gets its heartbeats.
+//! A member that doesn't know of all this never says that it is quiesced, and gets its heartbeats.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::api::{Forgot, Out};
 use crate::engine::Engine;
 use crate::members::Peer;
 
-/// The time between two heartbeats of a leader that rests.
+/// The time between two heartbeats of a leader that is quiesced.
 const BEAT: Duration = Duration::from_secs(5);
 /// A follower waits so long for one.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -33,7 +33,7 @@ const QUIET_TICKS_IF_SILENT: u32 = 200;
 const ASKS: u64 = 1;
 
 #[derive(Default)]
-pub(crate) struct Rest {
+pub(crate) struct Quiescence {
     /// For so many ticks of this leader nothing has happened.
     quiet: u32,
     /// When it looks around. None while it is awake.
@@ -44,7 +44,7 @@ pub(crate) struct Rest {
     pub(crate) never: bool,
 }
 
-impl Rest {
+impl Quiescence {
     pub(crate) fn due(&self) -> Option<Monotonic> {
         self.due
     }
@@ -55,76 +55,80 @@ impl Rest {
     }
 }
 
-/// Whether a heartbeat asks its follower to rest.
-pub(crate) fn asks_to_rest(heartbeat: &Message) -> bool {
+/// Whether a heartbeat asks its follower to quiesce.
+pub(crate) fn asks_to_quiesce(heartbeat: &Message) -> bool {
     heartbeat.reject_hint == ASKS
 }
 
 impl Engine {
-    pub(crate) fn rests(&self) -> bool {
-        self.rest.due.is_some()
+    pub(crate) fn is_quiesced(&self) -> bool {
+        self.quiescence.due.is_some()
     }
 
     /// How much later than usual this leader hears of its members: also just after it was woken.
     pub(crate) fn patience(&self, now: Monotonic) -> Duration {
-        let woken = self.rest.woken;
-        match self.rests() || woken.is_some_and(|at| now.since(at) <= ANSWER_MAX) {
+        let woken = self.quiescence.woken;
+        match self.is_quiesced() || woken.is_some_and(|at| now.since(at) <= ANSWER_MAX) {
             true => BEAT * 2,
             false => Duration::ZERO,
         }
     }
 
-    /// A leader that rests asks its members at the next turn whether they follow it.
-    pub(crate) fn look_around(&mut self, now: Monotonic) -> bool {
-        let rests = self.rests() && self.leads();
+    /// A leader that is quiesced asks its members at the next turn whether they follow it.
+    pub(crate) fn probe_followers(&mut self, now: Monotonic) -> bool {
+        let rests = self.is_quiesced() && self.leads();
         if rests {
-            self.rest.due = Some(now);
+            self.quiescence.due = Some(now);
         }
         rests
     }
 
     /// At each tick of a leader.
-    pub(crate) fn rest_if_quiet(&mut self, now: Monotonic) {
-        self.rest.quiet = match self.is_settled() {
-            true => self.rest.quiet.saturating_add(1),
+    pub(crate) fn quiesce_if_idle(&mut self, now: Monotonic) {
+        self.quiescence.quiet = match self.is_idle() {
+            true => self.quiescence.quiet.saturating_add(1),
             false => 0,
         };
-        if self.wants_rest() && self.others_rest() && self.hears_others(now, ANSWER_MAX) {
-            self.rest.until(now + BEAT);
+        if self.wants_to_quiesce()
+            && self.others_are_quiesced()
+            && self.hears_others(now, ANSWER_MAX)
+        {
+            self.quiescence.until(now + BEAT);
             self.turn.is_changed = true;
         }
     }
 
     /// What a leader's heartbeat says of it.
-    pub(crate) fn rest_to_tell(&self) -> u64 {
-        match self.leads() && self.wants_rest() {
+    pub(crate) fn quiesce_hint(&self) -> u64 {
+        match self.leads() && self.wants_to_quiesce() {
             true => ASKS,
             false => 0,
         }
     }
 
     /// A heartbeat of the leader was taken.
-    pub(crate) fn rest_if_asked(&mut self, now: Monotonic, is_asked: bool, out: &mut Vec<Out>) {
-        if !is_asked || self.leads() || !self.is_settled() {
-            return self.rouse(now, out);
+    pub(crate) fn quiesce_if_asked(&mut self, now: Monotonic, is_asked: bool, out: &mut Vec<Out>) {
+        if !is_asked || self.leads() || !self.is_idle() {
+            return self.unquiesce(now, out);
         }
-        self.turn.is_changed |= !self.rests();
-        self.rest.until(now + PATIENCE);
+        self.turn.is_changed |= !self.is_quiesced();
+        self.quiescence.until(now + PATIENCE);
     }
 
     /// After each call: something may have happened.
-    pub(crate) fn rouse_if_busy(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        if self.rests() && !(self.is_settled() && (!self.leads() || self.others_rest())) {
-            self.rouse(now, out);
+    pub(crate) fn unquiesce_if_busy(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+        if self.is_quiesced() && !(self.is_idle() && (!self.leads() || self.others_are_quiesced()))
+        {
+            self.unquiesce(now, out);
         }
     }
 
-    /// The clock goes on. A leader that rests must say that it is there, before this replica misses it.
-    pub(crate) fn rouse(&mut self, now: Monotonic, out: &mut Vec<Out>) {
-        if self.rest.due.take().is_none() {
+    /// The clock goes on. A leader that is quiesced must say that it is there, before this replica misses it.
+    pub(crate) fn unquiesce(&mut self, now: Monotonic, out: &mut Vec<Out>) {
+        if self.quiescence.due.take().is_none() {
             return;
         }
-        (self.rest.quiet, self.rest.woken) = (0, Some(now));
+        (self.quiescence.quiet, self.quiescence.woken) = (0, Some(now));
         self.turn.is_changed = true;
         self.node.raft.election_elapsed = 0;
         if self.leads() {
@@ -137,13 +141,13 @@ impl Engine {
         self.send(vec![message], out);
     }
 
-    /// This leader has failed. Its followers may rest: by a heartbeat that doesn't ask for it, they wait for the
+    /// This leader has failed. Its followers may be quiesced: by a heartbeat that doesn't ask for it, they wait for the
     /// next one, and then elect.
-    pub(crate) fn leave_awake(&mut self, out: &mut Vec<Out>) {
+    pub(crate) fn unquiesce_followers(&mut self, out: &mut Vec<Out>) {
         if !self.leads() {
             return;
         }
-        (self.rest.quiet, self.rest.due) = (0, None);
+        (self.quiescence.quiet, self.quiescence.due) = (0, None);
         let raft = &self.node.raft;
         let heartbeat = |peer: &Peer| {
             let mut message = Message::default();
@@ -158,30 +162,30 @@ impl Engine {
     /// It is time to look around.
     pub(crate) fn beat(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         if !self.leads() {
-            return self.rouse(now, out);
+            return self.unquiesce(now, out);
         }
         if !self.hears_others(now, BEAT * 2) {
-            return self.rouse(now, out);
+            return self.unquiesce(now, out);
         }
         self.members.round += 1;
         self.members.look(&self.node, now);
         self.members.held = self.held_by_all();
         self.node.ping();
-        self.rest.until(now + BEAT);
+        self.quiescence.until(now + BEAT);
     }
 
-    fn wants_rest(&self) -> bool {
+    fn wants_to_quiesce(&self) -> bool {
         let is_silent = self.members.others().any(|peer| peer.is_silent);
         let ticks = match is_silent {
             true => QUIET_TICKS_IF_SILENT,
             false => QUIET_TICKS,
         };
-        self.rest.quiet >= ticks
+        self.quiescence.quiet >= ticks
     }
 
-    fn others_rest(&self) -> bool {
+    fn others_are_quiesced(&self) -> bool {
         let mut others = self.members.others();
-        others.all(|peer| peer.is_silent || peer.says.rests)
+        others.all(|peer| peer.is_silent || peer.status.is_quiesced)
     }
 
     /// All whose nodes are there have answered within this time.
@@ -191,7 +195,7 @@ impl Engine {
     }
 
     /// Nothing is under way, and as this replica sees it, nobody lacks anything.
-    fn is_settled(&self) -> bool {
+    fn is_idle(&self) -> bool {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();
         let has_all = raft.raft_log.committed == last && self.applied.0 == last;
@@ -201,24 +205,24 @@ impl Engine {
             && raft.leader_id != INVALID_ID
             && !self.members.is_lone()
             && !self.wants_change
-            && !self.stand.is_up()
+            && !self.election.is_pending()
             && !(self.leads() && self.members.is_outdone(&self.node))
-            && self.memory.forgot == Forgot::Nothing
-            && self.memory.parting.is_none()
-            && (!self.leads() || self.is_settled_leader())
+            && self.lost_state.forgot == Forgot::Nothing
+            && self.lost_state.discard.is_none()
+            && (!self.leads() || self.is_idle_leader())
     }
 
-    fn is_settled_leader(&self) -> bool {
+    fn is_idle_leader(&self) -> bool {
         let raft = &self.node.raft;
         let log = &raft.raft_log;
         let holds_all = |peer: &Peer| {
             let progress = raft.prs().get(peer.member.id);
             progress.is_some_and(|progress| progress.matched == log.last_index())
                 && peer.told >= log.committed
-                && peer.memory.is_whole()
-                && !peer.says.must_begin
+                && peer.lost_state.is_intact()
+                && !peer.status.needs_snapshot
         };
-        let is_ready = !self.rest.never
+        let is_ready = !self.quiescence.never
             && self.opening.is_none()
             && !self.refused
             && raft.lead_transferee.is_none();

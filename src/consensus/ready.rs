@@ -5,9 +5,9 @@ use raft::prelude::{Entry as RaftEntry, HardState as RaftState};
 use raft::{ProgressState, StateRole};
 
 use crate::api::{Out, Role};
-use crate::durable::Unflushed;
+use crate::catch_up::READ_BYTES_MAX;
+use crate::durability::Unflushed;
 use crate::engine::Engine;
-use crate::fetch::READ_BYTES_MAX;
 
 /// One of so many parts of the window is kept for followers that are away or catch up. They would get all of it at
 /// once, while what is read from the log for them is paced.

@@ -1,15 +1,15 @@
-//! A group changes its members, one step after the other, each an entry of its log:
+//! Reconfiguration by joint consensus. Each step is one entry of the log:
 //!
-//! 1. Who is to vote and has no vote yet gets the log as a learner.
+//! 1. A future voter first gets the log as a learner.
 //! 2. Once all of them have caught up, they vote beside those before: a majority of each must agree. If nobody is to
 //!    go, those that have caught up don't wait for the others, which may never come. In the metadata's group they
-//!    wait: one of two can't do without the other, and then nothing could be mended.
+//!    wait: one of two can't do without the other, and then nothing could be repaired.
 //! 3. Then those before have no vote any more.
 //! 4. The same members once more. Whoever has this entry knows that the one before it is committed. Only
 //!    then may others go: a replica that knows of step 2 only would need them to lead.
 //!
-//! Each member is told the *wish*, and whoever leads drives the group there, from wherever an earlier
-//! leader has left it. So a move is cancelled by another wish. An entry counts once it is committed, and
+//! Each member is told the *target*, and the leader drives the group there, from wherever an earlier
+//! leader has left it. So a move is cancelled by another target. An entry counts once it is committed, and
 //! the next one is made only then. So a member that has an entry with members knows of the one before that
 //! it is committed: no two sets of members are in use that could decide without each other.
 
@@ -22,8 +22,8 @@ use raft::prelude::{
 };
 
 use crate::api::{Out, Restored, Spec};
+use crate::configuration::{MEMBERS_MAX, Roster};
 use crate::engine::Engine;
-use crate::roster::{MEMBERS_MAX, Roster};
 
 /// A member that was silent for longer is not counted on: a few heartbeats.
 const SILENCE_MAX: Duration = Duration::from_millis(400);
@@ -34,7 +34,7 @@ pub struct Wish {
     /// The preferred leader first.
     pub voters: Vec<Member>,
     pub learners: Vec<Member>,
-    /// Greater than that of any earlier wish. An older one is not followed.
+    /// Greater than that of any earlier target. An older one is not followed.
     pub epoch: u32,
 }
 
@@ -119,7 +119,7 @@ enum Next {
 impl Engine {
     /// # Errors
     /// No group could have these members.
-    pub(crate) fn take_wish(&mut self, now: Monotonic, wish: Wish) -> Result<(), String> {
+    pub(crate) fn set_target(&mut self, now: Monotonic, wish: Wish) -> Result<(), String> {
         wish.check()?;
         self.members.prefer(&wish.voters);
         self.wish = Some(wish);
@@ -131,7 +131,7 @@ impl Engine {
     /// Not alone, or not for long; or it has no leader yet, because those who had a vote have gone. And
     /// something happens.
     pub(crate) fn needs_clock(&self) -> bool {
-        !self.rests() && (!self.members.is_lone() || self.wants_change || !self.leads())
+        !self.is_quiesced() && (!self.members.is_lone() || self.wants_change || !self.leads())
     }
 
     /// The members, or what they shall be, are others.
@@ -262,19 +262,19 @@ impl Engine {
         raft.become_follower(raft.term, raft::INVALID_ID);
     }
 
-    /// The members of a leader that agrees with nobody are to change: the engine must know all that was appended
+    /// The members of a single voter are to change: the engine must know all that was appended
     /// without it. Once that is durable, and nothing more comes, it is made anew.
     pub(crate) fn end_alone(&mut self) {
         let is_idle = self.alone.as_ref().is_some_and(Vec::is_empty)
             && self.durable.index == self.applied
             && self.applied == self.node.store().last().0;
-        self.turn.starts_anew = is_idle && self.wants_change;
+        self.turn.restarts = is_idle && self.wants_change;
     }
 
-    /// A new engine goes on with this log, and stands for election.
-    pub(crate) fn start_anew(&mut self, now: Monotonic, life: u64) -> Result<(), String> {
-        let (spec, restored) = match self.survives.take() {
-            Some((me, term)) => self.as_survivor(me, term),
+    /// A new engine goes on with this log, and campaigns.
+    pub(crate) fn restart(&mut self, now: Monotonic, life: u64) -> Result<(), String> {
+        let (spec, restored) = match self.forced.take() {
+            Some((me, term)) => self.as_forced(me, term),
             None => self.as_it_is(),
         };
         let mut next = Self::new(&spec, restored, life)?;

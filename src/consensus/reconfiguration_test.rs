@@ -54,7 +54,7 @@ impl Metadata {
         !self.changes || self.moving.is_none() && self.replicas.len() > 2
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.moving.is_none()
     }
 }

@@ -284,7 +284,7 @@ impl World {
 
     fn survive(&mut self, at: usize, id: u64) {
         let node = &mut self.nodes[at];
-        (node.id, node.survives) = (id, Some((member(id), Term(1_000))));
+        (node.id, node.forced) = (id, Some((member(id), Term(1_000))));
         let input = node.survive().into_iter().collect();
         self.step(at, input);
     }

@@ -132,7 +132,7 @@ pub(crate) struct Node {
     pub(crate) voters: Vec<Member>,
     pub(crate) wish: Option<Wish>,
     /// It is to go on alone: said at each start until the metadata know that this has happened.
-    pub(crate) survives: Option<(Member, Term)>,
+    pub(crate) forced: Option<(Member, Term)>,
     /// The members, as consensus has said them last.
     pub(crate) roster: Option<Roster>,
     /// Reads for followers, under way.
@@ -155,7 +155,7 @@ impl Node {
             new_disk: None,
             voters: Vec::new(),
             wish: None,
-            survives: None,
+            forced: None,
             roster: None,
             reads: Vec::new(),
             role: Role::Follower,
@@ -186,7 +186,7 @@ impl Node {
 
     pub(crate) fn survive(&self) -> Option<In> {
         let group = GROUP;
-        self.survives
+        self.forced
             .map(|(me, term)| In::Survive { group, me, term })
     }
 

@@ -5,7 +5,7 @@
 //! has acknowledged, or loses its disk, and is whole again before the next does; frames of several appends are flushed
 //! together; reads for followers fail; leaderships are handed over, and given up; nodes are said to be
 //! unreachable, or reachable again, whether they are or not; the log is compacted. In some runs the members
-//! change meanwhile: see `changing_test.rs`.
+//! change meanwhile: see `reconfiguration_test.rs`.
 //!
 //! Properties: one leader a term (election safety); one entry an index, and each node applies the
 //! indexes one after the other (state machine safety); what was committed is on every node's disk
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use corelog_base::{Crc32c, Entry, EntryKind, LogIndex, Monotonic, NodeId, Random, Term};
 
-use crate::changing_test::Metadata;
+use crate::reconfiguration_test::Metadata;
 use crate::simulated_node_test::{Disk, GROUP, Node, member, node_of, place_of};
 use crate::{Forgot, In, Out, PeerMessage, Role};
 
@@ -352,7 +352,7 @@ impl Sim {
             .nodes
             .iter()
             .filter(|node| self.metadata.hosts(node.id));
-        hosts.all(reached) && self.metadata.is_settled()
+        hosts.all(reached) && self.metadata.is_idle()
     }
 
     fn check_disks(&mut self, goal: LogIndex) {

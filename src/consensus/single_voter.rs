@@ -1,9 +1,9 @@
-//! A leader that agrees with nobody: what is durable is committed.
+//! The fast path of a group with a single voter: what is durable is committed.
 //!
 //! It has been elected, and has opened its term, like any other. From then on the engine would only
 //! count one vote, its own, for each entry: a batch costs two of its steps, and with a thousand
 //! groups on a core most of that is memory that no cache holds any more. When its members are to change, it
-//! takes no more proposals, and once all is durable a new engine goes on from there (`change.rs`).
+//! takes no more proposals, and once all is durable a new engine goes on from there (`reconfiguration.rs`).
 
 use bytes::Bytes;
 use corelog_base::{EntryKind, Offset};

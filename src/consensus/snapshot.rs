@@ -1,8 +1,7 @@
-//! A member whose log ends before its leader's begins, or is damaged, or is gone, begins anew where the
-//! leader's log begins.
+//! Snapshots: a member is rebuilt from the leader if its log is gone, is corrupt, or ends before the leader's starts.
 //!
-//! The leader sends it the start of its log and the state as of there, which the engine does not look
-//! into: it says [`Out::Begin`], and goes on. The new log may take hours to get there, and meanwhile this
+//! A snapshot holds the leader's log start and the state as of there. The engine does not look into that state. It
+//! says [`Out::Begin`], and goes on. The new log may take hours to get there, and meanwhile this
 //! member votes and answers as before. Then [`Consensus::end`] ends the engine, and the member keeps its term
 //! and its vote, and nothing else. It is created again once the new log is durable, and is sent all entries
 //! from there on, like any other member that is behind. Its leader keeps them until then.
@@ -14,25 +13,25 @@ use corelog_base::{HardState, LogIndex, LogStart, Monotonic, Offset, Term};
 use raft::prelude::{Message, MessageType};
 
 use crate::api::{Beginning, Forgot, Out};
+use crate::configuration::Roster;
 use crate::engine::Engine;
 use crate::message::PeerMessage;
-use crate::roster::Roster;
 
-/// Until a member is offered a begin again.
+/// How long until a member is sent another snapshot.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// How long a member waits for the others to hold what it gives up: three heartbeats.
-const PARTING_TICKS: u32 = 6;
+const DISCARD_TICKS: u32 = 6;
 
 /// A member is about to give up its log, which a majority may still need. Until then it acknowledges nothing
 /// behind `last`: a commit could rest on it, and on nobody else but the leader.
-pub(crate) struct Parting {
+pub(crate) struct Discard {
     pub(crate) last: u64,
     ticks: u32,
     why: String,
 }
 
-impl Parting {
+impl Discard {
     /// Called at each tick. The others lack something: this log stays, and goes on.
     pub(crate) fn is_over(&mut self) -> bool {
         self.ticks -= 1;
@@ -41,33 +40,33 @@ impl Parting {
 }
 
 impl Engine {
-    /// Nothing can make this log whole.
-    pub(crate) fn part(&mut self, now: Monotonic, why: String, out: &mut Vec<Out>) {
-        if self.leads() || self.memory.forgot != Forgot::Nothing {
+    /// This log cannot be repaired. It is discarded once all other members hold what it has acknowledged.
+    pub(crate) fn discard_log(&mut self, now: Monotonic, why: String, out: &mut Vec<Out>) {
+        if self.leads() || self.lost_state.forgot != Forgot::Nothing {
             return;
         }
-        self.rouse(now, out);
-        self.memory.parting = Some(Parting {
+        self.unquiesce(now, out);
+        self.lost_state.discard = Some(Discard {
             last: self.node.raft.raft_log.last_index(),
-            ticks: PARTING_TICKS,
+            ticks: DISCARD_TICKS,
             why,
         });
-        self.part_if_held(out);
+        self.discard_if_held(out);
     }
 
     /// Gives this log up if its leader has said that all members hold what is in it.
-    pub(crate) fn part_if_held(&mut self, out: &mut Vec<Out>) {
+    pub(crate) fn discard_if_held(&mut self, out: &mut Vec<Out>) {
         let held = self.members.held.0;
-        let parting = &mut self.memory.parting;
-        if let Some(parting) = parting.take_if(|parting| parting.last <= held) {
-            self.forget_more(Forgot::Everything, parting.why, out);
+        let discard = &mut self.lost_state.discard;
+        if let Some(discard) = discard.take_if(|discard| discard.last <= held) {
+            self.note_lost_state(Forgot::Everything, discard.why, out);
         }
     }
 
     /// After an answer of a follower, which said that its log ends at `last`, or refused an entry. If this log
     /// begins after what is known of it, the engine would wait for a snapshot for ever. It may hold more than
     /// is known, because its answer was lost: then it is asked whether it has its last entry.
-    pub(crate) fn reach_back(
+    pub(crate) fn check_snapshot_needed(
         &mut self,
         now: Monotonic,
         answer: (u64, Option<u64>),
@@ -82,18 +81,18 @@ impl Engine {
         let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
             return;
         };
-        if progress.next_idx >= start && !peer.says.must_begin {
+        if progress.next_idx >= start && !peer.status.needs_snapshot {
             return;
         }
         if let Some(last) = last
             && last + 1 >= start
-            && !peer.says.must_begin
+            && !peer.status.needs_snapshot
         {
             progress.next_idx = last.min(end) + 1;
             return;
         }
         let may_offer = peer.offered.is_none_or(|at| now.since(at) >= PATIENCE);
-        if peer.says.may_begin && may_offer {
+        if peer.status.accepts_snapshot && may_offer {
             peer.offered = Some(now);
             out.push(Out::Lacks {
                 group: self.group,
@@ -102,8 +101,8 @@ impl Engine {
         }
     }
 
-    /// Tells a member where its log begins.
-    pub(crate) fn offer(&mut self, to: u64, beginning: &Beginning, out: &mut Vec<Out>) {
+    /// Sends a member the snapshot at which its new log starts.
+    pub(crate) fn send_snapshot(&mut self, to: u64, beginning: &Beginning, out: &mut Vec<Out>) {
         let (Some(member), true) = (self.members.member(to), self.leads()) else {
             return;
         };
@@ -133,13 +132,13 @@ impl Engine {
         });
     }
 
-    /// The leader says where this log is to begin.
-    pub(crate) fn begin(&mut self, message: &Message, out: &mut Vec<Out>) {
+    /// The leader has sent a snapshot.
+    pub(crate) fn receive_snapshot(&mut self, message: &Message, out: &mut Vec<Out>) {
         let raft = &self.node.raft;
         let is_leaders = message.term == raft.term && message.from == raft.leader_id;
         if !is_leaders
-            || self.memory.begins.is_some()
-            || !self.needs_begin(message.index, message.log_term)
+            || self.lost_state.begins.is_some()
+            || !self.needs_snapshot(message.index, message.log_term)
         {
             return;
         }
@@ -151,7 +150,7 @@ impl Engine {
         self.begun += 1;
         // Neither of the two ever falls, and no other engine had this life.
         let number = self.life.wrapping_add(self.begun);
-        self.memory.begins = Some(number);
+        self.lost_state.begins = Some(number);
         out.push(Out::Begin {
             group: self.group,
             number,
@@ -163,19 +162,23 @@ impl Engine {
     }
 
     /// Whether this log is still to begin behind this entry, as a leader of this term has said.
-    pub(crate) fn still_begins(&self, (term, index): (Term, LogIndex), term_before: Term) -> bool {
+    pub(crate) fn still_needs_snapshot(
+        &self,
+        (term, index): (Term, LogIndex),
+        term_before: Term,
+    ) -> bool {
         let is_of_now = self.node.raft.term == term.0 && !self.leads();
-        is_of_now && self.needs_begin(index.0, term_before.0)
+        is_of_now && self.needs_snapshot(index.0, term_before.0)
     }
 
-    /// Else what the leader says is late, or said twice: this log has gone on since.
-    fn needs_begin(&self, index: u64, term: u64) -> bool {
+    /// False for a snapshot that comes late or twice: this log has gone on since.
+    fn needs_snapshot(&self, index: u64, term: u64) -> bool {
         let log = &self.node.raft.raft_log;
         let is_known = index <= log.committed || log.term(index) == Ok(term);
-        self.memory.forgot == Forgot::Everything || !is_known
+        self.lost_state.forgot == Forgot::Everything || !is_known
     }
 
-    /// What a log that begins behind this entry has of this one, and what its replica may have forgotten.
+    /// What a log that begins behind this entry has of this one, and what its replica may have lost.
     pub(crate) fn keeps(&self, index: u64) -> (HardState, Forgot) {
         let raft = &self.node.raft;
         let hard_state = HardState {
@@ -183,7 +186,7 @@ impl Engine {
             vote: raft.vote,
             commit: LogIndex(index),
         };
-        let forgot = match self.memory.forgot {
+        let forgot = match self.lost_state.forgot {
             Forgot::Everything => Forgot::Votes,
             less => less,
         };

@@ -1,8 +1,8 @@
 //! Which messages the engine may see.
 //!
 //! raft-rs trusts its peers: where a message contradicts what this replica holds, it panics, and
-//! that ends the process with all its groups. Such messages come from members that have forgotten
-//! something, or have it from one that has. So each message is judged here first.
+//! that ends the process with all its groups. Such messages come from members that have lost
+//! something, or have it from one that has. So each message is validated here first.
 
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
@@ -25,7 +25,7 @@ pub(crate) enum Verdict {
 }
 
 impl Engine {
-    pub(crate) fn judge(&self, m: &Message) -> Verdict {
+    pub(crate) fn validate(&self, m: &Message) -> Verdict {
         use MessageType::*;
         let raft = &self.node.raft;
         if m.term == 0 || m.term > TERM_MAX {
@@ -38,8 +38,8 @@ impl Engine {
         let is_sound = match m.get_msg_type() {
             // There is one leader a term.
             MsgAppend | MsgHeartbeat if self.leads() && m.term == raft.term => false,
-            MsgAppend => return self.judge_append(m),
-            MsgHeartbeat => return self.judge_commit(m),
+            MsgAppend => return self.validate_append(m),
+            MsgHeartbeat => return self.validate_commit(m),
             MsgAppendResponse if self.leads() => self.is_sound_answer(m),
             // A candidate asks for votes once its log is durable, and asks for its next term first.
             MsgRequestVoteResponse if raft.state == StateRole::Candidate => {
@@ -50,7 +50,7 @@ impl Engine {
             }
             MsgTimeoutNow => {
                 let is_leader = m.term == raft.term && m.from == raft.leader_id;
-                is_leader && self.memory.forgot == Forgot::Nothing && self.may_stand()
+                is_leader && self.lost_state.forgot == Forgot::Nothing && self.may_campaign()
             }
             _ => true,
         };
@@ -67,7 +67,7 @@ impl Engine {
     }
 
     /// What is committed here is committed everywhere: no leader has other entries there.
-    fn judge_append(&self, m: &Message) -> Verdict {
+    fn validate_append(&self, m: &Message) -> Verdict {
         // For the engine, every index beyond its log has term 0.
         if m.log_term == 0 && m.index != 0 {
             return Verdict::Senseless;
@@ -87,7 +87,7 @@ impl Engine {
     }
 
     /// A leader names no commit beyond what this replica has acknowledged to it.
-    fn judge_commit(&self, m: &Message) -> Verdict {
+    fn validate_commit(&self, m: &Message) -> Verdict {
         let log = &self.node.raft.raft_log;
         let is_held = m.commit <= log.last_index() && self.agrees(m.commit, m.commit_term);
         if m.commit <= log.committed || is_held {

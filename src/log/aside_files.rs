@@ -13,32 +13,16 @@ use bytes::Bytes;
 use corelog_base::{GroupId, Offset, crc32c};
 use corelog_rt::Runtime;
 
-use crate::anew::beside;
+use crate::disk::folders::list;
+use crate::disk::layout::{beside, folder, numbers};
 use crate::error::is_lost;
-use crate::group::{Group, folder};
-use crate::scan_segments::{list, numbers};
-use crate::{Error, Kind, Log};
+use crate::state::group::Group;
+use crate::{AsideFile, Error, Kind, Log};
 
 const MAGIC: [u8; 8] = *b"CLGASIDE";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const SUFFIX: &str = ".aside";
-
-/// A file of aborted transactions, as a group's owner names it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AsideFile {
-    /// The lowest offset that it tells of.
-    pub first: Offset,
-    /// The highest one, which is the file's name.
-    pub last: Offset,
-}
-
-impl AsideFile {
-    /// The offsets that it tells of, without those below `from`.
-    pub(crate) fn offsets_from(self, from: Offset) -> Range<Offset> {
-        self.first.max(from)..self.last.plus(1)
-    }
-}
 
 /// Why a file gives nothing.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +48,7 @@ impl Group {
 
     /// Whether a file is known to be missing or corrupt, and is still needed.
     pub(crate) fn has_lost_aside(&self) -> bool {
-        let last = self.segments.lost_aside.last();
+        let last = self.segments.repair.lost_aside.last();
         last.is_some_and(|name| *name >= self.aside_needed_from())
     }
 }
@@ -152,7 +136,7 @@ impl<R: Runtime> Log<R> {
             Ok(data) => {
                 self.with(|c| {
                     let state = c.groups.get_mut(&group);
-                    state.map(|state| state.segments.lost_aside.remove(&name))
+                    state.map(|state| state.segments.repair.lost_aside.remove(&name))
                 });
                 Ok(Some(data))
             }
@@ -179,14 +163,14 @@ impl<R: Runtime> Log<R> {
         };
         let is_news = self.with(|c| {
             let state = c.groups.get_mut(&group);
-            state.is_some_and(|state| state.segments.lost_aside.insert(name))
+            state.is_some_and(|state| state.segments.repair.lost_aside.insert(name))
         });
         if is_news {
             let path = path.display();
             tracing::warn!("{path}: this list of aborted transactions {flaw}");
         }
-        let error = Error::damaged(CONTEXT, group, file.offsets_from(needed_from)).at(path);
-        self.report_damage(&error);
+        let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).at(path);
+        self.report_corruption(&error);
         Err(error)
     }
 
@@ -197,7 +181,7 @@ impl<R: Runtime> Log<R> {
     pub async fn check_aside(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for file in self.named_aside(group, offsets) {
-            if self.with(|c| c.disk.closing) {
+            if self.with(|c| c.disk.is_closing()) {
                 return Err(Error::new(Kind::Closed, "check files").group(group));
             }
             match self.read_aside(group, file.last).await {

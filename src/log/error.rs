@@ -32,7 +32,7 @@ pub enum Kind {
     Io,
 }
 
-/// An error of this room: its kind, what was tried, and on what.
+/// An error of this crate: its kind, what was tried, and on what.
 #[derive(Debug)]
 pub struct Error {
     pub kind: Kind,
@@ -96,7 +96,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn damaged(context: &'static str, group: GroupId, range: Range<Offset>) -> Self {
+    pub(crate) fn corrupt(context: &'static str, group: GroupId, range: Range<Offset>) -> Self {
         Self {
             range: Some(range),
             ..Self::new(Kind::Damaged, context).group(group)
@@ -114,7 +114,7 @@ pub fn is_full(error: &io::Error) -> bool {
 
 /// What Linux says of bytes that the disk or the file system has lost. A read with O_DIRECT gets the block layer's
 /// own code: ENODATA for a bad sector, EILSEQ for a wrong integrity sum, EREMOTEIO for an error of the device. Other
-/// reads get EIO. File systems say EBADMSG or EUCLEAN of what they find damaged.
+/// reads get EIO. File systems say EBADMSG or EUCLEAN of what they find corrupt.
 const LOST: [i32; 6] = [5, 61, 84, 121, 74, 117];
 
 /// Whether an error says something of the file. Others pass: too many are open, or memory is short.

@@ -7,89 +7,57 @@
 //!
 //! It decides nothing about consensus, offsets or producers: it stores entries in the order in
 //! which it was told, and never acknowledges what is not as durable as asked.
+//!
+//! The folders, from the bottom up. Each uses only those before it:
+//!
+//! | folder | job |
+//! |---|---|
+//! | `disk` | names of files, and durable steps on them |
+//! | `segment`, `journal` | the two formats, and the state that belongs to each |
+//! | `state` | the groups in memory, the budgets, the queues of work |
+//! | `read`, `write` | fetches and appends |
+//! | `settle` | from the journal into segments; retention |
+//! | `compact` | compaction |
+//! | `repair` | the scrubber, and repair from other replicas |
+//! | `recovery` | the start |
+//! | `tools` | `verify`, `dump` and `salvage` on a stopped node |
 
-mod ahead;
-mod anew;
-mod append;
-mod around;
-mod aside;
-mod bad_blocks;
-mod bulk;
-mod cache;
-mod close;
+mod aside_files;
 mod codec;
 mod compact;
-mod copy;
-mod core;
-mod damaged_frames;
+mod control;
+mod disk;
 mod error;
-mod former;
-mod frame;
-mod group;
-mod grow;
 mod journal;
-mod judge;
-mod kept;
-mod leftovers;
-mod log;
-mod map;
-mod map_codec;
-mod mend;
-mod missing;
-mod offline;
-mod open;
 mod options;
-mod own;
 #[cfg(feature = "planted")]
 pub mod planted;
 mod read;
-mod record;
-mod reference;
-mod release;
-mod remains;
-mod remap;
-mod repeat;
-mod replay;
-mod rewrite;
-mod salvage;
-mod scan;
-mod scan_journal;
-mod scan_lost;
-mod scan_segments;
-mod scrub;
-mod scrub_journal;
-mod seek;
+mod recovery;
+mod repair;
 mod segment;
 mod settle;
-mod settler;
-mod space;
-mod start_at;
-mod stuck;
-mod tiling;
-mod trim;
+mod space_monitor;
+mod state;
+mod tools;
 mod types;
-mod unflushed;
-mod unit;
-mod verify;
-mod verify_aside;
-mod writer;
-mod written;
+mod write;
 
-pub use aside::AsideFile;
-pub use copy::{SegmentCopy, SegmentFile};
 pub use error::{Error, Kind, is_full};
-pub use kept::{KeptLog, LogEnd};
-pub use log::Log;
-pub use mend::Hole;
 pub use options::{
     BulkOptions, CompactionConfig, Durability, GroupConfig, JournalOptions, Options, ScrubOptions,
 };
-pub use read::{Entries, EntriesPlan, Read, ReadPlan};
-pub use salvage::{Salvaged, salvage};
-pub use scan::{Scan, Share, retire, scan, scan_reporting};
-pub use trim::Ages;
+pub use read::plans::{Entries, EntriesPlan, Read, ReadPlan};
+pub use recovery::scan::{Scan, Share, retire, scan, scan_reporting};
+pub use repair::blocks::Hole;
+pub use repair::kept_logs::{KeptLog, LogEnd};
+pub use repair::segment_copy::{SegmentCopy, SegmentFile};
+pub use settle::retention::Ages;
+pub use state::handle::Log;
+pub use tools::salvage::{Salvaged, salvage};
+pub use tools::verify::{Finding, dump, verify, verify_with};
 pub use types::{
-    AbortedRange, Checkpoint, Checkpoints, CompactionStats, CoreStats, DamagedRange, Event,
-    GroupStats, JournalId, LastOf, NoCheckpoints, Position, RestoredGroup, ScrubStats, TermStart,
+    AbortedRange, AsideFile, Checkpoint, Checkpoints, CompactionStats, CoreStats, DamagedRange,
+    Event, GroupStats, JournalId, LastOf, NoCheckpoints, Position, RestoredGroup, ScrubStats,
+    TermStart,
 };
-pub use verify::{Finding, dump, verify, verify_with};

@@ -74,7 +74,7 @@ impl Default for BulkOptions {
     }
 }
 
-/// How old data is looked at for damage.
+/// How old data is looked at for corruption.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScrubOptions {
     /// At most so much is read; about a quarter of it while producers write. 0 looks at nothing.

@@ -1,22 +1,19 @@
-//! The disk's free space, which all cores of a node share: who needs how much of it, and what
-//! follows when it is short.
+//! The task that watches the free space of the disk, and how a start waits for space.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use corelog_base::{GroupId, Monotonic};
+use corelog_base::Monotonic;
 use corelog_rt::{Runtime, Space, timeout};
 
-use crate::core::Core;
+use crate::state::core::Core;
+use crate::state::disk_status::Distance;
 use crate::{Error, JournalOptions, Kind, Log};
 
 /// How often the free space is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same while less than [`NEAR_BYTES`] are left above what is needed.
+/// The same while little is left above what is needed.
 const LOOK_EVERY_NEAR: Duration = Duration::from_millis(100);
-const NEAR_BYTES: u64 = 2 << 30;
 /// All journals of a node together take at most one of so many parts of the file system.
 const JOURNALS_SHARE: u64 = 4;
 /// Journal files are no smaller than this, unless the options say so.
@@ -25,38 +22,6 @@ const FILE_BYTES_LEAST: u64 = 4 << 20;
 const FULL_BYTES: u64 = 16 << 20;
 /// A journal that waits for room this long says so in the log, again and again.
 const SAY_EVERY: Duration = Duration::from_secs(5);
-
-/// What each core has accepted and not settled: it will need room in segments, whichever core is
-/// the first to write them. The only thing that logs of several cores have in common.
-#[derive(Clone, Debug)]
-pub(crate) struct Claims {
-    all: Arc<[AtomicU64]>,
-    core: usize,
-}
-
-impl Claims {
-    /// One for each core.
-    pub(crate) fn of(cores: usize) -> Vec<Self> {
-        let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
-        let claims = (0..cores).map(|core| Self {
-            all: Arc::clone(&all),
-            core,
-        });
-        claims.collect()
-    }
-
-    pub(crate) fn cores(&self) -> u64 {
-        crate::codec::count(self.all.len())
-    }
-
-    /// Says what this core needs, and returns what all of them need.
-    fn tell(&self, bytes: u64) -> u64 {
-        if let Some(own) = self.all.get(self.core) {
-            own.store(bytes, Ordering::Relaxed);
-        }
-        self.all.iter().map(|c| c.load(Ordering::Relaxed)).sum()
-    }
-}
 
 /// How large journal files are on a file system of this size, in bytes.
 pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cores: u64) -> u64 {
@@ -68,70 +33,13 @@ pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cor
         .min(options.file_bytes)
 }
 
-/// Less than one of so many parts of the file system is free: room is short.
-const SHORT_SHARE: u64 = 5;
-
-/// What a look at the disk has changed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Distance {
-    Far,
-    Near,
-}
-
 impl<F: Clone> Core<F> {
-    /// Draws the conclusions from the free space: whether appends are taken, and what the journal
-    /// may take. `again` takes up work that stopped for lack of space.
-    fn look_at(&mut self, free_bytes: u64, again: bool) -> Distance {
-        let claimed = self.claims.tell(self.memory.unsettled_bytes);
-        let needed = self.options.disk_reserve_bytes + claimed;
-        let above = free_bytes.saturating_sub(needed);
-        self.journal.set_room(above / self.claims.cores());
-        let was_full = std::mem::replace(&mut self.disk.full, free_bytes < needed);
-        if was_full != self.disk.full {
-            let dir = self.options.dir.display();
-            if self.disk.full {
-                tracing::error!(
-                    "{dir}: {free_bytes} bytes free, {needed} needed: appends are refused"
-                );
-            } else {
-                tracing::info!("{dir}: {free_bytes} bytes free: appends are taken again");
-            }
-        }
-        if again && std::mem::take(&mut self.disk.settle_stalled) {
-            self.ask_large();
-        }
-        match above < NEAR_BYTES {
-            true => Distance::Near,
-            false => Distance::Far,
-        }
-    }
-
-    /// Appends are refused, or soon will be.
-    fn is_tight(&self, free_bytes: u64) -> bool {
-        let needed = 2 * self.options.disk_reserve_bytes + self.memory.unsettled_bytes;
-        self.disk.full || free_bytes < needed
-    }
-
-    /// Takes up the work that stopped for lack of space.
-    fn ask_large(&mut self) {
-        let limit = self.options.settle_bytes;
-        let groups = self.groups.iter();
-        let mut due: Vec<GroupId> = groups
-            .filter(|(_, g)| g.settleable_bytes >= limit)
-            .map(|(id, _)| *id)
-            .collect();
-        due.sort_unstable();
-        for group in due {
-            self.ask(group);
-        }
-    }
-
     /// Why the journal cannot go on, if it cannot.
     fn waits_for(&self, free_bytes: u64) -> Option<String> {
         if !self.journal.is_blocked() {
             return None;
         }
-        let short = self.disk.full || self.journal.is_short();
+        let short = self.disk.is_full() || self.journal.is_short();
         Some(match short {
             true => format!("space on the disk: {free_bytes} bytes are free"),
             false => "older records to be written to segments".into(),
@@ -146,7 +54,7 @@ pub(crate) async fn monitor_space<R: Runtime>(log: Log<R>) {
     let mut waits: Option<Monotonic> = None;
     let mut tried = Monotonic::default();
     loop {
-        if log.with(|c| c.journal.closed || c.disk.fenced.is_some()) {
+        if log.with(|c| c.journal.is_closed() || c.disk.is_fenced()) {
             return;
         }
         let dir = log.with(|c| c.options.dir.clone());
@@ -161,9 +69,9 @@ pub(crate) async fn monitor_space<R: Runtime>(log: Log<R>) {
                     false => every = LOOK_EVERY_NEAR,
                 }
                 // Much may be free, and none of it for this process: a quota, or no inodes.
-                let is_refused = log.with(|c| c.disk.full);
+                let is_refused = log.with(|c| c.disk.is_full());
                 let distance = log.with(|c| {
-                    c.disk.short = space.free_bytes < space.total_bytes / SHORT_SHARE;
+                    c.disk.note_space(space);
                     c.look_at(space.free_bytes, again)
                 });
                 if distance == Distance::Near {
@@ -251,13 +159,5 @@ mod tests {
             ..options
         };
         assert_eq!(fitting_file_bytes(&small, 1 << 20, 8), 1 << 20);
-    }
-
-    #[test]
-    fn a_claim_is_seen_by_all_cores() {
-        let claims = Claims::of(3);
-        assert_eq!(claims[0].tell(5), 5);
-        assert_eq!(claims[2].tell(7), 12);
-        assert_eq!(claims[0].tell(0), 7);
     }
 }

@@ -1,4 +1,4 @@
-//! What crosses the border of this room: identities, events, restored groups, statistics.
+//! The types of the public interface: identities, events, restored groups, statistics.
 
 use std::ops::Range;
 
@@ -7,8 +7,6 @@ use corelog_base::{
     Entry, GroupId, HardState, LogIndex, LogStart, Offset, PartitionIndex, ProducerEpoch,
     ProducerId, Term, TopicId,
 };
-
-use crate::AsideFile;
 
 /// A journal's identity: random, given at creation, never reused. Not a core.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -144,7 +142,7 @@ impl Checkpoints for NoCheckpoints {
     }
 }
 
-/// Entries that were lost to damage: a lone replica answers 56 for their offsets.
+/// Entries that were lost to corruption: a lone replica answers 56 for their offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DamagedRange {
     /// The first index that is lost.
@@ -222,15 +220,15 @@ pub struct CompactionStats {
     pub held_us_max: u64,
 }
 
-/// What the search for damage has done on one core. Counters.
+/// What the search for corruption has done on one core. Counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubStats {
     /// Times that all was looked at.
     pub passes: u64,
     pub read_bytes: u64,
-    /// Chunks of segments, maps, and journals that were found damaged. One that stays damaged counts in each pass.
+    /// Chunks of segments, maps, and journals that were found corrupt. One that stays corrupt counts in each pass.
     pub damaged: u64,
-    /// Of these and of those that readers have found: pieces that are whole again.
+    /// Of these and of those that readers have found: pieces that were repaired.
     pub mended: u64,
 }
 
@@ -253,4 +251,20 @@ pub struct CoreStats {
     pub scrub: ScrubStats,
     pub fenced: bool,
     pub disk_full: bool,
+}
+
+/// A file of aborted transactions, as a group's owner names it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AsideFile {
+    /// The lowest offset that it tells of.
+    pub first: Offset,
+    /// The highest one, which is the file's name.
+    pub last: Offset,
+}
+
+impl AsideFile {
+    /// The offsets that it tells of, without those below `from`.
+    pub(crate) fn offsets_from(self, from: Offset) -> Range<Offset> {
+        self.first.max(from)..self.last.plus(1)
+    }
 }

@@ -13,8 +13,8 @@ use corelog_rt::Runtime;
 
 use super::key_hash::siphash;
 use super::key_table::KeyTable;
-use super::pace::Pace;
 use super::plan::Plan;
+use super::time_slice::TimeSlice;
 use crate::{AbortedRange, LastOf, Log};
 
 /// A batch that decompresses to more than this is kept as it is; a compacted topic takes no such one.
@@ -161,7 +161,7 @@ impl Sieve {
 /// Goes through batches on a core, without holding it for long.
 pub(super) struct Worker<R: Runtime> {
     pub log: Log<R>,
-    pub pace: Pace<R>,
+    pub pace: TimeSlice<R>,
     pub sieve: Sieve,
     plan: Plan,
 }
@@ -186,7 +186,7 @@ impl<R: Runtime> Worker<R> {
     pub(super) fn new(log: &Log<R>, plan: &Plan, sieve: Sieve) -> Self {
         Self {
             log: log.clone(),
-            pace: Pace::new(log),
+            pace: TimeSlice::new(log),
             sieve,
             plan: plan.clone(),
         }

@@ -8,12 +8,10 @@
 mod batch;
 mod key_hash;
 mod key_table;
-mod pace;
 mod pass;
 mod plan;
-mod queue;
-mod replace;
+mod scheduler;
 mod sink;
 mod source;
-
-pub(crate) use queue::Queue;
+mod swap;
+mod time_slice;

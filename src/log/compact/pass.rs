@@ -7,12 +7,13 @@ use super::batch::{Left, Sieve, Worker};
 use super::key_hash::HashKey;
 use super::key_table::KeyTable;
 use super::plan::Plan;
-use super::replace::replace;
 use super::sink::Sink;
 use super::source::Source;
-use crate::group::{SegmentMeta, segment_path};
-use crate::map::SegmentMap;
-use crate::settler::open_or_create;
+use super::swap::replace;
+use crate::disk::files::open_or_create;
+use crate::disk::layout::segment_path;
+use crate::segment::map::SegmentMap;
+use crate::segment::meta::SegmentMeta;
 use crate::{Error, Kind, Log};
 
 /// Runs a pass to its end, or up to where the table of keys was full.
@@ -136,7 +137,7 @@ async fn rewrite<R: Runtime>(
         let is_left = log.with(|c| {
             let state = c.groups.get(&plan.group);
             let named = state.and_then(|g| g.segments.find(first.base_offset));
-            c.disk.fenced.is_none() && named.is_none_or(|named| named.generation != generation)
+            !c.disk.is_fenced() && named.is_none_or(|named| named.generation != generation)
         });
         if is_left {
             worker.pace.away(log.unlink(&path)).await;

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use crate::CompactionConfig;
-use crate::close::before;
-use crate::group::{Group, SegmentEnd, SegmentMeta, folder};
-use crate::tiling::compacted_upto;
-use crate::unit::Framing;
+use crate::disk::layout::folder;
+use crate::segment::framing::Framing;
+use crate::segment::meta::{SegmentEnd, SegmentMeta};
+use crate::settle::rollover::before;
+use crate::state::group::Group;
 
 /// Offsets of one segment are within this of each other: Kafka counts them from the first.
 const SPAN_MAX: i64 = i32::MAX as i64;
@@ -138,11 +139,6 @@ impl Group {
             _ => false,
         };
         enough || late
-    }
-
-    /// The end of the segments that are compacted, from the first on.
-    pub(crate) fn compacted_upto(&self) -> Offset {
-        compacted_upto(&self.segments.list)
     }
 }
 

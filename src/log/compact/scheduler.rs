@@ -1,34 +1,12 @@
-//! Groups that wait for a pass, and the task that gives them one.
-
-use std::collections::VecDeque;
+//! Decides whether a group is due for compaction, and runs the passes that wait.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 use corelog_rt::Runtime;
 
 use super::pass;
 use super::plan::Due;
+use crate::state::compaction_queue::Request;
 use crate::{Kind, Log};
-
-/// More groups than this ask again later.
-const WAITING_MAX: usize = 1_024;
-
-/// A group, the time that counts, and where open transactions may begin.
-type Waiting = (GroupId, TimestampMs, Offset);
-
-/// At most one pass at a time on a core: its table is the only one.
-#[derive(Default)]
-pub(crate) struct Queue {
-    waiting: VecDeque<Waiting>,
-    /// At work; what waits is its next.
-    running: Option<GroupId>,
-}
-
-impl Queue {
-    /// The group was removed. One that is made anew asks for itself.
-    pub(crate) fn forget(&mut self, group: GroupId) {
-        self.waiting.retain(|(waiting, ..)| *waiting != group);
-    }
-}
 
 impl<R: Runtime> Log<R> {
     /// Compacts a group if it is due for it, in the background. `now` is as for retention; records
@@ -37,7 +15,7 @@ impl<R: Runtime> Log<R> {
     /// [`Log::set_start`], and asks again later.
     /// None while another replica copies the log's segments.
     pub fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart> {
-        self.close_aged(group, now);
+        self.roll_if_due(group, now);
         match self.compaction_due(group, now, upto)? {
             Due::Nothing => None,
             Due::Start(start) => Some(start),
@@ -46,7 +24,7 @@ impl<R: Runtime> Log<R> {
                 None
             }
             Due::Pass(_) => {
-                self.enqueue_compaction((group, now, upto));
+                self.enqueue_compaction(Request { group, now, upto });
                 None
             }
         }
@@ -56,7 +34,7 @@ impl<R: Runtime> Log<R> {
         let clock = self.rt.now();
         self.with(|c| {
             let state = c.groups.get(&group)?;
-            let is_free = state.segments.lent_until <= clock;
+            let is_free = state.segments.repair.lent_until <= clock;
             is_free.then(|| state.compaction_due(group, &c.options.dir, now, upto))
         })
     }
@@ -71,20 +49,8 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    fn enqueue_compaction(&self, entry: Waiting) {
-        let begins = self.with(|c| {
-            let queue = &mut c.compaction;
-            let mut waiting = queue.waiting.iter().map(|(group, ..)| *group);
-            // One that has its pass now asks again when it is due again.
-            let is_known = queue.running == Some(entry.0) || waiting.any(|group| group == entry.0);
-            if is_known || queue.waiting.len() >= WAITING_MAX {
-                return false;
-            }
-            let begins = queue.running.is_none() && queue.waiting.is_empty();
-            queue.waiting.push_back(entry);
-            begins
-        });
-        if begins {
+    fn enqueue_compaction(&self, request: Request) {
+        if self.with(|c| c.compaction.push(request)) {
             let log = self.clone();
             self.start(async move { log.compact_waiting().await });
         }
@@ -92,13 +58,8 @@ impl<R: Runtime> Log<R> {
 
     async fn compact_waiting(&self) {
         loop {
-            let next = self.with(|c| {
-                let stops = c.disk.closing || c.disk.fenced.is_some();
-                let next = c.compaction.waiting.pop_front().filter(|_| !stops);
-                c.compaction.running = next.map(|(group, ..)| group);
-                next
-            });
-            let Some((group, now, upto)) = next else {
+            let next = self.with(|c| c.compaction.next().filter(|_| !c.disk.is_stopping()));
+            let Some(Request { group, now, upto }) = next else {
                 return;
             };
             self.compact_now(group, now, upto).await;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use corelog_rt::{AlignedBuf, File, Runtime};
 
-use super::pace::Pace;
+use super::time_slice::TimeSlice;
 use crate::codec::{count, index};
-use crate::map::SegmentMap;
-use crate::settler::seal;
-use crate::unit::Framing;
+use crate::disk::files::seal;
+use crate::segment::framing::Framing;
+use crate::segment::map::SegmentMap;
 use crate::{Error, Log};
 
 /// Written at once: copying and summing it is part of one slice.
@@ -39,7 +39,7 @@ impl<R: Runtime> Sink<R> {
     }
 
     /// The next batch that stays.
-    pub(super) async fn put(&mut self, batch: &[u8], pace: &mut Pace<R>) -> Result<(), Error> {
+    pub(super) async fn put(&mut self, batch: &[u8], pace: &mut TimeSlice<R>) -> Result<(), Error> {
         if let Some(unit) = Framing::Kafka.parse(batch) {
             self.map.add_left(&unit);
         }
@@ -56,13 +56,13 @@ impl<R: Runtime> Sink<R> {
         Ok(())
     }
 
-    async fn write(&mut self, pace: &mut Pace<R>) -> Result<(), Error> {
+    async fn write(&mut self, pace: &mut TimeSlice<R>) -> Result<(), Error> {
         self.map.extend(&self.buf);
         let buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
         self.write_out(buf, pace).await
     }
 
-    async fn write_out(&mut self, buf: AlignedBuf, pace: &mut Pace<R>) -> Result<(), Error> {
+    async fn write_out(&mut self, buf: AlignedBuf, pace: &mut TimeSlice<R>) -> Result<(), Error> {
         let bytes = count(buf.len());
         let (result, mut buf) = pace.away(self.file.write(buf, self.written)).await;
         result.map_err(|e| self.failed(e))?;
@@ -81,7 +81,7 @@ impl<R: Runtime> Sink<R> {
     pub(super) async fn finish(
         mut self,
         block: u32,
-        pace: &mut Pace<R>,
+        pace: &mut TimeSlice<R>,
     ) -> Result<SegmentMap, Error> {
         let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
         self.map.extend(&buf);

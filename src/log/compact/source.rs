@@ -5,11 +5,11 @@ use corelog_base::Offset;
 use corelog_record::BatchHeader;
 use corelog_rt::Runtime;
 
-use super::pace::Pace;
+use super::time_slice::TimeSlice;
 use crate::codec::{count, index, round_up};
-use crate::map::CHUNK_BYTES;
-use crate::segment::Segment;
-use crate::unit::Framing;
+use crate::read::segment_reader::Segment;
+use crate::segment::framing::Framing;
+use crate::segment::map::CHUNK_BYTES;
 use crate::{Error, Kind, Log};
 
 /// Read at once, unless a batch is larger. Summing it is part of one slice.
@@ -49,7 +49,7 @@ impl<R: Runtime> Source<R> {
     /// `Damaged`, `Io`; `Closed` if the log closes meanwhile.
     pub(super) async fn next(
         &mut self,
-        pace: &mut Pace<R>,
+        pace: &mut TimeSlice<R>,
     ) -> Result<Option<(BatchHeader, Bytes)>, Error> {
         let whole = self.segment.map.whole;
         if self.position >= whole {
@@ -59,12 +59,12 @@ impl<R: Runtime> Source<R> {
         self.hold(header_bytes, pace).await?;
         let head = self.slice(header_bytes);
         let Some(header) = head.and_then(|head| BatchHeader::parse(&head).ok()) else {
-            return Err(self.segment.damaged(self.position));
+            return Err(self.segment.corrupt_at(self.position));
         };
         let bytes = u64::from(header.batch_bytes);
         self.hold(bytes, pace).await?;
         let Some(batch) = self.slice(bytes) else {
-            return Err(self.segment.damaged(self.position));
+            return Err(self.segment.corrupt_at(self.position));
         };
         self.position += bytes;
         Ok(Some((header, batch)))
@@ -77,11 +77,11 @@ impl<R: Runtime> Source<R> {
     }
 
     /// Reads on if the next `bytes` are not here.
-    async fn hold(&mut self, bytes: u64, pace: &mut Pace<R>) -> Result<(), Error> {
+    async fn hold(&mut self, bytes: u64, pace: &mut TimeSlice<R>) -> Result<(), Error> {
         if self.slice(bytes).is_some() {
             return Ok(());
         }
-        if self.log.with(|c| c.disk.closing || c.disk.fenced.is_some()) {
+        if self.log.with(|c| c.disk.is_stopping()) {
             return Err(Error::new(Kind::Closed, "compact"));
         }
         let first = self.position / CHUNK_BYTES;
@@ -97,7 +97,7 @@ impl<R: Runtime> Source<R> {
         self.at = start;
         match self.slice(bytes) {
             Some(_) => Ok(()),
-            None => Err(self.segment.damaged(start + count(self.held.len()))),
+            None => Err(self.segment.corrupt_at(start + count(self.held.len()))),
         }
     }
 }

@@ -3,12 +3,13 @@
 use corelog_base::{GroupId, Monotonic};
 use corelog_rt::Runtime;
 
-use super::pace::Pace;
 use super::plan::Plan;
-use crate::core::Core;
-use crate::group::{SegmentMeta, map_path, segment_path};
-use crate::map::SegmentMap;
-use crate::settler::{put_in_place, write_beside};
+use super::time_slice::TimeSlice;
+use crate::disk::layout::{map_path, segment_path};
+use crate::segment::map::SegmentMap;
+use crate::segment::map_file::{put_in_place, write_beside};
+use crate::segment::meta::SegmentMeta;
+use crate::state::core::Core;
 use crate::{Error, Kind, Log};
 
 /// The new segment's file is durable; `map` says what it holds. On an error the old ones count,
@@ -18,7 +19,7 @@ pub(super) async fn replace<R: Runtime>(
     plan: &Plan,
     parts: &[SegmentMeta],
     map: SegmentMap,
-    pace: &mut Pace<R>,
+    pace: &mut TimeSlice<R>,
 ) -> Result<(), Error> {
     let hold = pace.away(log.hold(plan.group)).await;
     let replaced = replace_held(log, plan, parts, map, pace).await;
@@ -31,7 +32,7 @@ async fn replace_held<R: Runtime>(
     plan: &Plan,
     parts: &[SegmentMeta],
     mut map: SegmentMap,
-    pace: &mut Pace<R>,
+    pace: &mut TimeSlice<R>,
 ) -> Result<(), Error> {
     let clock = log.rt.now();
     log.with(|c| c.still_there(plan.group, parts, clock))?;
@@ -63,7 +64,7 @@ async fn replace_held<R: Runtime>(
 
 impl<F: Clone> Core<F> {
     /// Whether these are neighbours in the group's list, as they were, and nobody copies them. A group that
-    /// was made anew has others of the same name.
+    /// was created again has others of the same name.
     pub(super) fn still_there(
         &self,
         group: GroupId,
@@ -79,13 +80,13 @@ impl<F: Clone> Core<F> {
             let found = list.get(at..at + parts.len()).unwrap_or_default();
             at + parts.len() < list.len() && found == parts
         });
-        match there && state.segments.lent_until <= clock {
+        match there && state.segments.repair.lent_until <= clock {
             true => Ok(()),
             false => Err(Error::new(Kind::OutOfRange, "replace segments").group(group)),
         }
     }
 
-    /// The new one counts from now on. Who reads an old one meanwhile reads again.
+    /// The new one counts from now on. A read of an old one that is under way is repeated.
     fn apply_compacted(&mut self, group: GroupId, parts: &[SegmentMeta], map: SegmentMap) {
         for part in parts {
             self.cache.forget(part.id(group));
@@ -106,7 +107,7 @@ impl<F: Clone> Core<F> {
         segments.replaced += 1;
         // What was removed must not be served from memory: the transactions that were aborted
         // are forgotten with their records.
-        self.memory.cached_bytes -= state.evict(end.index);
+        self.evict_group(group, end.index);
         self.cache.put_map(map.id(), std::sync::Arc::new(map));
     }
 }

@@ -15,13 +15,13 @@ const STEPS_A_LOOK: u32 = 16;
 /// Where no time passes, as in the simulator, this many end a slice.
 const STEPS_MAX: u32 = 2_048;
 
-pub(super) struct Pace<R: Runtime> {
+pub(super) struct TimeSlice<R: Runtime> {
     log: Log<R>,
     since: Monotonic,
     steps: u32,
 }
 
-impl<R: Runtime> Pace<R> {
+impl<R: Runtime> TimeSlice<R> {
     pub(super) fn new(log: &Log<R>) -> Self {
         Self {
             since: log.rt.now(),
@@ -30,7 +30,7 @@ impl<R: Runtime> Pace<R> {
         }
     }
 
-    /// A step was made; true if it is time to [`Pace::rest`].
+    /// A step was made; true if it is time to [`TimeSlice::rest`].
     #[must_use]
     pub(super) fn is_over(&mut self) -> bool {
         self.steps += 1;

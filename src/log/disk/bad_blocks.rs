@@ -2,16 +2,11 @@
 
 use std::future::Future;
 use std::io;
-use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
-use corelog_rt::{AlignedBuf, File, Runtime};
+use corelog_rt::{AlignedBuf, File};
 
-use crate::Error;
 use crate::codec::count;
 use crate::error::is_lost;
-use crate::map::CHUNK_BYTES;
-use crate::segment::Segment;
 
 /// How often a block is asked for before it counts as lost: some errors pass.
 const TRIES: usize = 3;
@@ -79,36 +74,6 @@ async fn read_blocks<F: File>(
         at += count(block.capacity());
     }
     Ok(())
-}
-
-impl<R: Runtime> Segment<R> {
-    /// The chunks before the first one that the disk does not give, and where they end: at `least` or behind it.
-    ///
-    /// # Errors
-    /// `Io` if too few are there: the broker was told of the one that is lost.
-    pub(crate) async fn read_chunks(
-        &self,
-        range: Range<u64>,
-        least: u64,
-    ) -> Result<(Bytes, u64), Error> {
-        let (mut found, mut at) = (BytesMut::new(), range.start);
-        while at < range.end {
-            let length = CHUNK_BYTES.min(range.end - at);
-            match self.read_file(at, length).await {
-                Err(error) if error.is_lost() && at > range.start && at >= least => break,
-                Err(error) => {
-                    if error.is_lost() {
-                        let lost = self.map.offsets_in(at, at + length);
-                        self.log.report_unreadable(&self.map, lost);
-                    }
-                    return Err(error);
-                }
-                Ok(chunk) => found.extend_from_slice(&chunk),
-            }
-            at += length;
-        }
-        Ok((found.freeze(), at))
-    }
 }
 
 #[cfg(test)]

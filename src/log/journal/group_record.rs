@@ -4,11 +4,10 @@ use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
 
 use crate::codec::{count_u32, get, get_i32, get_i64, get_u16, get_u32, get_u64, put};
-use crate::group::start_within;
 use crate::{DamagedRange, Position};
 
 const VERSION: u16 = 1;
-/// With the replica's id and members behind the damaged ranges.
+/// With the replica's id and members behind the corrupt ranges.
 const VERSION_WITH_MEMBERS: u16 = 2;
 const FLAG_REMOVED: u16 = 1;
 const FLAG_REPLACED: u16 = 2;
@@ -16,9 +15,9 @@ const FLAG_FORGETFUL: u16 = 4;
 /// The last entry stands behind everything else.
 const FLAG_LAST: u16 = 8;
 const FIXED_BYTES: usize = 104;
-const DAMAGE_BYTES: usize = 32;
+const CORRUPT_RANGE_BYTES: usize = 32;
 /// More ranges than this are joined: the group is fenced in any case.
-pub(crate) const DAMAGE_MAX: usize = 64;
+pub(crate) const CORRUPT_RANGES_MAX: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupRecord {
@@ -46,7 +45,7 @@ pub(crate) struct GroupRecord {
 
 impl GroupRecord {
     /// Where the log starts. Records that were only in memory are gone, and the start may lie behind them. What is
-    /// damaged is kept as it was.
+    /// corrupt is kept as it was.
     pub(crate) fn possible_start(&self, last: Position, damage: &[DamagedRange]) -> LogStart {
         match damage.is_empty() {
             true => start_within(self.start, last),
@@ -55,8 +54,8 @@ impl GroupRecord {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        assert!(self.damage.len() <= DAMAGE_MAX);
-        let mut bytes = vec![0u8; FIXED_BYTES + self.damage.len() * DAMAGE_BYTES];
+        assert!(self.damage.len() <= CORRUPT_RANGES_MAX);
+        let mut bytes = vec![0u8; FIXED_BYTES + self.damage.len() * CORRUPT_RANGE_BYTES];
         // The first release reads a group whose members have never changed.
         let version = match self.replica == 0 && self.members.is_none() {
             true => VERSION,
@@ -97,7 +96,7 @@ impl GroupRecord {
         for (range, at) in self
             .damage
             .iter()
-            .zip((FIXED_BYTES..).step_by(DAMAGE_BYTES))
+            .zip((FIXED_BYTES..).step_by(CORRUPT_RANGE_BYTES))
         {
             put(&mut bytes, at, range.first.0.to_le_bytes());
             put(&mut bytes, at + 8, range.last.0.to_le_bytes());
@@ -115,11 +114,11 @@ impl GroupRecord {
             _ => return None,
         };
         let damaged = get_u32(bytes, 96)? as usize;
-        if damaged > DAMAGE_MAX {
+        if damaged > CORRUPT_RANGES_MAX {
             return None;
         }
         let damage = (FIXED_BYTES..)
-            .step_by(DAMAGE_BYTES)
+            .step_by(CORRUPT_RANGE_BYTES)
             .take(damaged)
             .map(|at| {
                 Some(DamagedRange {
@@ -130,7 +129,7 @@ impl GroupRecord {
                 })
             })
             .collect::<Option<Vec<_>>>()?;
-        let at = FIXED_BYTES + damaged * DAMAGE_BYTES;
+        let at = FIXED_BYTES + damaged * CORRUPT_RANGE_BYTES;
         let (replica, members, end) = match (has_members, get_u32(bytes, 100)? as usize) {
             (false, _) => (0, None, at),
             (true, 0) => (get_u64(bytes, at)?, None, at + 8),
@@ -177,6 +176,19 @@ fn get_position(bytes: &[u8], at: usize) -> Option<Position> {
         term: Term(get_u64(bytes, at + 8)?),
         next_offset: Offset(get_i64(bytes, at + 16)?),
     })
+}
+
+/// The log start, as far as a log that ends with `last` can have it.
+pub(crate) fn start_within(start: LogStart, last: Position) -> LogStart {
+    let offset = start.offset.min(last.next_offset);
+    if start.index <= last.index.next() {
+        return LogStart { offset, ..start };
+    }
+    LogStart {
+        index: last.index.next(),
+        term_before: last.term,
+        offset,
+    }
 }
 
 #[cfg(test)]

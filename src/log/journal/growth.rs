@@ -1,15 +1,17 @@
 //! How many files a journal has and how large they are. Decided here without I/O; the grower in
-//! `writer.rs` does it.
+//! `write` does it.
 //!
-//! A journal takes `files_max` files of `Room::file_bytes`, and leaves the disk's reserve alone.
+//! A journal takes `files_max` files of `Allowance::file_bytes`, and leaves the disk's reserve alone.
 //! Two things go beyond that, because nothing could move without them: a frame that is built
 //! already, and the next file of a journal that has nothing to release. So votes, opening entries
 //! and what a release carries always find a place, and with them whatever frees the disk.
 
 use std::path::PathBuf;
 
+use corelog_rt::File;
+
+use super::state::{Journal, JournalFile};
 use crate::codec::count;
-use crate::journal::{Journal, JournalFile};
 
 /// Files are extended ahead of use by at least this, in steps of this.
 const AHEAD_BYTES: u64 = 32 << 20;
@@ -39,9 +41,9 @@ pub(crate) enum Grow<F> {
 
 /// What the disk has for a journal.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct Allowance {
     /// A file that is this full is left for the next one. At most the options' size.
-    pub file_bytes: u64,
+    pub(super) file_bytes: u64,
     /// What may be taken until the disk is looked at again.
     spare_bytes: u64,
     /// The journal gives back what it can do without.
@@ -49,12 +51,12 @@ pub(crate) struct Room {
     /// The disk took nothing more: it is asked again after the next look.
     has_refused: bool,
     /// Files beyond the maximum, for what no release can move out of the journal.
-    pub held_files: u64,
+    pub(super) held_files: u64,
     /// The grower is at work.
-    pub grows: bool,
+    pub(super) grows: bool,
 }
 
-impl Room {
+impl Allowance {
     pub(crate) fn new(file_bytes: u64) -> Self {
         Self {
             file_bytes,
@@ -129,7 +131,7 @@ impl<F: Clone> Journal<F> {
             true => 1,
             false => u64::from(self.options.files_max).saturating_sub(2).max(1),
         };
-        let is_left = self.rolled() > 0 && self.is_damaged(self.files.front());
+        let is_left = self.rolled() > 0 && self.is_corrupt(self.files.front());
         if self.rolled() < kept + self.room.held_files && !is_left {
             return None;
         }
@@ -229,7 +231,7 @@ impl<F: Clone> Journal<F> {
         let half = self.file_bytes() / 2;
         let current = self.files.back();
         let is_early = !self.is_blocked() && current.is_some_and(|f| f.used < half);
-        let is_early = is_early && !self.is_damaged(current);
+        let is_early = is_early && !self.is_corrupt(current);
         let has_place = count(self.file_count()) < self.files_max();
         let may = !is_early && has_place && self.may_take(self.first_bytes());
         if !may && !self.is_stuck() {
@@ -286,5 +288,36 @@ impl<F: Clone> Journal<F> {
             !whole && f.prewritten - f.used < AHEAD_BYTES
                 || whole && self.free.is_empty() && f.used >= file_bytes / 2
         })
+    }
+
+    /// Sets the size at which a file is left for the next one.
+    pub(crate) fn set_file_bytes(&mut self, bytes: u64) {
+        self.room.file_bytes = bytes;
+    }
+
+    /// Allows so many files beyond the maximum, for entries that no release can move out of the journal.
+    pub(crate) fn set_held_files(&mut self, files: u64) {
+        self.room.held_files = files;
+    }
+
+    pub(crate) fn is_growing(&self) -> bool {
+        self.room.grows
+    }
+
+    pub(crate) fn files_in_use(&self) -> usize {
+        self.files.len()
+    }
+
+    /// The number of the next file that is created.
+    pub(crate) fn next_number(&self) -> u32 {
+        self.next_number
+    }
+
+    /// The largest alignment of its files, in bytes.
+    pub(crate) fn alignment(&self) -> Option<u32>
+    where
+        F: File,
+    {
+        self.all_files().map(|f| f.file.alignment()).max()
     }
 }

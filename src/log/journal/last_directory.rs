@@ -1,12 +1,12 @@
 //! A frame repeats the directory of the one before it.
 //!
 //! A disk may lose a whole frame: it acknowledges the write and keeps what was there before. Then the next frame says
-//! what was in it, and nothing else counts as damaged. The directory stands behind the frame's own one, byte for byte.
+//! what was in it, and nothing else counts as corrupt. The directory stands behind the frame's own one, byte for byte.
 //! It has a sum of its own, and readers that don't know of it take it for padding.
 
 use corelog_rt::AlignedBuf;
 
-use crate::frame::{FrameHeader, Row, parse_directory, parse_header, seed};
+use super::frame::{FrameHeader, Row, parse_directory, parse_header, seed};
 
 /// The directory of the last frame; empty if this process has written none.
 #[derive(Default)]
@@ -52,7 +52,9 @@ mod tests {
 
     use super::*;
     use crate::JournalId;
-    use crate::frame::{Builder, EntryHead, MetadataBefore, Payload, RowHint, Stamp, parse_frame};
+    use crate::journal::frame::{
+        Builder, EntryHead, MetadataBefore, Payload, RowHint, Stamp, parse_frame,
+    };
 
     /// A frame with an entry of each of so many groups.
     fn frame(last: &mut LastDirectory, sequence: u64, groups: u64) -> AlignedBuf {

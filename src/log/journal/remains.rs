@@ -1,9 +1,9 @@
-//! What is left of a damaged frame.
+//! What is left of a corrupt frame.
 
-use crate::codec::count;
-use crate::frame::{
+use super::frame::{
     ALIGN, FrameHeader, Parsed, Row, parse_directory, parse_entry, parse_header, seed,
 };
+use crate::codec::count;
 
 /// What can still be read of a frame that is not good.
 #[derive(Default, Debug)]

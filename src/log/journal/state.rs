@@ -1,22 +1,23 @@
 //! The journal's state: its files, the frame that is being filled, what waits for it.
 //!
-//! Owned by the core's [`crate::core::Core`]; the tasks in `writer.rs` do its I/O. How many files
-//! there are is decided in `grow.rs`.
+//! Owned by the core's state; the tasks in `write` do its I/O. How many files
+//! there are is decided in `growth.rs`.
 //! The ladder of sequences: `next_sequence` > written >= flushed_through >= live_from - 1.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corelog_base::{GroupId, HardState, Key, LogIndex, Monotonic, Term};
+use corelog_base::{GroupId, HardState, Monotonic};
 use corelog_rt::AlignedBuf;
 use corelog_rt::local::Sender;
 
+use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
+use super::growth::Allowance;
+use super::intake::Item;
+use super::last_directory::LastDirectory;
+use super::unflushed_frames::Unflushed;
 use crate::codec::{count, index};
-use crate::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
-use crate::grow::Room;
-use crate::repeat::LastDirectory;
-use crate::unflushed::Unflushed;
 use crate::{JournalId, JournalOptions};
 
 /// Frames are not filled beyond this; one entry may be larger.
@@ -30,19 +31,11 @@ const SPARE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX as usize;
 /// Producers are not done until they have been silent for this long.
 const QUIET_AFTER: Duration = Duration::from_millis(10);
 
-/// Something that waits to be put into a frame.
-pub(crate) enum Item {
-    /// Skipped if the entry was cut off meanwhile.
-    Entry {
-        group: Key,
-        index: LogIndex,
-        term: Term,
-    },
-    /// The group's record as it is when it is framed.
-    Record { group: GroupId, answer: bool },
-    /// Answered when everything before is flushed.
-    Barrier(Sender<()>),
-}
+/// A write that takes longer is no slow one: the disk hangs.
+const HANGS_AFTER: Duration = Duration::from_secs(1);
+
+/// A disk that nobody has written to for so long is asked whether it still takes something.
+const ASKED_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct JournalFile<F> {
     pub number: u32,
@@ -96,43 +89,43 @@ pub(crate) enum Next<F> {
 }
 
 pub(crate) struct Journal<F> {
-    pub id: JournalId,
-    pub dir: PathBuf,
-    pub options: JournalOptions,
-    pub generation: u64,
-    pub generation_first: u64,
-    pub continues_after: u64,
-    pub metadata_before: MetadataBefore,
+    pub(super) id: JournalId,
+    pub(super) dir: PathBuf,
+    pub(super) options: JournalOptions,
+    pub(super) generation: u64,
+    pub(super) generation_first: u64,
+    pub(super) continues_after: u64,
+    pub(super) metadata_before: MetadataBefore,
     last_directory: LastDirectory,
-    pub next_sequence: u64,
-    pub flushed_through: u64,
+    pub(super) next_sequence: u64,
+    pub(super) flushed_through: u64,
     /// The lowest sequence that is still needed.
-    pub live_from: u64,
-    /// Flushed before the last search for damage began.
-    pub old_through: u64,
-    /// Frames up to here may be damaged on disk: their files are left, and released.
-    pub damaged_through: u64,
+    pub(super) live_from: u64,
+    /// Flushed before the last search for corruption began.
+    pub(super) old_through: u64,
+    /// Frames up to here may be corrupt on disk: their files are left, and released.
+    pub(super) corrupt_through: u64,
     open: Option<Builder>,
-    pub attached: Attached,
-    pub backlog: VecDeque<Item>,
-    pub carry: VecDeque<Item>,
+    pub(super) attached: Attached,
+    pub(super) backlog: VecDeque<Item>,
+    pub(super) carry: VecDeque<Item>,
     /// In use, oldest first; the last one is being filled.
-    pub files: VecDeque<JournalFile<F>>,
+    pub(super) files: VecDeque<JournalFile<F>>,
     /// Released, but no flushed frame says so yet.
-    pub retired: VecDeque<JournalFile<F>>,
-    pub free: Vec<JournalFile<F>>,
+    pub(super) retired: VecDeque<JournalFile<F>>,
+    pub(super) free: Vec<JournalFile<F>>,
     unflushed: Unflushed<F>,
     spare: Vec<AlignedBuf>,
-    pub in_flight: bool,
+    pub(super) in_flight: bool,
     /// When the last frame was given out.
-    pub busy_at: Monotonic,
-    pub sealed: bool,
-    pub seal_now: bool,
-    pub closing: bool,
+    pub(super) busy_at: Monotonic,
+    pub(super) sealed: bool,
+    pub(super) seal_now: bool,
+    pub(super) closing: bool,
     /// The closing seal was written.
-    pub closed: bool,
-    pub next_number: u32,
-    pub room: Room,
+    pub(super) closed: bool,
+    pub(super) next_number: u32,
+    pub(super) room: Allowance,
     /// Something waits for room, as far as the writer has seen.
     blocked: bool,
     /// The frame that waits for room, in bytes; 0 if none does.
@@ -147,7 +140,7 @@ impl<F: Clone> Journal<F> {
         generation: u64,
     ) -> Self {
         Self {
-            room: Room::new(options.file_bytes),
+            room: Allowance::new(options.file_bytes),
             id,
             dir,
             options,
@@ -160,7 +153,7 @@ impl<F: Clone> Journal<F> {
             flushed_through: 0,
             live_from: 1,
             old_through: 0,
-            damaged_through: 0,
+            corrupt_through: 0,
             open: None,
             attached: Attached::default(),
             backlog: VecDeque::new(),
@@ -241,7 +234,7 @@ impl<F: Clone> Journal<F> {
     pub(crate) fn next(&mut self, block: u32, now: Monotonic) -> Next<F> {
         assert!(!self.in_flight, "one flush cycle in flight");
         let closing_seal = self.closing && !self.closed && !self.has_work();
-        let leaves_file = self.is_damaged(self.files.back()) && !self.free.is_empty();
+        let leaves_file = self.is_corrupt(self.files.back()) && !self.free.is_empty();
         if self.open.is_none() && (self.seal_now || closing_seal || leaves_file) {
             self.open_frame();
             self.attached.flush = true;
@@ -267,9 +260,9 @@ impl<F: Clone> Journal<F> {
         Next::Frame(self.take(block, room_behind))
     }
 
-    /// Whether a file in use has frames that may be damaged.
-    pub(crate) fn is_damaged(&self, file: Option<&JournalFile<F>>) -> bool {
-        file.is_some_and(|f| f.first_sequence > 0 && f.first_sequence <= self.damaged_through)
+    /// Whether a file in use has frames that may be corrupt.
+    pub(crate) fn is_corrupt(&self, file: Option<&JournalFile<F>>) -> bool {
+        file.is_some_and(|f| f.first_sequence > 0 && f.first_sequence <= self.corrupt_through)
     }
 
     fn make_room(&mut self, bytes: u64) -> bool {
@@ -277,7 +270,7 @@ impl<F: Clone> Journal<F> {
         let current = self.files.back();
         // A frame that is larger than a file has one of its own.
         let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > file_bytes)
-            || self.is_damaged(current);
+            || self.is_corrupt(current);
         if full && !self.free.is_empty() {
             let mut file = self.free.remove(0);
             file.used = 0;
@@ -403,5 +396,45 @@ impl<F: Clone> Journal<F> {
         self.retired.clear();
         self.free.clear();
         self.unflushed = Unflushed::new();
+    }
+
+    pub(crate) fn hangs(&self, now: Monotonic) -> bool {
+        self.in_flight && now.since(self.busy_at) > HANGS_AFTER
+    }
+
+    pub(crate) fn is_unasked(&self, now: Monotonic) -> bool {
+        !self.in_flight && !self.has_work() && now.since(self.busy_at) > ASKED_EVERY
+    }
+
+    pub(crate) fn id(&self) -> JournalId {
+        self.id
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Every frame up to this sequence is durable.
+    pub(crate) fn flushed_through(&self) -> u64 {
+        self.flushed_through
+    }
+
+    /// The writer has waited long enough for more. It seals the journal unless something has come.
+    pub(crate) fn seal_if_idle(&mut self) {
+        self.seal_now = !self.has_work();
+    }
+
+    /// The closing seal follows once nothing waits.
+    pub(crate) fn begin_close(&mut self) {
+        self.closing = true;
+    }
+
+    /// The closing seal was written.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed
+    }
+
+    pub(crate) fn is_oldest_corrupt(&self) -> bool {
+        self.is_corrupt(self.files.front())
     }
 }

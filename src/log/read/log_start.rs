@@ -1,11 +1,9 @@
 //! Where the log begins if an offset is the first to be kept.
 
-use std::ops::Range;
-
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
 use corelog_rt::Runtime;
 
-use crate::group::{Group, SegmentMeta};
+use crate::state::group::Group;
 use crate::{Entries, Error, Kind, Log, Position};
 
 impl<R: Runtime> Log<R> {
@@ -100,25 +98,5 @@ impl Group {
         let mut ends = ends.filter_map(|s| s.end).map(|e| e.last);
         ends.next_back()
             .map_or(self.start.index, |last: Position| last.index.next())
-    }
-
-    /// The segment that would hold `offset`.
-    pub(crate) fn segment_for(&self, offset: Offset) -> Option<SegmentMeta> {
-        let list = &self.segments.list;
-        let after = list.partition_point(|s| s.base_offset <= offset);
-        list.get(after.checked_sub(1)?).copied()
-    }
-
-    /// Offsets from the log's start on that no segment has any more, though the next one is there.
-    pub(crate) fn missing_first(&self) -> Option<Range<Offset>> {
-        let first = self.segments.list.first()?.base_offset;
-        (self.start.offset < first).then_some(self.start.offset..first)
-    }
-
-    /// The segment behind the one at `base_offset`.
-    pub(crate) fn segment_after(&self, base_offset: Offset) -> Option<Offset> {
-        let list = &self.segments.list;
-        let at = list.partition_point(|s| s.base_offset <= base_offset);
-        list.get(at).map(|s| s.base_offset)
     }
 }

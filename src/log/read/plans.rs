@@ -4,9 +4,9 @@ use bytes::Bytes;
 use corelog_base::{Entry, GroupId, LogIndex, Offset};
 use corelog_rt::Runtime;
 
+use super::segment_reader::{Cursor, Segment, nothing};
 use crate::codec::{count, count_u32, index};
-use crate::core::Core;
-use crate::segment::{Cursor, Segment, nothing};
+use crate::state::core::Core;
 use crate::{Error, Kind, Log};
 
 /// A read that has so much does not wait for the disk to bring more.
@@ -57,7 +57,7 @@ impl ReadPlan {
         loop {
             let walk = match rest.walk(log).await {
                 Ok(walk) => walk,
-                // What is sound before the damage is served.
+                // What is sound before the corruption is served.
                 Err(_) if !found.is_empty() => return Ok(found),
                 Err(error) => return Err(error),
             };
@@ -155,7 +155,7 @@ impl ReadPlan {
                     past_end = Some(segment.map.settled.next_offset);
                     break;
                 }
-                // What is sound before the damage is served.
+                // What is sound before the corruption is served.
                 Err(error) if found.is_empty() => return Err(error),
                 Err(_) => break,
             };
@@ -176,7 +176,7 @@ impl ReadPlan {
                 break;
             }
             let Some(data) = held.slice(at, position) else {
-                return Err(segment.damaged(at));
+                return Err(segment.corrupt_at(at));
             };
             found.add(data, unit.next_offset);
             if let Some(next) = held.missing(segment.map.framing, position)
@@ -335,6 +335,87 @@ impl EntriesPlan {
             true => Error::new(Kind::OutOfRange, "find entry").group(self.group),
             // The files of the segment that had it are gone.
             false => log.lost_behind(self.group, end.max(start.offset))?,
+        })
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// Batches from the one that contains `from` (inclusive) up to `upto` (exclusive), at most
+    /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger.
+    ///
+    /// # Errors
+    /// `OutOfRange` if `from` is below the start or above the end; `Damaged`; `NoSuchGroup`.
+    pub fn read(
+        &self,
+        group: GroupId,
+        from: Offset,
+        upto: Offset,
+        bytes_max: u32,
+        first_whole: bool,
+    ) -> Result<Read, Error> {
+        self.with(|c| {
+            let state = c.group(group)?;
+            // Corruption at the end reaches further than what the log holds.
+            if let Some(range) = state.corruption_at(from)
+                && (state.start.offset..upto).contains(&from)
+            {
+                return Err(Error::corrupt("read", group, range));
+            }
+            if from < state.start.offset || from > state.last().next_offset {
+                return Err(Error::new(Kind::OutOfRange, "read").group(group));
+            }
+            let upto = state.corruption_after(from).map_or(upto, |d| upto.min(d));
+            let upto = upto.min(state.last().next_offset);
+            if from >= upto {
+                return Ok(Read::Ready(Vec::new()));
+            }
+            if let Some(parts) = state.read_tail(from, upto, u64::from(bytes_max), first_whole) {
+                return Ok(Read::Ready(parts));
+            }
+            Ok(Read::Disk(ReadPlan {
+                group,
+                from,
+                upto,
+                bytes_max,
+                first_whole,
+            }))
+        })
+    }
+
+    /// Entries `from` (inclusive) to `to` (exclusive), at most `bytes_max` but at least one.
+    ///
+    /// # Errors
+    /// `OutOfRange` if `from` is below the start's index or above the last; `Damaged`;
+    /// `NoSuchGroup`.
+    pub fn entries(
+        &self,
+        group: GroupId,
+        from: LogIndex,
+        to: LogIndex,
+        bytes_max: u32,
+    ) -> Result<Entries, Error> {
+        self.with(|c| {
+            let state = c.group(group)?;
+            if from < state.start.index || from > state.last().index {
+                return Err(Error::new(Kind::OutOfRange, "read entries").group(group));
+            }
+            if let Some(damage) = state
+                .damage
+                .iter()
+                .find(|d| d.first <= from && from <= d.last)
+            {
+                let range = damage.base_offset..damage.next_offset;
+                return Err(Error::corrupt("read entries", group, range));
+            }
+            if let Some(entries) = state.entries_tail(from, to, u64::from(bytes_max)) {
+                return Ok(Entries::Ready(entries));
+            }
+            Ok(Entries::Disk(EntriesPlan {
+                group,
+                from,
+                to,
+                bytes_max,
+            }))
         })
     }
 }

@@ -1,18 +1,15 @@
-//! Reading ahead of one who reads a segment from front to back, so that the disk reads while what it
-//! brought before is sent.
+//! Read-ahead for sequential readers: the disk reads on while the previous bytes are sent.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_rt::{Notify, Runtime};
 
-use crate::cache::{Block, SegmentId};
+use super::segment_reader::Segment;
 use crate::codec::{count, index};
-use crate::map::CHUNK_BYTES;
-use crate::segment::Segment;
+use crate::segment::cache::Block;
+use crate::segment::map::CHUNK_BYTES;
 
-/// Read at once.
-pub(crate) const FLIGHT_BYTES_MAX: u64 = 1 << 20;
 /// So many of a segment at a time keep the disk busy. With more, the first lands hardly sooner than
 /// the last, because the disk serves all of them, and so does what producers wait for.
 const FLIGHTS_MAX: usize = 2;
@@ -21,72 +18,6 @@ const FLIGHTS_BESIDE_WRITES: usize = 1;
 /// As far ahead of a reader as its reads are long, but no less and no more than this.
 const AHEAD_BYTES_MIN: u64 = 4 << 20;
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
-
-/// Bytes of a segment on their way to memory.
-struct Flight {
-    id: SegmentId,
-    range: Range<u64>,
-    waiters: Vec<Notify>,
-}
-
-impl Flight {
-    /// Whether it brings the byte at `position`.
-    fn brings(&self, id: SegmentId, position: u64) -> bool {
-        self.id == id && self.range.contains(&position)
-    }
-}
-
-/// What a core reads ahead. Short: bounded by the memory for blocks.
-#[derive(Default)]
-pub(crate) struct Flights {
-    list: Vec<Flight>,
-}
-
-impl Flights {
-    /// The range counts as on its way until it lands.
-    pub(crate) fn begin(&mut self, id: SegmentId, range: Range<u64>) -> Range<u64> {
-        self.list.push(Flight {
-            id,
-            range: range.clone(),
-            waiters: Vec::new(),
-        });
-        range
-    }
-
-    /// Where the flight ends that brings the byte at `position`.
-    pub(crate) fn end_of(&self, id: SegmentId, position: u64) -> Option<u64> {
-        let mut flights = self.list.iter();
-        let flight = flights.find(|flight| flight.brings(id, position))?;
-        Some(flight.range.end)
-    }
-
-    /// Notified when the flight that brings the byte at `position` lands; None if there is none.
-    fn landing(&mut self, id: SegmentId, position: u64) -> Option<Notify> {
-        let mut flights = self.list.iter_mut();
-        let flight = flights.find(|flight| flight.brings(id, position))?;
-        let landed = Notify::new();
-        flight.waiters.push(landed.clone());
-        Some(landed)
-    }
-
-    /// Ends the flight that began there; these wait for it.
-    pub(crate) fn land(&mut self, id: SegmentId, from: u64) -> Vec<Notify> {
-        let is_it = |flight: &Flight| flight.id == id && flight.range.start == from;
-        match self.list.iter().position(is_it) {
-            Some(at) => self.list.swap_remove(at).waiters,
-            None => Vec::new(),
-        }
-    }
-
-    fn count(&self, id: SegmentId) -> usize {
-        self.list.iter().filter(|flight| flight.id == id).count()
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        let flights = self.list.iter();
-        flights.map(|f| f.range.end - f.range.start).sum()
-    }
-}
 
 impl<R: Runtime> Segment<R> {
     /// Starts to read what is not in memory of `position..end`, and of what follows it.
@@ -106,7 +37,7 @@ impl<R: Runtime> Segment<R> {
                 true => FLIGHTS_MAX,
                 false => FLIGHTS_BESIDE_WRITES,
             };
-            let is_wanted = !c.disk.closing && c.cache.flights.count(id) < flights_max;
+            let is_wanted = !c.disk.is_closing() && c.cache.flights.count(id) < flights_max;
             is_wanted.then(|| c.cache.begin_flight(id, place))?
         })
     }

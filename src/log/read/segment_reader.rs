@@ -7,15 +7,15 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset};
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use crate::ahead::FLIGHT_BYTES_MAX;
-use crate::cache::{Block, start_of};
 use crate::codec::{count, index, round_up};
-use crate::core::Core;
+use crate::disk::layout::{folder, map_path, segment_path};
 use crate::error::is_lost;
-use crate::group::{SegmentMeta, folder, map_path, segment_path};
-use crate::map::{CHUNK_BYTES, Mark, SegmentMap};
-use crate::scan_segments::read_map;
-use crate::unit::{Framing, Unit};
+use crate::segment::cache::{Block, start_of};
+use crate::segment::flights::FLIGHT_BYTES_MAX;
+use crate::segment::framing::{Framing, Unit};
+use crate::segment::map::{CHUNK_BYTES, Mark, SegmentMap};
+use crate::segment::map_file::read_map;
+use crate::segment::meta::SegmentMeta;
 use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.
@@ -52,11 +52,11 @@ impl From<Mark> for Cursor {
     }
 }
 
-/// Bytes of a segment from a position on, checked; fewer than asked for at damage or the end.
+/// Bytes of a segment from a position on, checked; fewer than asked for at corruption or the end.
 pub(crate) struct Stretch {
     pub position: u64,
     pub bytes: Bytes,
-    /// Whether what follows is damaged.
+    /// Whether what follows is corrupt.
     pub cut: bool,
 }
 
@@ -87,23 +87,6 @@ impl Stretch {
             Some(_) => None,
             None => Some(place),
         }
-    }
-}
-
-impl SegmentMeta {
-    /// Whether this is the segment of a map that was read before an await: it may have been replaced,
-    /// or its group removed and made anew, with files of the same names.
-    fn is_of(&self, map: &SegmentMap) -> bool {
-        self.generation == map.generation && self.end.is_none_or(|end| end.begun == map.begun)
-    }
-}
-
-impl<F> Core<F> {
-    /// Whether a group still has the segment of this map.
-    pub(crate) fn has(&self, map: &SegmentMap) -> bool {
-        let state = self.groups.get(&map.group);
-        let meta = state.and_then(|state| state.segments.find(map.base_offset));
-        meta.is_some_and(|meta| meta.is_of(map))
     }
 }
 
@@ -222,7 +205,7 @@ impl<R: Runtime> Log<R> {
             }
             Error::io("open segment", &path, e).group(group)
         })?;
-        // Where the group's log began anew meanwhile, this may be another segment of the same name.
+        // If a snapshot was installed meanwhile, this may be another segment of the same name.
         match self.with(|c| c.has(map)) {
             true => Ok(file),
             false => Err(Error::new(Kind::OutOfRange, "open segment").group(group)),
@@ -244,30 +227,6 @@ impl<R: Runtime> Log<R> {
                 return found;
             }
         }
-    }
-
-    /// No segment has the offset, though one behind it is there. `OutOfRange` if none is to have it: the
-    /// log began anew while it was read.
-    pub(crate) fn lost_behind(&self, group: GroupId, offset: Offset) -> Result<Error, Error> {
-        let next = self.with(|c| {
-            let state = c.group(group)?;
-            if offset >= state.settled.next_offset {
-                return Err(Error::new(Kind::OutOfRange, "find segment").group(group));
-            }
-            Ok(state.segment_after(offset))
-        })?;
-        let range = offset..next.unwrap_or(Offset(i64::MAX));
-        let error = Error::damaged("find segment", group, range);
-        self.report_damage(&error);
-        Ok(error)
-    }
-
-    /// False once it was trimmed away: what a read of it says does not count.
-    pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
-        self.with(|c| {
-            let list = c.groups.get(&group).map(|g| &g.segments.list);
-            list.is_some_and(|l| l.iter().any(|s| s.base_offset == base_offset))
-        })
     }
 }
 
@@ -353,7 +312,7 @@ impl<R: Runtime> Segment<R> {
     /// The same for nobody who waits: it isn't counted.
     pub(crate) async fn read_uncounted(&self, position: u64, length: u64) -> Result<Bytes, Error> {
         let Some(file) = &self.file else {
-            return Err(self.damaged(position));
+            return Err(self.corrupt_at(position));
         };
         let block = u64::from(file.alignment());
         let buf = AlignedBuf::uncleared(index(round_up(length, block)));
@@ -382,7 +341,7 @@ impl<R: Runtime> Segment<R> {
     pub(crate) fn sound(&self, first: u64, bytes: &Bytes) -> Result<Bytes, Error> {
         let sound = self.sound_start(first, bytes);
         if sound.is_empty() {
-            return Err(self.damaged(first * CHUNK_BYTES));
+            return Err(self.corrupt_at(first * CHUNK_BYTES));
         }
         Ok(sound)
     }
@@ -400,11 +359,11 @@ impl<R: Runtime> Segment<R> {
     }
 
     /// Names the offsets of the chunk at `position`.
-    pub(crate) fn damaged(&self, position: u64) -> Error {
+    pub(crate) fn corrupt_at(&self, position: u64) -> Error {
         let from = position / CHUNK_BYTES * CHUNK_BYTES;
         let range = self.map.offsets_in(from, from + CHUNK_BYTES);
-        let error = Error::damaged("read segment", self.map.group, range);
-        self.log.report_damage(&error);
+        let error = Error::corrupt("read segment", self.map.group, range);
+        self.log.report_corruption(&error);
         error
     }
 
@@ -443,7 +402,7 @@ impl<R: Runtime> Segment<R> {
     /// What stands at `position` ends behind what is sound.
     fn broken(&self, position: u64, held: &Stretch) -> Error {
         let end = held.position + count(held.bytes.len());
-        self.damaged(if held.cut { end } else { position })
+        self.corrupt_at(if held.cut { end } else { position })
     }
 
     /// The entry under the cursor, which moves on; None behind the last.
@@ -464,14 +423,14 @@ impl<R: Runtime> Segment<R> {
         }
         let position = cursor.position;
         let Some(unit) = self.unit_at(position, held, bytes_min, ahead).await? else {
-            return Err(self.damaged(position));
+            return Err(self.corrupt_at(position));
         };
         cursor.position += unit.bytes;
         let data_at = position + count(unit.data_at);
         let data = held.slice(data_at, cursor.position);
         let term = self.map.term_at(at);
         let (Some(data), Some(term)) = (data, term) else {
-            return Err(self.damaged(position));
+            return Err(self.corrupt_at(position));
         };
         Ok(Some(Entry {
             index: at,
@@ -484,6 +443,34 @@ impl<R: Runtime> Segment<R> {
             next_offset: unit.next_offset,
             data,
         }))
+    }
+
+    /// The chunks before the first one that the disk does not give, and where they end: at `least` or behind it.
+    ///
+    /// # Errors
+    /// `Io` if too few are there: the broker was told of the one that is lost.
+    pub(crate) async fn read_chunks(
+        &self,
+        range: Range<u64>,
+        least: u64,
+    ) -> Result<(Bytes, u64), Error> {
+        let (mut found, mut at) = (BytesMut::new(), range.start);
+        while at < range.end {
+            let length = CHUNK_BYTES.min(range.end - at);
+            match self.read_file(at, length).await {
+                Err(error) if error.is_lost() && at > range.start && at >= least => break,
+                Err(error) => {
+                    if error.is_lost() {
+                        let lost = self.map.offsets_in(at, at + length);
+                        self.log.report_unreadable(&self.map, lost);
+                    }
+                    return Err(error);
+                }
+                Ok(chunk) => found.extend_from_slice(&chunk),
+            }
+            at += length;
+        }
+        Ok((found.freeze(), at))
     }
 }
 

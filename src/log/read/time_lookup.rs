@@ -5,9 +5,10 @@ use corelog_base::{Entry, GroupId, Offset, TimestampMs};
 use corelog_record::records;
 use corelog_rt::Runtime;
 
-use crate::group::{Group, SegmentEnd};
-use crate::segment::nothing;
-use crate::unit::{Framing, is_bare, max_timestamp};
+use super::segment_reader::nothing;
+use crate::segment::framing::{Framing, is_bare, max_timestamp};
+use crate::segment::meta::SegmentEnd;
+use crate::state::group::Group;
 use crate::{Error, Log};
 
 /// What one batch may take when it is decompressed to look at its records.
@@ -62,7 +63,7 @@ fn first_left(
 ) -> Result<Option<Found>, Error> {
     let damaged = |_| {
         let range = base_offset..Offset(base_offset.0 + 1);
-        Error::damaged("look into batch", group, range)
+        Error::corrupt("look into batch", group, range)
     };
     let batch = records(batch, DECOMPRESSED_BYTES_MAX).map_err(damaged)?;
     for record in &batch {
@@ -162,7 +163,7 @@ impl<R: Runtime> Log<R> {
                 continue;
             }
             let Some(batch) = held.slice(at, position) else {
-                return Err(segment.damaged(at));
+                return Err(segment.corrupt_at(at));
             };
             if let Some(found) = sought.in_batch(&batch, unit.base_offset)? {
                 return Ok(Some(found));
@@ -302,7 +303,7 @@ impl<R: Runtime> Log<R> {
             let time = match held.slice(at, position) {
                 _ if unit.base_offset >= from => unit.max_timestamp,
                 Some(batch) => largest_left(group, &batch, (unit.base_offset, from))?,
-                None => return Err(segment.damaged(at)),
+                None => return Err(segment.corrupt_at(at)),
             };
             largest = largest.max(time);
         }

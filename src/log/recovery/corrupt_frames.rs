@@ -1,17 +1,18 @@
-//! What is still known of damaged frames: by what gaps hold of them, and by the frames behind them.
+//! What is still known of corrupt frames: by what gaps hold of them, and by the frames behind them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use corelog_rt::Runtime;
 
+use super::journal_scan::{FoundJournal, WINDOW_BYTES};
+use super::replay::{Content, Data, JournalEntry};
 use crate::Error;
 use crate::codec::{count, index};
-use crate::frame::Row;
-use crate::remains::{Remains, find_remains};
-use crate::repeat::rows_before;
-use crate::replay::{Content, Data, JournalEntry};
-use crate::scan_journal::{FoundJournal, STEP_BYTES, WINDOW_BYTES, Window};
+use crate::journal::frame::Row;
+use crate::journal::last_directory::rows_before;
+use crate::journal::reader::{STEP_BYTES, Window};
+use crate::journal::remains::{Remains, find_remains};
 
 /// What was found of one frame.
 #[derive(Default)]
@@ -56,11 +57,11 @@ impl Known {
     }
 }
 
-/// Looks for the damaged frames of a journal, and adds what is left of them to its contents.
+/// Looks for the corrupt frames of a journal, and adds what is left of them to its contents.
 ///
 /// # Errors
 /// `Io`
-pub(crate) async fn find_damaged<R: Runtime>(
+pub(crate) async fn find_corrupt<R: Runtime>(
     rt: &R,
     journal: &mut FoundJournal,
 ) -> Result<(), Error> {

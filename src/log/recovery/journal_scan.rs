@@ -1,24 +1,22 @@
-//! Reads a journal's files: every good frame, and what is left of the damaged ones.
+//! Reads a journal's files: every good frame, and what is left of the corrupt ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+use corelog_rt::Runtime;
 
-use crate::bad_blocks::read_around;
-use crate::codec::{count, index, round_down, round_up};
-use crate::damaged_frames::find_damaged;
-use crate::frame::{EntryHead, FLAG_CLOSING, FrameHeader, Parsed, parse_frame, parse_header};
-use crate::judge::{Verdict, judge};
-use crate::reference::resolve;
-use crate::replay::{Content, Data, JournalEntry};
+use super::corrupt_frames::find_corrupt;
+use super::references::resolve;
+use super::replay::{Content, Data, JournalEntry};
+use super::verdict::{Verdict, judge};
+use crate::codec::round_down;
+use crate::disk::layout::journal_folder;
+use crate::journal::frame::{EntryHead, FLAG_CLOSING, FrameHeader, parse_header};
+use crate::journal::reader::{STEP_BYTES, Window};
 use crate::{Error, JournalId};
 
-/// Frames are looked for at multiples of this, whatever the file's alignment is: it may have been
-/// another one when they were written.
-pub(crate) const STEP_BYTES: u64 = 4096;
 /// Read at once while scanning.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
@@ -79,12 +77,8 @@ pub(crate) struct FoundJournal {
     pub id: JournalId,
     pub verdict: Verdict,
     pub files: Vec<FoundFile>,
-    /// Live frames and damaged ones, ascending by sequence.
+    /// Live frames and corrupt ones, ascending by sequence.
     pub contents: BTreeMap<u64, Content>,
-}
-
-pub(crate) fn journal_folder(dir: &Path, id: JournalId) -> PathBuf {
-    dir.join("journal").join(format!("{:016x}", id.0))
 }
 
 /// Reads one journal. `keep` says which entries are still of interest: the data of others are left
@@ -112,7 +106,7 @@ pub(crate) async fn read_journal<R: Runtime>(
     drop_superseded(&mut journal.files, &mut good);
     let frames = journal.files.iter().flat_map(|file| &file.frames);
     journal.verdict = judge(frames.map(|(_, header)| header));
-    // Where a start has begun one anew, and was killed before its first frame, there is no file 0 either.
+    // Where a start has begun one again, and was killed before its first frame, there is no file 0 either.
     if journal.verdict.highest == 0 && journal.files.iter().all(|file| file.number > 0) {
         journal.verdict = Verdict::gone();
     }
@@ -131,7 +125,7 @@ pub(crate) async fn read_journal<R: Runtime>(
     {
         journal.verdict.lose_next();
     }
-    find_damaged(rt, &mut journal).await?;
+    find_corrupt(rt, &mut journal).await?;
     resolve(rt, dir, &mut journal.contents, keep).await?;
     Ok(journal)
 }
@@ -167,106 +161,6 @@ async fn list_files<R: Runtime>(rt: &R, folder: &Path) -> Result<Vec<(u32, PathB
     Ok(numbered.collect())
 }
 
-/// A window over a file.
-pub(crate) struct Window<F> {
-    file: F,
-    path: PathBuf,
-    bytes: u64,
-    start: u64,
-    buf: AlignedBuf,
-    /// Read at once.
-    window_bytes: u64,
-    /// Blocks that the disk has lost; None if the first of them is an error.
-    lost: Option<Vec<u64>>,
-}
-
-impl<F: File> Window<F> {
-    pub(crate) async fn open<R: Runtime<File = F>>(
-        rt: &R,
-        path: &Path,
-        window_bytes: u64,
-    ) -> Result<Self, Error> {
-        let file = rt
-            .open(path, OpenMode::Read)
-            .await
-            .map_err(|e| Error::io("open journal file", path, e))?;
-        let bytes = file
-            .bytes()
-            .await
-            .map_err(|e| Error::io("measure journal file", path, e))?;
-        Ok(Self {
-            file,
-            path: path.to_path_buf(),
-            bytes,
-            start: 0,
-            buf: AlignedBuf::with_capacity(1),
-            window_bytes,
-            lost: None,
-        })
-    }
-
-    /// From now on zeros stand for what the disk has lost.
-    pub(crate) fn around(self) -> Self {
-        Self {
-            lost: Some(Vec::new()),
-            ..self
-        }
-    }
-
-    /// The good frame of a journal that begins at a position, if one does.
-    pub(crate) async fn frame(
-        &mut self,
-        at: u64,
-        id: JournalId,
-    ) -> Result<Option<(FrameHeader, Vec<Parsed<'_>>)>, Error> {
-        let end = round_down(self.bytes, STEP_BYTES);
-        // Whoever asks may know the file as longer than it is now.
-        if at + STEP_BYTES > end {
-            return Ok(None);
-        }
-        let header = parse_header(self.get(at, STEP_BYTES).await?).filter(|h| {
-            let length = u64::from(h.bytes);
-            h.journal == id && length.is_multiple_of(STEP_BYTES) && at + length <= end
-        });
-        let Some(header) = header else {
-            return Ok(None);
-        };
-        let length = u64::from(header.bytes);
-        let frame = self.get(at, length).await?;
-        let is_whole = count(frame.len()) == length;
-        let entries = is_whole.then(|| parse_frame(frame, &header)).flatten();
-        Ok(entries.map(|entries| (header, entries)))
-    }
-
-    /// The bytes `from..from + length`, which lie in the file.
-    pub(crate) async fn get(&mut self, from: u64, length: u64) -> Result<&[u8], Error> {
-        let end = self.start + count(self.buf.len());
-        if from < self.start || from + length > end {
-            let block = u64::from(self.file.alignment());
-            let start = round_down(from, block);
-            let want = round_up(length + (from - start), block).max(self.window_bytes);
-            let room = index(want.min(round_up(self.bytes - start, block)));
-            let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
-            if buf.capacity() != room {
-                buf = AlignedBuf::with_capacity(room);
-            }
-            let (result, buf) = match &mut self.lost {
-                Some(lost) => read_around(&self.file, buf, start, lost).await,
-                None => {
-                    let (result, buf) = self.file.read(buf, start).await;
-                    (result.map(drop), buf)
-                }
-            };
-            self.buf = buf;
-            self.start = start;
-            result.map_err(|e| Error::io("read journal file", &self.path, e))?;
-        }
-        let at = index(from - self.start);
-        let have = self.buf.get(at..).unwrap_or_default();
-        Ok(have.get(..index(length)).unwrap_or(have))
-    }
-}
-
 async fn read_file<R: Runtime>(
     rt: &R,
     id: JournalId,
@@ -277,7 +171,7 @@ async fn read_file<R: Runtime>(
 ) -> Result<FoundFile, Error> {
     let mut window = Window::open(rt, path, WINDOW_BYTES).await?.around();
     let step = STEP_BYTES;
-    let bytes = round_down(window.bytes, step);
+    let bytes = round_down(window.file_bytes(), step);
     let mut found = FoundFile {
         number,
         path: path.to_path_buf(),
@@ -288,7 +182,7 @@ async fn read_file<R: Runtime>(
         gaps: Vec::new(),
         frames: Vec::new(),
         lost: Vec::new(),
-        block: u64::from(window.file.alignment()),
+        block: u64::from(window.alignment()),
     };
     let mut at = 0;
     while at < bytes {
@@ -318,10 +212,10 @@ async fn read_file<R: Runtime>(
         }
         at += step;
     }
-    found.lost = window.lost.unwrap_or_default();
+    found.lost = window.into_lost();
     Ok(found)
 }
 
 #[cfg(test)]
-#[path = "scan_journal_test.rs"]
+#[path = "journal_scan_test.rs"]
 mod tests;

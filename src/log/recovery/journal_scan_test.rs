@@ -1,7 +1,7 @@
 //! Frames where nobody expects them.
 
 use super::*;
-use crate::frame::MetadataBefore;
+use crate::journal::frame::MetadataBefore;
 
 /// A file of frames of one block each, by the begin of their generation and their sequence.
 fn file(frames: &[(u64, u64)]) -> FoundFile {

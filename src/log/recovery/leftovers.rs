@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use corelog_base::{LogStart, Offset};
 use corelog_rt::{DirEntry, Runtime};
 
-use crate::group::{SegmentMeta, map_path, segment_path};
-use crate::scan_segments::{FoundSegments, find_map, numbers};
+use super::segment_scan::FoundSegments;
+use crate::disk::layout::{generations, map_path, numbers, segment_path};
+use crate::segment::map_file::find_map;
+use crate::segment::meta::SegmentMeta;
 use crate::{Error, Position};
 
 /// What a folder holds of compacted segments.
@@ -124,17 +126,4 @@ pub(crate) fn needless(
     };
     let orphans = found.orphans.iter().filter(goes).cloned();
     (found.replaced.clone(), orphans.collect())
-}
-
-/// Files of compacted segments: base offset and generation, ascending.
-pub(crate) fn generations(entries: &[DirEntry]) -> impl Iterator<Item = (Offset, u32)> + '_ {
-    entries.iter().filter_map(|entry| {
-        let name = entry.name.to_str()?.strip_suffix(".log")?;
-        let (base, generation) = name.split_once('.')?;
-        if base.len() != 20 || generation.len() != 8 {
-            return None;
-        }
-        let generation = u32::from_str_radix(generation, 16).ok()?;
-        Some((Offset(base.parse().ok()?), generation))
-    })
 }

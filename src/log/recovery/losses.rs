@@ -2,9 +2,9 @@
 
 use corelog_base::{Entry, LogIndex, Offset};
 
-use crate::record::GroupRecord;
-use crate::reference::Place;
-use crate::replay::Finished;
+use super::replay::Finished;
+use crate::journal::group_record::GroupRecord;
+use crate::journal::reference::Place;
 use crate::{DamagedRange, Position, RestoredGroup};
 
 pub(crate) fn all_after(last: Position) -> DamagedRange {

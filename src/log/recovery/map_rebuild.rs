@@ -1,4 +1,4 @@
-//! Makes a missing map anew: that of a compacted segment, or of the newest one if nothing is known to be settled in it.
+//! Rebuilds a missing map: that of a compacted segment, or of the newest one if nothing is known to be settled in it.
 //!
 //! Consensus asks for no entry of a compacted segment, so its map says nothing that does not follow from the batches and
 //! from the next segment's map. Only a file of which every batch is sound gets one. Any other stays as it is, for
@@ -15,21 +15,21 @@ use bytes::{Buf, BytesMut};
 use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
 
-use crate::bad_blocks::read_around;
+use super::scan::ScannedGroup;
 use crate::codec::{count, index, round_up};
+use crate::disk::bad_blocks::read_around;
+use crate::disk::folders::list;
+use crate::disk::layout::{map_path, segment_path};
 use crate::error::is_lost;
-use crate::group::{SegmentMeta, map_path, segment_path};
-use crate::map::SegmentMap;
-use crate::salvage::sound_batch;
-use crate::scan::Kept;
-use crate::scan_segments::{find_map, list};
-use crate::settler::replace_map;
-use crate::unit::Framing;
+use crate::segment::framing::{Framing, sound_batch};
+use crate::segment::map::SegmentMap;
+use crate::segment::map_file::{find_map, replace_map};
+use crate::segment::meta::SegmentMeta;
 use crate::{Position, RestoredGroup, TermStart};
 
 /// Read at once.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// No batch is larger. What seems to be is damaged.
+/// No batch is larger. What seems to be is corrupt.
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Looks at the segments of a group that have lost their maps. Those that get one count again. `start`: what lies below
@@ -38,7 +38,7 @@ pub(crate) async fn remap<R: Runtime>(
     rt: &R,
     folder: &Path,
     (start, block): (Offset, u32),
-    kept: &mut Kept,
+    kept: &mut ScannedGroup,
 ) {
     let mut unmapped = std::mem::take(&mut kept.lost.unmapped);
     if unmapped.is_empty() {
@@ -77,14 +77,11 @@ pub(crate) async fn remap<R: Runtime>(
         };
         match made {
             Ok(Some(map)) => {
-                tracing::warn!(
-                    "the map of {} was missing, and is made anew",
-                    path.display()
-                );
+                tracing::warn!("the map of {} was missing and is rebuilt", path.display());
                 kept.segments.insert(at, SegmentMeta::of(&map));
             }
-            Ok(None) => tracing::error!("{} has lost its map, and is damaged", path.display()),
-            Err(error) => tracing::error!("make the map of {} anew: {error}", path.display()),
+            Ok(None) => tracing::error!("{} has lost its map and is corrupt", path.display()),
+            Err(error) => tracing::error!("rebuild the map of {}: {error}", path.display()),
         }
     }
 }
@@ -94,7 +91,7 @@ pub(crate) async fn remap<R: Runtime>(
 pub(crate) fn remap_newest(
     folder: &Path,
     group: &RestoredGroup,
-    kept: &mut Kept,
+    kept: &mut ScannedGroup,
     now: TimestampMs,
 ) {
     let base = group.settled.next_offset;
@@ -116,7 +113,7 @@ pub(crate) fn remap_newest(
     };
     let files = [segment_path(folder, base, 0), map_path(folder, base)];
     tracing::warn!(
-        "the map of {} was missing, and is made anew",
+        "the map of {} was missing and is rebuilt",
         files[0].display()
     );
     kept.orphans.retain(|path| !files.contains(path));

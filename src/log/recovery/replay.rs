@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term};
 
-use crate::frame::{EntryHead, MetadataBefore, Payload, Row};
-use crate::group::{newest_bound, newest_members, newest_start};
-use crate::map::term_at;
-use crate::record::{DAMAGE_MAX, GroupRecord};
-use crate::reference::Place;
-use crate::scan_lost::all_after;
+use super::losses::all_after;
+use crate::journal::frame::{EntryHead, MetadataBefore, Payload, Row};
+use crate::journal::group_record::{CORRUPT_RANGES_MAX, GroupRecord};
+use crate::journal::reference::Place;
+use crate::segment::map::prune_terms;
+use crate::state::group::{newest_bound, newest_members, newest_start};
 use crate::{DamagedRange, Position, TermStart};
 
 /// A journal entry with its own bytes.
@@ -32,7 +32,7 @@ pub(crate) enum Data {
 /// What a scan has of one frame.
 pub(crate) enum Content {
     Good(Vec<JournalEntry>),
-    /// A damaged frame: what still passes, and its directory if that does.
+    /// A corrupt frame: what still passes, and its directory if that does.
     Partial {
         entries: Vec<JournalEntry>,
         rows: Option<Vec<Row>>,
@@ -66,7 +66,7 @@ pub(crate) struct Replayed {
 impl Replayed {
     fn take_record(&mut self, sequence: u64, record: GroupRecord) {
         if record.removed {
-            // The group may be made anew.
+            // The group may be created again.
             self.slots.clear();
             self.ends.clear();
         }
@@ -189,7 +189,7 @@ impl Replay {
         }
     }
 
-    /// Entries of a damaged frame that pass. Its directory has cut off what they replace, and
+    /// Entries of a corrupt frame that pass. Its directory has cut off what they replace, and
     /// said what is lost.
     fn salvage(&mut self, sequence: u64, entries: Vec<JournalEntry>) {
         for entry in entries {
@@ -405,11 +405,11 @@ impl Finished {
 }
 
 /// Joins what the record knew already and what this scan found; bounded.
-pub(crate) fn join_damage(mut all: Vec<DamagedRange>) -> Vec<DamagedRange> {
+pub(crate) fn join_ranges(mut all: Vec<DamagedRange>) -> Vec<DamagedRange> {
     all.sort_by_key(|d| (d.first, d.last));
     let mut joined: Vec<DamagedRange> = Vec::new();
     for range in all {
-        let full = joined.len() == DAMAGE_MAX;
+        let full = joined.len() == CORRUPT_RANGES_MAX;
         match joined.last_mut() {
             Some(last) if full || range.first <= last.last => {
                 last.last = last.last.max(range.last);
@@ -439,16 +439,6 @@ pub(crate) fn all_terms(
     }
     prune_terms(&mut terms, start);
     terms
-}
-
-/// Forgets terms that end before the log start; the one that holds it stays. The start's index may
-/// lie behind its offset: those of records that are still there stay, too.
-pub(crate) fn prune_terms(terms: &mut Vec<TermStart>, start: LogStart) {
-    if term_at(terms, start.index).is_some() {
-        let begun = |t: &TermStart| t.index <= start.index && t.offset <= start.offset;
-        let keep = terms.partition_point(begun).saturating_sub(1);
-        terms.drain(..keep);
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! From frames to groups: order, cuts, records, and what a damaged frame takes with it.
+//! From frames to groups: order, cuts, records, and what a corrupt frame takes with it.
+
+use corelog_base::{EntryKind, HardState, PartitionIndex, Term, TopicId};
 
 use super::*;
-use corelog_base::{EntryKind, HardState, PartitionIndex, Term, TopicId};
 
 const GROUP: GroupId = GroupId(4);
 
@@ -84,7 +85,7 @@ fn row(first: u64, last: u64) -> Row {
     }
 }
 
-/// Index, term and frame of what was found, and the damaged indexes.
+/// Index, term and frame of what was found, and the corrupt indexes.
 type Outcome = (Vec<(u64, u64, u64)>, Vec<(u64, u64)>);
 
 fn check(frames: Vec<Content>, expected: Outcome) {

@@ -7,23 +7,26 @@ use std::sync::Arc;
 use corelog_base::{CoreId, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset};
 use corelog_rt::Runtime;
 
-use crate::anew::beside;
-use crate::frame::{EntryHead, Payload};
-use crate::group::{SegmentMeta, folder, newest_bound, newest_members, newest_start};
-use crate::leftovers::needless;
-use crate::map::SegmentMap;
-use crate::record::GroupRecord;
-use crate::reference::Place;
-use crate::replay::{Finished, Replay, all_terms, join_damage};
-use crate::scan_journal::{FoundFile, FoundJournal, read_journal};
-use crate::scan_lost::{all_after, lost_commit, lost_settled};
-use crate::scan_segments::{FoundSegments, LostFiles, list, read_segments};
-use crate::space::Claims;
+use super::journal_scan::{FoundFile, FoundJournal, read_journal};
+use super::leftovers::needless;
+use super::losses::{all_after, lost_commit, lost_settled};
+use super::replay::{Finished, Replay, all_terms, join_ranges};
+use super::segment_scan::{FoundSegments, LostFiles, read_segments};
+use crate::disk::folders::list;
+use crate::disk::layout::{beside, folder};
+use crate::journal::frame::{EntryHead, Payload};
+use crate::journal::group_record::GroupRecord;
+use crate::journal::reference::Place;
+use crate::journal::resumption::Sequences;
+use crate::segment::map::SegmentMap;
+use crate::segment::meta::SegmentMeta;
+use crate::state::disk_status::Claims;
+use crate::state::group::{newest_bound, newest_members, newest_start};
 use crate::{Error, JournalId, Position, RestoredGroup};
 
 /// What only the log needs of a restored group.
 #[derive(Default)]
-pub(crate) struct Kept {
+pub(crate) struct ScannedGroup {
     /// Of each of `RestoredGroup::entries`: the frame that holds it, and where its data are if not
     /// there.
     pub places: Vec<(u64, Option<Place>)>,
@@ -51,18 +54,16 @@ pub(crate) struct Kept {
 
 /// What a core needs to go on with a journal.
 #[derive(Clone, Debug)]
-pub(crate) struct KeptJournal {
+pub(crate) struct ScannedJournal {
     pub files: Vec<FoundFile>,
-    pub live_from: u64,
-    pub last: u64,
-    pub highest: u64,
+    pub sequences: Sequences,
 }
 
 /// Everything that the journals and the newest segment maps of this node hold.
 pub struct Scan {
     pub(crate) groups: Vec<RestoredGroup>,
-    pub(crate) kept: Vec<Kept>,
-    pub(crate) journals: BTreeMap<JournalId, KeptJournal>,
+    pub(crate) kept: Vec<ScannedGroup>,
+    pub(crate) journals: BTreeMap<JournalId, ScannedJournal>,
     /// Folders of groups that were deleted, of logs that were to take another one's place and did not, and of those
     /// that deleted groups had before.
     dead: Vec<PathBuf>,
@@ -72,11 +73,11 @@ pub struct Scan {
 }
 
 /// Reads the journals that the committed placement names (none at the first start) and the newest
-/// map of each group. Torn tails are dropped; damage is told apart and named in the groups. It is for a start:
+/// map of each group. Torn tails are dropped; corruption is told apart and named in the groups. It is for a start:
 /// where that puts a log in another one's place, the journal that says so is flushed.
 ///
 /// # Errors
-/// `Kind::Io` if files cannot be read at all. Damage is no error.
+/// `Kind::Io` if files cannot be read at all. Corruption is no error.
 pub async fn scan<R: Runtime>(rt: &R, dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
     scan_reporting(rt, dir, journals, &|_| ()).await
 }
@@ -92,7 +93,7 @@ pub async fn scan_reporting<R: Runtime>(
     read: &dyn Fn(u64),
 ) -> Result<Scan, Error> {
     let found = look(rt, dir, journals, read).await?;
-    found.make_sure(rt, dir).await?;
+    found.reflush(rt, dir).await?;
     Ok(found)
 }
 
@@ -214,7 +215,7 @@ impl Scan {
                 replay.lost(*sequence);
             }
         }
-        if journal.verdict.damaged_more {
+        if journal.verdict.corrupt_more {
             replay.lost(journal.verdict.last);
         }
         for (sequence, content) in journal.contents {
@@ -230,11 +231,13 @@ impl Scan {
         }
         self.journals.insert(
             journal.id,
-            KeptJournal {
+            ScannedJournal {
                 files: journal.files,
-                live_from: journal.verdict.live_from.max(1),
-                last: journal.verdict.last,
-                highest: journal.verdict.highest,
+                sequences: Sequences {
+                    live_from: journal.verdict.live_from.max(1),
+                    last: journal.verdict.last,
+                    highest: journal.verdict.highest,
+                },
             },
         );
     }
@@ -288,12 +291,12 @@ impl Scan {
         };
         let lost_end = lost_commit(&restored, &damage);
         damage.extend(lost_end);
-        restored.damage = join_damage(damage);
+        restored.damage = join_ranges(damage);
         // Where entries are lost, nobody knows what a file without a map holds.
         let is_sound = restored.damage.is_empty();
         let (replaced, orphans) = needless(found.as_ref().filter(|_| is_sound), start, behind);
         self.groups.push(restored);
-        self.kept.push(Kept {
+        self.kept.push(ScannedGroup {
             places,
             record_sequence,
             record_settled: record.settled,
@@ -345,13 +348,13 @@ impl Scan {
             start_said: newest_start(map.bare.iter()),
             bound_said: newest_bound(map.bare.iter()),
         });
-        self.kept.push(Kept {
+        self.kept.push(ScannedGroup {
             segments: found.list,
             newest: Some(Arc::new(map)),
             lost: found.lost,
             replaced: found.replaced,
             clean: found.clean,
-            ..Kept::default()
+            ..ScannedGroup::default()
         });
     }
 
@@ -380,13 +383,13 @@ impl Scan {
         })
     }
 
-    /// True if a frame was damaged beyond its directory: groups that metadata knows and that are
+    /// True if a frame was corrupt beyond its directory: groups that metadata knows and that are
     /// not here may have been lost with it. Create those with `Log::create_damaged_group`.
     pub fn is_incomplete(&self) -> bool {
         self.incomplete
     }
 
-    /// Groups whose record is lost with a damaged frame: where they belong, nobody knows.
+    /// Groups whose record is lost with a corrupt frame: where they belong, nobody knows.
     pub fn without_record(&self) -> &[GroupId] {
         &self.without_record
     }
@@ -435,9 +438,9 @@ pub struct Share {
     pub(crate) journal: JournalId,
     pub(crate) epoch: u32,
     pub(crate) groups: Vec<RestoredGroup>,
-    pub(crate) kept: Vec<Kept>,
+    pub(crate) kept: Vec<ScannedGroup>,
     pub(crate) dead: Vec<PathBuf>,
-    pub(crate) found: Option<KeptJournal>,
+    pub(crate) found: Option<ScannedJournal>,
     pub(crate) claims: Claims,
 }
 

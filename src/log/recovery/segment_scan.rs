@@ -1,24 +1,19 @@
 //! Finds the segments of every partition, and reads the newest map of each.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{Offset, PartitionIndex, TopicId};
-use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
+use corelog_rt::{DirEntry, Runtime};
 
+use super::leftovers::look_at_compacted;
 use crate::Error;
-use crate::bad_blocks::read_around;
-use crate::codec::{index, round_up};
-use crate::error::is_lost;
-use crate::former::{FORMER, Formers};
-use crate::group::{SegmentEnd, SegmentMeta, map_path, segment_path};
-use crate::leftovers::look_at_compacted;
-use crate::map::SegmentMap;
-use crate::map_codec::parse_map;
-
-/// Behind the name of a partition's folder: that of a log which is to take its place.
-pub(crate) const BESIDE: &str = ".next";
+use crate::disk::folders::list;
+use crate::disk::layout::{BESIDE, FORMER, map_path, numbers, segment_path};
+use crate::segment::map::SegmentMap;
+use crate::segment::map_file::find_map;
+use crate::segment::meta::{SegmentEnd, SegmentMeta};
 
 /// What segments have lost.
 #[derive(Default)]
@@ -79,14 +74,6 @@ pub(crate) async fn read_segments<R: Runtime>(
         }
     }
     Ok((found, formers))
-}
-
-/// The folder's entries; none if it does not exist.
-pub(crate) async fn list<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<DirEntry>, Error> {
-    match rt.read_dir(path).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        other => other.map_err(|e| Error::io("list folder", path, e)),
-    }
 }
 
 async fn read_partition<R: Runtime>(
@@ -182,58 +169,5 @@ async fn add_plain<R: Runtime>(
     Ok(())
 }
 
-/// Files named by an offset, ascending.
-pub(crate) fn numbers<'a>(
-    entries: &'a [DirEntry],
-    suffix: &'a str,
-) -> impl Iterator<Item = (Offset, u64)> + 'a {
-    entries.iter().filter_map(move |entry| {
-        let name = entry.name.to_str()?.strip_suffix(suffix)?;
-        if name.len() != 20 {
-            return None;
-        }
-        Some((Offset(name.parse().ok()?), entry.bytes))
-    })
-}
-
-/// One map; None if it has no good record, or not of this segment.
-pub(crate) async fn read_map<R: Runtime>(
-    rt: &R,
-    folder: &Path,
-    base_offset: Offset,
-) -> Result<Option<SegmentMap>, Error> {
-    let path = map_path(folder, base_offset);
-    let read = read_map_file(rt, &path).await;
-    let bytes = read.map_err(|e| Error::io("read segment map", &path, e))?;
-    Ok(parse_map(&bytes)
-        .map
-        .filter(|map| map.base_offset == base_offset))
-}
-
-/// A map's file, with zeros where the disk has lost a block: it has each record twice, in blocks of their own.
-pub(crate) async fn read_map_file<R: Runtime>(rt: &R, path: &Path) -> io::Result<Vec<u8>> {
-    match rt.read_small(path).await {
-        Err(error) if is_lost(&error) => {}
-        read => return read,
-    }
-    let file = rt.open(path, OpenMode::Read).await?;
-    let room = round_up(file.bytes().await?.max(1), u64::from(file.alignment()));
-    let buf = AlignedBuf::uncleared(index(room));
-    let (read, buf) = read_around(&file, buf, 0, &mut Vec::new()).await;
-    read.map(|()| buf.to_vec())
-}
-
-/// The same at a start: what the disk has lost of one partition is no reason not to start.
-pub(crate) async fn find_map<R: Runtime>(
-    rt: &R,
-    folder: &Path,
-    base_offset: Offset,
-) -> Result<Option<SegmentMap>, Error> {
-    match read_map(rt, folder, base_offset).await {
-        Err(error) if error.is_lost() => {
-            tracing::error!("{}: {error}", folder.display());
-            Ok(None)
-        }
-        found => found,
-    }
-}
+/// The folders of former logs that a start has found.
+pub(crate) type Formers = BTreeMap<(TopicId, PartitionIndex), PathBuf>;

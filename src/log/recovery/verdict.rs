@@ -1,11 +1,11 @@
-//! The verdict over a journal's frames: what counts, what is damage, what is the torn tail.
+//! The verdict over a journal's frames: what counts, what is corruption, what is the torn tail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::frame::FrameHeader;
+use crate::journal::frame::FrameHeader;
 
 /// More missing frames than this are not searched for one by one: a file is lost.
-const DAMAGED_MAX: u64 = 64;
+const CORRUPT_MAX: u64 = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Verdict {
@@ -17,8 +17,8 @@ pub(crate) struct Verdict {
     pub live: Vec<u64>,
     /// Frames that were flushed and are not good any more, ascending.
     pub damaged: Vec<u64>,
-    /// More frames were damaged than are listed.
-    pub damaged_more: bool,
+    /// More frames were corrupt than are listed.
+    pub corrupt_more: bool,
     /// The first sequence of the torn tail, if there are good frames behind it that are dropped.
     pub tail_from: Option<u64>,
     /// The last sequence that counts; the next generation continues after it.
@@ -40,7 +40,7 @@ impl Verdict {
         }
     }
 
-    /// Frames may follow the last one that nobody can read: the first of them counts as damaged. Not behind a torn
+    /// Frames may follow the last one that nobody can read: the first of them counts as corrupt. Not behind a torn
     /// tail, where nothing counts.
     pub(crate) fn lose_next(&mut self) {
         if self.last == self.highest {
@@ -94,15 +94,15 @@ pub(crate) fn judge<'a>(frames: impl Iterator<Item = &'a FrameHeader>) -> Verdic
 }
 
 const fn index_max() -> usize {
-    DAMAGED_MAX as usize + 1
+    CORRUPT_MAX as usize + 1
 }
 
 fn note(verdict: &mut Verdict, damaged: &[u64]) {
     for sequence in damaged {
-        if verdict.damaged.len() < DAMAGED_MAX as usize {
+        if verdict.damaged.len() < CORRUPT_MAX as usize {
             verdict.damaged.push(*sequence);
         } else {
-            verdict.damaged_more = true;
+            verdict.corrupt_more = true;
         }
     }
     if let Some(last) = damaged.last() {
@@ -114,7 +114,7 @@ fn note(verdict: &mut Verdict, damaged: &[u64]) {
 mod tests {
     use super::*;
     use crate::JournalId;
-    use crate::frame::MetadataBefore;
+    use crate::journal::frame::MetadataBefore;
 
     /// (sequence, flushed_through, live_from, generation_first, continues_after)
     fn check(frames: &[(u64, u64, u64, u64, u64)], expected: (&[u64], &[u64], u64)) {
@@ -181,7 +181,7 @@ mod tests {
             ],
             (&[1, 4, 5], &[], 5),
         );
-        // The first frame of that start is damaged: 2 and 3 stay void.
+        // The first frame of that start is corrupt: 2 and 3 stay void.
         check(
             &[(1, 0, 1, 1, 0), (3, 1, 1, 1, 0), (5, 4, 1, 4, 1)],
             (&[1, 5], &[4], 5),

@@ -1,24 +1,25 @@
-//! Pieces of segments that are not what was written any more, made whole with what another replica has.
+//! Repairs corrupt blocks of a segment with another replica's bytes.
 //!
 //! All replicas have the same batches, so the bytes of segments are the same wherever compaction has left
 //! them alone. A segment's map says what is right: nothing is written that its sums do not know. A piece is
-//! written in its place. Killed meanwhile, it is damaged as before, or whole.
+//! written in its place. After a kill it is either corrupt as before or repaired.
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_record::batches;
 use corelog_rt::{AlignedBuf, File, Runtime, oneshot};
 
-use crate::cache::SegmentId;
+use super::unmapped::ByteRange;
 use crate::codec::{count, count_u32, index};
-use crate::former::former;
-use crate::group::{Group, folder, segment_path};
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::segment::Segment;
-use crate::settler::{open_or_create, seal};
-use crate::{Error, Event, Kind, Log, ReadPlan};
+use crate::disk::files::{open_or_create, seal};
+use crate::disk::layout::{folder, former, segment_path};
+use crate::read::segment_reader::Segment;
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
+use crate::segment::meta::SegmentId;
+use crate::state::group::Group;
+use crate::{Error, Kind, Log, ReadPlan};
 
 /// Of a segment, read at once; no hole is larger.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -82,7 +83,7 @@ impl<R: Runtime> Segment<R> {
             let position = start * CHUNK_BYTES;
             let length = self.map.bytes.min(end * CHUNK_BYTES) - position;
             let read = match self.read_file(position, length).await {
-                // A disk that knows of its damage gives nothing.
+                // A disk that knows of its corruption gives nothing.
                 Err(error) if error.kind == Kind::Io => Bytes::new(),
                 read => read?,
             };
@@ -107,39 +108,7 @@ impl<R: Runtime> Segment<R> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
-    pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
-        let group = map.group;
-        self.with(|c| {
-            if c.has(map) {
-                c.events.push(Event::Unreadable { group, range });
-            }
-        });
-        self.wake.events.notify();
-    }
-
-    /// A segment is there, and nobody can read it without its map. Tells the broker.
-    pub(crate) fn lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
-        let next = self.with(|c| c.groups.get(&group)?.segment_after(base_offset));
-        let range = base_offset..next.unwrap_or(Offset(i64::MAX));
-        if self.has_segment(group, base_offset) {
-            let range = range.clone();
-            self.with(|c| c.events.push(Event::Unreadable { group, range }));
-            self.wake.events.notify();
-        }
-        Error::damaged("read segment map", group, range)
-    }
-
-    /// Tells the broker of damage that a read has found.
-    pub(crate) fn report_damage(&self, error: &Error) {
-        if let (Kind::Damaged, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
-            let range = range.clone();
-            self.with(|c| c.events.push(Event::Damaged { group, range }));
-            self.wake.events.notify();
-        }
-    }
-
-    /// What is damaged of these offsets, as far as one segment has them: the one with the first.
+    /// What is corrupt of these offsets, as far as one segment has them: the one with the first.
     ///
     /// # Errors
     /// `NoSuchGroup`; `Damaged` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
@@ -149,7 +118,7 @@ impl<R: Runtime> Log<R> {
         let Some(base) = base else {
             let first = self.with(|c| c.group(group).map(Group::missing_first))?;
             return match first {
-                Some(range) => Err(Error::damaged("find segment", group, range)),
+                Some(range) => Err(Error::corrupt("find segment", group, range)),
                 None => Ok(Vec::new()),
             };
         };
@@ -158,7 +127,7 @@ impl<R: Runtime> Log<R> {
         let next = self.with(|c| c.group(group).map(|g| g.segment_after(base.base_offset)))?;
         if let Some(next) = next.filter(|_| offsets.start >= map.settled.next_offset) {
             // A start has found no segment between these two.
-            return Err(Error::damaged("find segment", group, offsets.start..next));
+            return Err(Error::corrupt("find segment", group, offsets.start..next));
         }
         let position = |offset| map.mark_for_offset(offset).map_or(0, |mark| mark.position);
         let last = match offsets.end < map.settled.next_offset {
@@ -194,7 +163,7 @@ impl<R: Runtime> Log<R> {
     /// What another replica needs to fill a hole: bytes of the batch with the offset `from`, and of those behind
     /// it, without the first `skip` of them. At most `bytes_max`; fewer if there are no more. Also what clients
     /// have deleted, which shares chunks with what they have not. Nothing once its segment is gone. What the log
-    /// lacks since it began anew comes from the one before.
+    /// lacks since its snapshot comes from the one before.
     ///
     /// # Errors
     /// `OutOfRange` if `from` is not there yet; `Damaged`; `Io`; `NoSuchGroup`.
@@ -205,7 +174,7 @@ impl<R: Runtime> Log<R> {
         skip: u64,
         bytes_max: u32,
     ) -> Result<Bytes, Error> {
-        let cut = Cut::new(skip, bytes_max as usize);
+        let cut = ByteRange::new(skip, bytes_max as usize);
         let found = self.read_present(group, from, cut.clone()).await;
         if found
             .as_ref()
@@ -216,14 +185,18 @@ impl<R: Runtime> Log<R> {
         let (present, former) = self.with(|c| {
             let state = c.group(group)?;
             let folder = folder(&c.options.dir, state.topic, state.partition);
-            let former = state.segments.may_have_former.then(|| former(&folder));
+            let former = state
+                .segments
+                .repair
+                .may_have_former
+                .then(|| former(&folder));
             Ok((folder, former))
         })?;
         // The map may be all that is lost.
-        let is_damaged = found
+        let is_corrupt = found
             .as_ref()
             .is_err_and(|error| error.kind == Kind::Damaged);
-        for folder in is_damaged.then_some(present).into_iter().chain(former) {
+        for folder in is_corrupt.then_some(present).into_iter().chain(former) {
             let mut cut = cut.clone();
             let read = self.read_unmapped(&folder, from, &mut cut).await;
             if read.is_ok() && cut.is_full() {
@@ -237,10 +210,10 @@ impl<R: Runtime> Log<R> {
         &self,
         group: GroupId,
         from: Offset,
-        mut cut: Cut,
+        mut cut: ByteRange,
     ) -> Result<Bytes, Error> {
         if self.last(group).is_none_or(|last| from >= last.next_offset) {
-            return Err(Error::new(Kind::OutOfRange, "read to mend").group(group));
+            return Err(Error::new(Kind::OutOfRange, "read for repair").group(group));
         }
         let mut from = from;
         while !cut.is_full() {
@@ -250,7 +223,7 @@ impl<R: Runtime> Log<R> {
             }
             for batch in parts.iter().flat_map(|part| batches(part)) {
                 let Ok((header, batch)) = batch else {
-                    return Err(Error::damaged("read to mend", group, from..from.plus(1)));
+                    return Err(Error::corrupt("read for repair", group, from..from.plus(1)));
                 };
                 from = header.next_offset();
                 cut.take(batch);
@@ -290,11 +263,11 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// `Damaged` if these bytes are not what was written there, and `OutOfRange` if the hole is not there any
-    /// more: nothing was written. `NoSuchGroup`, `Closed`, `DiskFull`, `Io`: it may still be damaged. `Fenced`.
+    /// more: nothing was written. `NoSuchGroup`, `Closed`, `DiskFull`, `Io`: it may still be corrupt. `Fenced`.
     pub async fn mend(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
         let group = hole.segment.group;
-        let closed = || Error::new(Kind::Closed, "mend segment").group(group);
-        if self.with(|c| c.disk.closing) {
+        let closed = || Error::new(Kind::Closed, "repair segment").group(group);
+        if self.with(|c| c.disk.is_closing()) {
             return Err(closed());
         }
         let (sender, receiver) = oneshot();
@@ -311,40 +284,9 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-/// A piece of what batches would be if they lay back to back.
-#[derive(Clone)]
-pub(crate) struct Cut {
-    /// Still to be left out.
-    skip: u64,
-    bytes_max: usize,
-    found: BytesMut,
-}
-
-impl Cut {
-    pub(crate) fn new(skip: u64, bytes_max: usize) -> Self {
-        Self {
-            skip,
-            bytes_max,
-            found: BytesMut::new(),
-        }
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.found.len() >= self.bytes_max
-    }
-
-    pub(crate) fn take(&mut self, batch: &[u8]) {
-        let skipped = self.skip.min(count(batch.len()));
-        self.skip -= skipped;
-        let rest = &batch[index(skipped)..];
-        let room = self.bytes_max - self.found.len();
-        self.found.extend_from_slice(&rest[..rest.len().min(room)]);
-    }
-}
-
 async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
     let group = hole.segment.group;
-    let refused = |kind| Error::new(kind, "mend segment").group(group);
+    let refused = |kind| Error::new(kind, "repair segment").group(group);
     let map = log.segment(group, hole.segment.base_offset).await?.map;
     if !hole.is_in(&map) {
         return Err(refused(Kind::OutOfRange));
@@ -364,7 +306,7 @@ async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(),
         let path = segment_path(&folder, map.base_offset, map.generation);
         Ok((path, c.cache.written.segment(map.id())))
     })?;
-    let failed = |error| Error::io("mend segment", &path, error).group(group);
+    let failed = |error| Error::io("repair segment", &path, error).group(group);
     let file = match known {
         Some(file) => file,
         None => open_or_create(&log.rt, &path, false)
@@ -389,7 +331,7 @@ async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(),
             // Nothing else is written to this file, and each read compares the sums.
             return Err(failed(error));
         }
-        log.with(|c| c.fence(format!("mend segment {}: {error}", path.display())));
+        log.with(|c| c.fence(format!("repair segment {}: {error}", path.display())));
         log.wake.events.notify();
         return Err(refused(Kind::Fenced));
     }

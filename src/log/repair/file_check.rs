@@ -9,32 +9,8 @@ use std::ops::Range;
 use corelog_base::{GroupId, Offset};
 use corelog_rt::Runtime;
 
-use crate::group::{Group, SegmentMeta};
+use crate::state::group::Group;
 use crate::{Error, Kind, Log};
-
-/// The end of the segments that are compacted, from the first on.
-pub(crate) fn compacted_upto(segments: &[SegmentMeta]) -> Offset {
-    let compacted = segments.iter().take_while(|s| s.generation > 0);
-    let ends = compacted.filter_map(|s| s.end);
-    ends.last().map_or(Offset(0), |end| end.last.next_offset)
-}
-
-impl Group {
-    /// Offsets from the log start on that lie between two segments. A gap is known once the map before it was read.
-    fn gaps(&self) -> impl Iterator<Item = Range<Offset>> + '_ {
-        let list = &self.segments.list;
-        let neighbours = list.iter().zip(list.iter().skip(1));
-        neighbours.filter_map(|(before, next)| {
-            let from = before.end?.last.next_offset.max(self.start.offset);
-            (from < next.base_offset).then_some(from..next.base_offset)
-        })
-    }
-
-    /// The first offsets from the log start on that no segment covers, though a later segment is there.
-    pub(crate) fn first_gap(&self) -> Option<Range<Offset>> {
-        self.missing_first().or_else(|| self.gaps().next())
-    }
-}
 
 impl<R: Runtime> Log<R> {
     /// Looks whether each group has all of its files. The broker hears of those that are lost or too short.
@@ -64,7 +40,7 @@ impl<R: Runtime> Log<R> {
             Ok(unknown.map(|s| s.base_offset).collect())
         })?;
         for base_offset in unknown {
-            if self.with(|c| c.disk.closing) {
+            if self.with(|c| c.disk.is_closing()) {
                 return Err(Error::new(Kind::Closed, "check files"));
             }
             // The broker hears of a map that can't be read, and of a file that is shorter than its map says.
@@ -72,7 +48,7 @@ impl<R: Runtime> Log<R> {
         }
         let gaps: Vec<Range<Offset>> = self.with(|c| c.group(group).map(|g| g.gaps().collect()))?;
         for gap in gaps {
-            self.report_damage(&Error::damaged("find segment", group, gap));
+            self.report_corruption(&Error::corrupt("find segment", group, gap));
         }
         self.check_aside(group, Offset(0)..Offset(i64::MAX)).await
     }
@@ -85,8 +61,8 @@ impl<R: Runtime> Log<R> {
         let Some(gap) = self.with(|c| c.group(group).map(Group::first_gap))? else {
             return Ok(());
         };
-        let error = Error::damaged("find segment", group, gap);
-        self.report_damage(&error);
+        let error = Error::corrupt("find segment", group, gap);
+        self.report_corruption(&error);
         Err(error)
     }
 }

@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 use corelog_base::{EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
 use corelog_rt::Runtime;
 
-use crate::anew::flush_name;
-use crate::former::{KEPT, earlier, end_of_batches, former, named, newest};
-use crate::group::{Group, folder, segment_path};
-use crate::open::make_folder;
-use crate::scan_segments::{list, read_map};
-use crate::settler::Hold;
-use crate::trim::remove_folder;
+use super::unmapped::end_of_batches;
+use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
+use crate::disk::layout::{FORMER, KEPT, folder, former, named, newest, segment_path};
+use crate::segment::map_file::read_map;
+use crate::state::group::Group;
+use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, TermStart};
 
 /// The last record of a log. Two logs that have a record of one term at one offset are the same up to there.
@@ -116,7 +115,7 @@ impl<R: Runtime> Log<R> {
         folder: &Path,
         confirmed: Option<LogEnd>,
     ) -> Result<(), Error> {
-        if self.with(|c| c.disk.fenced.is_some()) {
+        if self.with(|c| c.disk.is_fenced()) {
             return Err(Error::new(Kind::Fenced, "set log aside").group(group));
         }
         set_aside(&self.rt, &former(folder), folder).await?;
@@ -154,22 +153,13 @@ impl<R: Runtime> Log<R> {
         written.map_err(|e| Error::io("keep records of the journal", &path, e))
     }
 
-    pub(crate) fn note_kept(&self, topic: TopicId) {
-        self.with(|c| c.kept.insert(topic));
-    }
-
-    /// The topics of which something may have been set aside since the last call.
-    pub fn take_kept_topics(&self) -> Vec<TopicId> {
-        self.with(|c| std::mem::take(&mut c.kept).into_iter().collect())
-    }
-
     /// The kept logs of a topic, or of all, whichever core has set them aside.
     ///
     /// # Errors
     /// `Io` if a folder cannot be listed.
     pub async fn kept_logs(&self, topic: Option<TopicId>) -> Result<Vec<KeptLog>, Error> {
         let dir = self.with(|c| c.options.dir.clone());
-        let mut all = earlier(&self.rt, &dir, topic).await?;
+        let mut all = earlier_logs(&self.rt, &dir, topic).await?;
         all.retain(|log| log.path.as_os_str().to_string_lossy().ends_with(KEPT));
         Ok(all)
     }
@@ -236,4 +226,36 @@ pub(crate) async fn set_aside<R: Runtime>(rt: &R, from: &Path, folder: &Path) ->
     let renamed = rt.rename(from, &kept).await;
     renamed.map_err(|e| Error::io("set log aside", from, e))?;
     flush_name(rt, folder).await
+}
+
+/// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.
+pub(crate) async fn earlier_logs<R: Runtime>(
+    rt: &R,
+    dir: &Path,
+    only: Option<TopicId>,
+) -> Result<Vec<KeptLog>, Error> {
+    let topics = dir.join("topics");
+    let ids = match only {
+        Some(id) => vec![id],
+        None => {
+            let listed = list(rt, &topics).await?;
+            let names = listed.iter().filter_map(|entry| entry.name.to_str());
+            names.filter_map(|name| name.parse().ok()).collect()
+        }
+    };
+    let mut found = Vec::new();
+    for topic in ids {
+        let path = topics.join(topic.to_string());
+        for folder in list(rt, &path).await? {
+            let name = folder.name.to_str().unwrap_or_default();
+            let stem = name.strip_suffix(FORMER).or(name.strip_suffix(KEPT));
+            let number = stem.and_then(|stem| stem.split('.').next()?.parse().ok());
+            found.extend(number.map(|number| KeptLog {
+                topic,
+                partition: PartitionIndex(number),
+                path: path.join(name),
+            }));
+        }
+    }
+    Ok(found)
 }

@@ -1,8 +1,8 @@
-//! Looks for damage in what lies on disk, before somebody needs it.
+//! The scrubber: finds corruption on disk before a reader meets it.
 //!
 //! One task per core goes through the journal, all maps, all segments and the files that were put aside, pass after
-//! pass, at a bounded rate. Damage in a segment is told to the broker as if a read had found it. A map has two copies of
-//! everything: one that has lost one of them is written anew, because nobody can read a segment without its map.
+//! pass, at a bounded rate. Corruption in a segment is told to the broker as if a read had found it. A map has two copies of
+//! everything: one that has lost one of them is rewritten, because nobody can read a segment without its map.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,15 +12,16 @@ use corelog_base::{GroupId, Offset};
 use corelog_rt::{Runtime, timeout};
 
 use crate::codec::{count, index};
-use crate::core::Core;
+use crate::disk::layout::{folder, map_path};
 use crate::error::is_lost;
-use crate::group::{SegmentMeta, folder, map_path};
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::map_codec::{MapRead, parse_map};
-use crate::scan_segments::read_map_file;
-use crate::segment::Segment;
-use crate::settler::{Hold, put_in_place, write_beside};
-use crate::{Error, Event, Kind, Log, ScrubOptions};
+use crate::read::segment_reader::Segment;
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
+use crate::segment::map_codec::{MapRead, parse_map};
+use crate::segment::map_file::{put_in_place, read_map_file, write_beside};
+use crate::segment::meta::SegmentMeta;
+use crate::state::core::Core;
+use crate::state::holds::Hold;
+use crate::{Error, Kind, Log, ScrubOptions};
 
 /// Of a segment, read at once: small, because a producer's flush may wait behind it.
 pub(crate) const PIECE_BYTES: u64 = 256 << 10;
@@ -60,22 +61,6 @@ impl<F: Clone> Core<F> {
         }
     }
 
-    /// Tells the broker what the start has missed of segments.
-    fn tell_missing(&mut self) {
-        let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
-        ids.sort_unstable();
-        for group in ids {
-            let Some(state) = self.groups.get_mut(&group) else {
-                continue;
-            };
-            let first = state.missing_first();
-            let missing = std::mem::take(&mut state.segments.missing);
-            let missing = first.into_iter().chain(missing);
-            let told = missing.map(|range| Event::Unreadable { group, range });
-            self.events.extend(told);
-        }
-    }
-
     fn last_segment(&self, group: GroupId) -> Option<Offset> {
         let list = &self.groups.get(&group)?.segments.list;
         list.last().map(|last| last.base_offset)
@@ -83,10 +68,10 @@ impl<F: Clone> Core<F> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Begins to look for damage, until the log closes or fails. To be called once, when whoever hears of the log's
+    /// Starts the scrubber. It runs until the log closes or fails. To be called once, when whoever hears of the log's
     /// events knows all groups: what was found is not told again before the next pass.
     pub fn look_for_damage(&self) {
-        if !self.with(|c| c.disk.closing) {
+        if !self.with(|c| c.disk.is_closing()) {
             self.with(Core::tell_missing);
             self.wake.events.notify();
             self.start(scrub(self.clone()));
@@ -135,7 +120,7 @@ impl<R: Runtime> Scrub<R> {
     /// # Errors
     /// `Closed` if the log takes no more work.
     async fn pass(&self) -> Result<(), Error> {
-        self.look_at_journal().await?;
+        self.scrub_journal().await?;
         let mut groups: Vec<GroupId> = self.log.with(|c| {
             let groups = c.groups.iter();
             let has_files = groups.filter(|(_, state)| !state.segments.list.is_empty());
@@ -150,29 +135,29 @@ impl<R: Runtime> Scrub<R> {
             let last = self.log.with(|c| c.last_segment(group));
             let mut segment = self.log.with(|c| c.next_segment(group, None));
             while let Some(base_offset) = segment.filter(|at| Some(*at) <= last) {
-                match self.look_at(group, base_offset).await {
+                match self.scrub_segment(group, base_offset).await {
                     Ok(()) => {}
                     Err(error) if error.kind == Kind::Closed => return Err(error),
                     // It went meanwhile.
                     Err(error) if matches!(error.kind, Kind::NoSuchGroup | Kind::OutOfRange) => {}
-                    Err(error) => tracing::warn!("look for damage: {error}"),
+                    Err(error) => tracing::warn!("scrub: {error}"),
                 }
                 segment = self.log.with(|c| c.next_segment(group, segment));
             }
-            self.look_at_aside(group).await?;
+            self.scrub_aside(group).await?;
         }
         Ok(())
     }
 
     /// Reads the files that a group's owner has put aside. The broker is told of those that are missing or corrupt.
-    async fn look_at_aside(&self, group: GroupId) -> Result<(), Error> {
+    async fn scrub_aside(&self, group: GroupId) -> Result<(), Error> {
         for file in self.log.named_aside(group, Offset(0)..Offset(i64::MAX)) {
             let read = self.log.read_aside(group, file.last).await;
             match &read {
                 Err(error) if error.kind == Kind::Damaged => {
                     self.log.with(|c| c.stats.scrub.damaged += 1);
                 }
-                Err(error) if error.kind == Kind::Io => tracing::warn!("look for damage: {error}"),
+                Err(error) if error.kind == Kind::Io => tracing::warn!("scrub: {error}"),
                 // It is sound, or it went meanwhile.
                 _ => {}
             }
@@ -182,9 +167,9 @@ impl<R: Runtime> Scrub<R> {
         Ok(())
     }
 
-    async fn look_at(&self, group: GroupId, base_offset: Offset) -> Result<(), Error> {
+    async fn scrub_segment(&self, group: GroupId, base_offset: Offset) -> Result<(), Error> {
         let hold = self.log.hold(group).await;
-        let map = self.look_at_map(&hold, base_offset).await;
+        let map = self.scrub_map(&hold, base_offset).await;
         self.log.release_hold(hold);
         self.pause(MAP_BYTES).await?;
         let map = map?;
@@ -193,7 +178,7 @@ impl<R: Runtime> Scrub<R> {
         let (mut position, mut piece, mut looked) = (0, PIECE_BYTES, Ok(()));
         while position < segment.map.bytes {
             let length = piece.min(segment.map.bytes - position);
-            match self.look_at_piece(&segment, position, length).await {
+            match self.scrub_piece(&segment, position, length).await {
                 Ok(Looked::Done) => {}
                 Ok(Looked::TooMuch) => {
                     piece = CHUNK_BYTES;
@@ -212,7 +197,7 @@ impl<R: Runtime> Scrub<R> {
         looked
     }
 
-    async fn look_at_piece(
+    async fn scrub_piece(
         &self,
         segment: &Segment<R>,
         position: u64,
@@ -239,7 +224,7 @@ impl<R: Runtime> Scrub<R> {
             if !chunk.is_some_and(|chunk| map.is_sound(number, chunk)) {
                 self.log.with(|c| c.stats.scrub.damaged += 1);
                 // Tells the broker.
-                drop(segment.damaged(at));
+                drop(segment.corrupt_at(at));
             }
         }
         Ok(Looked::Done)
@@ -253,7 +238,7 @@ impl<R: Runtime> Scrub<R> {
     fn unless_gone<T>(&self, map: &SegmentMap, given: Result<T, Error>) -> Result<T, Error> {
         self.log.with(|c| {
             if !c.has(map) {
-                return Err(Error::new(Kind::OutOfRange, "look for damage").group(map.group));
+                return Err(Error::new(Kind::OutOfRange, "scrub").group(map.group));
             }
             let is_lost = given.as_ref().is_err_and(Error::is_lost);
             c.stats.scrub.damaged += u64::from(is_lost);
@@ -265,11 +250,7 @@ impl<R: Runtime> Scrub<R> {
     ///
     /// # Errors
     /// `Damaged` if nothing is left of it, or if it shows that the next segment is gone: the broker was told.
-    async fn look_at_map(
-        &self,
-        hold: &Hold,
-        base_offset: Offset,
-    ) -> Result<Arc<SegmentMap>, Error> {
+    async fn scrub_map(&self, hold: &Hold, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let (log, group) = (&self.log, hold.group());
         let known = log.with(|c| c.known_map(group, base_offset))?;
         let read = match read_map_file(&log.rt, &known.path).await {
@@ -326,7 +307,7 @@ impl<R: Runtime> Scrub<R> {
             c.block
         });
         let written = write_beside(&log.rt, &mut map, path, block).await;
-        written.map_err(|e| Error::io("write segment map anew", path, e))?;
+        written.map_err(|e| Error::io("rewrite segment map", path, e))?;
         if let Err(error) = put_in_place(&log.rt, path).await {
             let error = Error::io("replace segment map", path, error);
             if known.is_newest {
@@ -336,7 +317,7 @@ impl<R: Runtime> Scrub<R> {
             }
             return Err(error);
         }
-        tracing::info!("{} was damaged, and is whole again", path.display());
+        tracing::info!("{} was corrupt and is repaired", path.display());
         let map = Arc::new(map);
         log.with(|c| {
             c.stats.scrub.mended += 1;
@@ -364,8 +345,8 @@ impl<R: Runtime> Scrub<R> {
     async fn rest(&self, time: Duration) -> Result<(), Error> {
         // Notified when the log closes.
         let _ = timeout(&self.log.rt, time, self.log.wake.scrub.notified()).await;
-        match self.log.with(|c| c.disk.closing || c.disk.fenced.is_some()) {
-            true => Err(Error::new(Kind::Closed, "look for damage")),
+        match self.log.with(|c| c.disk.is_stopping()) {
+            true => Err(Error::new(Kind::Closed, "scrub")),
             false => Ok(()),
         }
     }

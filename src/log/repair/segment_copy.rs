@@ -9,21 +9,24 @@ use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, File, Runtime};
 
-use crate::anew::beside;
 use crate::codec::{count, index};
-use crate::core::Core;
-use crate::group::{Group, SegmentMeta, folder, map_path, segment_path};
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::map_codec::parse_map;
-use crate::open::make_folder;
-use crate::segment::Segment;
-use crate::settler::{open_or_create, replace_map, seal};
-use crate::{Error, Kind, Log, Position, TermStart};
+use crate::disk::files::{open_or_create, seal};
+use crate::disk::folders::make_folder;
+use crate::disk::layout::{beside, folder, map_path, segment_path};
+use crate::read::segment_reader::Segment;
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
+use crate::segment::map_codec::parse_map;
+use crate::segment::map_file::replace_map;
+use crate::segment::meta::SegmentMeta;
+use crate::state::core::Core;
+use crate::state::group::Group;
+use crate::state::segments::Copied;
+use crate::{Error, Kind, Log, Position};
 
 /// What a copied map is padded to.
 const MAP_BLOCK: u32 = 4096;
 /// How long compaction leaves a log alone after another replica has asked for a part of it. Otherwise each
-/// segment that it replaces would begin the copy anew.
+/// segment that it replaces would restart the copy.
 const LENT: Duration = Duration::from_secs(30);
 
 /// A sealed segment that another replica may copy.
@@ -52,17 +55,6 @@ impl SegmentFile {
     }
 }
 
-/// What was copied to a group and waits to be taken over.
-#[derive(Default)]
-pub(crate) struct Copied {
-    /// Ascending, without a gap.
-    pub list: Vec<SegmentMeta>,
-    /// Of the last one: every term since the log start.
-    pub terms: Vec<TermStart>,
-    /// Compaction has looked at every record below.
-    pub clean: Offset,
-}
-
 impl Group {
     /// Segments with records that are still to be read, and none that consensus sends.
     fn below_start_index(&self) -> Vec<SegmentFile> {
@@ -83,7 +75,7 @@ impl<F: Clone> Core<F> {
         let refused = |kind| Error::new(kind, "copy segment").group(map.group);
         let state = self.groups.get_mut(&map.group);
         let state = state.ok_or_else(|| refused(Kind::NoSuchGroup))?;
-        let copied = state.segments.copied.as_mut();
+        let copied = state.segments.repair.copied.as_mut();
         let copied = copied.ok_or_else(|| refused(Kind::OutOfRange))?;
         let before = copied.list.last().and_then(|last| last.end);
         if before.is_some_and(|before| before.last.next_offset != map.base_offset) {
@@ -112,7 +104,7 @@ impl<R: Runtime> Log<R> {
     /// What the other replica needs to know of a segment: for [`Log::copy_segment`].
     ///
     /// # Errors
-    /// `OutOfRange` if the segment was replaced or trimmed: the copy begins anew. `Damaged`, `Io`.
+    /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Damaged`, `Io`.
     pub async fn segment_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
         let segment = self.find_to_copy(group, file).await?;
         // The other log has its own, as of its start.
@@ -170,7 +162,7 @@ impl<R: Runtime> Log<R> {
         let until = self.rt.now() + LENT;
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.lent_until = until;
+                state.segments.repair.lent_until = until;
             }
         });
     }
@@ -186,7 +178,7 @@ impl<R: Runtime> Log<R> {
             c.group(group)?;
             let state = c.groups.get_mut(&group);
             let found = state.map(|state| {
-                state.segments.copied = None;
+                state.segments.repair.copied = None;
                 folder(&dir, state.topic, state.partition)
             });
             found.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
@@ -196,7 +188,7 @@ impl<R: Runtime> Log<R> {
         make_folder(&self.rt, &next).await?;
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.copied = Some(Copied::default());
+                state.segments.repair.copied = Some(Copied::default());
             }
         });
         Ok(())
@@ -206,7 +198,7 @@ impl<R: Runtime> Log<R> {
     pub fn has_copied(&self, group: GroupId, files: &[SegmentFile]) -> bool {
         self.with(|c| {
             let state = c.groups.get(&group);
-            let copied = state.and_then(|state| state.segments.copied.as_ref());
+            let copied = state.and_then(|state| state.segments.repair.copied.as_ref());
             let copied = copied.map_or(&[][..], |copied| &copied.list);
             let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
                 let last = meta.end.map(|end| end.last);

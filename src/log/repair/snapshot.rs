@@ -1,9 +1,8 @@
-//! A log that begins anew, at another index and without entries, in the place of all that a group had.
+//! Installs a snapshot: an empty log at a later index replaces all that a group had.
 //!
 //! Its folder is written beside the old one. Then the journal says that it counts, and only then it takes
 //! the old one's place. See *A log that begins anew* in the formats.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,21 +11,22 @@ use corelog_base::{GroupId, HardState, LogIndex, LogStart, Offset, TimestampMs, 
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, oneshot};
 
-use crate::copy::Copied;
-use crate::core::Core;
-use crate::former::former;
-use crate::group::{Group, Journaled, SegmentMeta, Segments, folder, map_path, segment_path};
-use crate::journal::Item;
-use crate::kept::set_aside;
-use crate::map::SegmentMap;
-use crate::open::make_folder;
-use crate::scan_segments::{BESIDE, list};
-use crate::settler::{Hold, open_or_create, replace_map};
-use crate::trim::remove_folder;
+use super::kept_logs::set_aside;
+use crate::disk::files::open_or_create;
+use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
+use crate::disk::layout::{beside, folder, former, map_path, segment_path};
+use crate::journal::intake::Item;
+use crate::segment::map::SegmentMap;
+use crate::segment::map_file::replace_map;
+use crate::segment::meta::SegmentMeta;
+use crate::state::core::Core;
+use crate::state::group::{Group, Journaled};
+use crate::state::holds::Hold;
+use crate::state::segments::{Copied, Repair, Segments};
 use crate::{Checkpoint, Error, Kind, Log, Position, TermStart};
 
 /// Where a log begins, and what is known as of there.
-struct Beginning {
+struct Snapshot {
     start: LogStart,
     next_offset: Offset,
     hard_state: HardState,
@@ -35,7 +35,7 @@ struct Beginning {
     copied: Copied,
 }
 
-impl Beginning {
+impl Snapshot {
     /// The end of what is not there any more.
     fn settled(&self) -> Position {
         Position {
@@ -77,7 +77,7 @@ impl Beginning {
 
 impl Group {
     /// The log that takes this one's place. Only its record is to be written until its folder is there.
-    fn anew(&self, map: SegmentMap, begin: &Beginning) -> Self {
+    fn successor(&self, map: SegmentMap, begin: &Snapshot) -> Self {
         let settled = map.settled;
         let mut list = begin.copied.list.clone();
         let first = list.first().map(|first| first.base_offset);
@@ -114,7 +114,10 @@ impl Group {
                 queued: self.segments.queued,
                 learns_ends: self.segments.learns_ends,
                 replaced: self.segments.replaced + 1,
-                may_have_former: self.is_forgetful,
+                repair: Repair {
+                    may_have_former: self.is_forgetful,
+                    ..Repair::default()
+                },
                 ..Segments::default()
             },
             ..Self::new(self.topic, self.partition, self.config.clone())
@@ -130,13 +133,13 @@ impl<F: Clone> Core<F> {
         group: GroupId,
         now: TimestampMs,
     ) -> Result<(PathBuf, TimestampMs), Error> {
-        if self.disk.fenced.is_some() {
-            return Err(Error::new(Kind::Fenced, "begin log anew").group(group));
+        if self.disk.is_fenced() {
+            return Err(Error::new(Kind::Fenced, "install snapshot").group(group));
         }
         self.group(group)?;
         let dir = self.options.dir.clone();
         let Some(state) = self.groups.get_mut(&group) else {
-            return Err(Error::new(Kind::NoSuchGroup, "begin log anew").group(group));
+            return Err(Error::new(Kind::NoSuchGroup, "install snapshot").group(group));
         };
         state.is_replaced = true;
         let begun = state.segments.newest.as_ref().map(|map| map.begun);
@@ -146,7 +149,7 @@ impl<F: Clone> Core<F> {
     }
 
     /// Replaces a group's log in memory. What it had in the journal counts until the next record.
-    fn begin_anew(&mut self, group: GroupId, map: SegmentMap, begin: &Beginning) {
+    fn install_snapshot(&mut self, group: GroupId, map: SegmentMap, begin: &Snapshot) {
         let slot = self.groups.slot(group);
         let groups = &self.groups;
         // The new log may get entries of the same index and term.
@@ -154,22 +157,20 @@ impl<F: Clone> Core<F> {
             Item::Entry { group, .. } => groups.slot(*group) != slot,
             _ => true,
         };
-        let forget = |queue: &mut VecDeque<Item>| queue.retain(stays);
-        forget(&mut self.journal.backlog);
-        forget(&mut self.journal.carry);
+        self.journal.retain_waiting(stays);
         if let Some(state) = self.groups.get_mut(&group) {
-            let new = state.anew(map, begin);
+            let new = state.successor(map, begin);
             let old = std::mem::replace(state, new);
             self.give_back(&old);
         }
         self.cache.forget_group(group);
-        self.walked.forget();
+        self.positions.forget();
         self.compaction.forget(group);
     }
 
     /// The new log's folder is in its place. Answered when no start looks for it elsewhere.
-    fn begun_anew(&mut self, group: GroupId) -> Option<Receiver<()>> {
-        // The record that hides the old log once more, in another frame: either may be damaged.
+    fn finish_install(&mut self, group: GroupId) -> Option<Receiver<()>> {
+        // The record that hides the old log once more, in another frame: either may be corrupt.
         self.queue_record(group);
         self.fill();
         if let Some(state) = self.groups.get_mut(&group) {
@@ -182,7 +183,7 @@ impl<F: Clone> Core<F> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Replaces all that the log holds of a group, damage included: it begins at `start` now, is empty, and
+    /// Replaces all that the log holds of a group, corruption included: it begins at `start` now, is empty, and
     /// its next entry has the index `start.index` and the base offset `next_offset`. Segments that were
     /// [copied](Log::begin_copy) are taken over, and may be read from `start.offset` on; without any, that is
     /// `next_offset`. `hard_state` and `checkpoint` (opaque state as of `start.index - 1`) are kept.
@@ -204,7 +205,7 @@ impl<R: Runtime> Log<R> {
         hard_state: HardState,
         checkpoint: Option<Bytes>,
     ) -> Result<(), Error> {
-        let mut begin = Beginning {
+        let mut begin = Snapshot {
             copied: Copied::default(),
             start,
             next_offset,
@@ -212,10 +213,10 @@ impl<R: Runtime> Log<R> {
             checkpoint,
         };
         if start.index == LogIndex(0) || next_offset < Offset(0) {
-            return Err(Error::new(Kind::OutOfRange, "begin log anew").group(group));
+            return Err(Error::new(Kind::OutOfRange, "install snapshot").group(group));
         }
-        let closed = || Error::new(Kind::Closed, "begin log anew").group(group);
-        if self.with(|c| c.disk.closing) {
+        let closed = || Error::new(Kind::Closed, "install snapshot").group(group);
+        if self.with(|c| c.disk.is_closing()) {
             return Err(closed());
         }
         let whose = move |c: &mut Core<R::File>| c.groups.get(&group).map(|state| state.replica);
@@ -225,9 +226,9 @@ impl<R: Runtime> Log<R> {
         self.start(async move {
             let hold = log.hold(group).await;
             let begun = match log.with(whose) == replica {
-                true => log.begin_held(&hold, &mut begin).await,
-                // The group was removed meanwhile, and with it what was copied, and made anew.
-                false => Err(Error::new(Kind::NoSuchGroup, "begin log anew").group(group)),
+                true => log.install_held(&hold, &mut begin).await,
+                // The group was removed meanwhile, and with it what was copied, and created again.
+                false => Err(Error::new(Kind::NoSuchGroup, "install snapshot").group(group)),
             };
             log.release_hold(hold);
             // Nobody may wait any more.
@@ -236,9 +237,9 @@ impl<R: Runtime> Log<R> {
         receiver.await.unwrap_or_else(|| Err(closed()))
     }
 
-    async fn begin_held(&self, hold: &Hold, begin: &mut Beginning) -> Result<(), Error> {
+    async fn install_held(&self, hold: &Hold, begin: &mut Snapshot) -> Result<(), Error> {
         let group = hold.group();
-        if self.with(|c| c.settles_before_begin(group)) {
+        if self.with(|c| c.settles_before_install(group)) {
             self.settle(hold).await;
         }
         let now = self.rt.wall();
@@ -248,7 +249,7 @@ impl<R: Runtime> Log<R> {
             ended.await;
         }
         let next = beside(&folder);
-        let copied = self.with(|c| c.groups.get_mut(&group)?.segments.copied.take());
+        let copied = self.with(|c| c.groups.get_mut(&group)?.segments.repair.copied.take());
         begin.copied = copied.unwrap_or_default();
         let mut map = begin.map(group, now);
         let is_alone = begin.copied.list.is_empty();
@@ -272,20 +273,20 @@ impl<R: Runtime> Log<R> {
         let (topic, fate) = self.with(|c| {
             let old = c.groups.get(&group);
             let known = old.map(|old| (old.topic, Fate::of(old, begin.start.offset)));
-            c.begin_anew(group, map, begin);
+            c.install_snapshot(group, map, begin);
             known.unwrap_or((TopicId::ZERO, Fate::Kept))
         });
-        let fenced = || Error::new(Kind::Fenced, "begin log anew").group(group);
-        if !self.bury(group).await {
+        let fenced = || Error::new(Kind::Fenced, "install snapshot").group(group);
+        if !self.write_last_record(group).await {
             return Err(fenced());
         }
         if let Err(error) = take_place(&self.rt, &folder, fate).await {
-            self.with(|c| c.fence(format!("begin log anew: {error}")));
+            self.with(|c| c.fence(format!("install snapshot: {error}")));
             self.wake.events.notify();
             return Err(fenced());
         }
         self.note_kept(topic);
-        let flushed = self.with(|c| c.begun_anew(group));
+        let flushed = self.with(|c| c.finish_install(group));
         self.wake.write.notify();
         let flushed = match flushed {
             Some(flushed) => flushed.await,
@@ -298,12 +299,6 @@ impl<R: Runtime> Log<R> {
     async fn keep_before(&self, group: GroupId, folder: &Path, from: Offset) -> Result<(), Error> {
         self.clear_former(group, folder).await?;
         self.keep_unsettled(group, folder, from).await
-    }
-
-    /// Removes what was written for a log that did not begin.
-    pub(crate) async fn clear(&self, folder: &Path) -> Result<(), Error> {
-        let removed = self.rt.remove_dir_all(folder).await;
-        removed.map_err(|e| Error::io("remove what was left", folder, e))
     }
 
     /// Writes an empty segment and its map, durably, in a folder of their own.
@@ -328,19 +323,12 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-/// Where the folder of a log lies before it takes the place of another one.
-pub(crate) fn beside(folder: &Path) -> PathBuf {
-    let mut name = folder.as_os_str().to_owned();
-    name.push(BESIDE);
-    name.into()
-}
-
 /// What becomes of a log that another one replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     /// All of it lies below the new log's start.
     Deleted,
-    /// Other replicas may need it for their repair: see `former.rs`.
+    /// Other replicas may need it for their repair: see `former_log.rs`.
     Former,
     Kept,
 }
@@ -366,7 +354,7 @@ impl Fate {
 /// What lies beside a folder replaces it, durably.
 async fn take_place<R: Runtime>(rt: &R, folder: &Path, fate: Fate) -> Result<(), Error> {
     let before = former(folder);
-    // After several begins, the first log has the most: those that followed were not whole.
+    // After several snapshots, the first log has the most: those that followed were incomplete.
     let is_first = fate == Fate::Former && list(rt, &before).await?.is_empty();
     if is_first && !list(rt, folder).await?.is_empty() {
         let renamed = rt.rename(folder, &before).await;
@@ -391,15 +379,5 @@ pub(crate) async fn take_place_again<R: Runtime>(
     match list(rt, &beside(folder)).await?.is_empty() {
         true => flush_name(rt, folder).await,
         false => take_place(rt, folder, Fate::unless_deleted(keeps)).await,
-    }
-}
-
-pub(crate) async fn flush_name<R: Runtime>(rt: &R, folder: &Path) -> Result<(), Error> {
-    match folder.parent() {
-        Some(topic) => {
-            let flushed = rt.sync_dir(topic).await;
-            flushed.map_err(|e| Error::io("flush topic folder", topic, e))
-        }
-        None => Ok(()),
     }
 }

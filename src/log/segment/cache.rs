@@ -5,23 +5,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, Offset};
+use corelog_base::GroupId;
 
-use crate::ahead::{FLIGHT_BYTES_MAX, Flights};
+use super::flights::{FLIGHT_BYTES_MAX, Flights};
+use super::map::{CHUNK_BYTES, SegmentMap};
+use super::meta::SegmentId;
+use super::write_files::Written;
 use crate::codec::{count, index};
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::written::Written;
 
 /// The smallest share of the budget that a block takes, so that their number is bounded.
 const BLOCK_BYTES_MIN: u64 = 64 << 10;
-
-/// A segment of a group, as it is in one file.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct SegmentId {
-    pub group: GroupId,
-    pub base_offset: Offset,
-    pub generation: u32,
-}
 
 struct Item<V> {
     id: SegmentId,
@@ -219,7 +212,7 @@ impl<F: Clone> Cache<F> {
     }
 
     /// Takes the place of blocks that have nothing else: they are read again for what is behind them,
-    /// again and again if that is damaged.
+    /// again and again if that is corrupt.
     pub(crate) fn put_block(&mut self, id: SegmentId, block: Block) {
         let covers = |old: &Block| old.position >= block.position && old.end() <= block.end();
         self.blocks.forget_values(|of, old| of == id && covers(old));
@@ -258,6 +251,8 @@ impl<F: Clone> Cache<F> {
 
 #[cfg(test)]
 mod tests {
+    use corelog_base::Offset;
+
     use super::*;
 
     const ID: SegmentId = SegmentId {

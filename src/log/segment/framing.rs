@@ -1,6 +1,7 @@
 //! How entries lie in a segment: Kafka's batches as they are, or metadata behind 32 bytes.
 
 use corelog_base::{Entry, GroupId, Offset, TimestampMs, crc32c, crc32c_append};
+use corelog_record::{BatchHeader, verify};
 
 use crate::codec::{count_u32, get, get_i64, get_u32, put};
 
@@ -142,6 +143,14 @@ pub(crate) fn max_timestamp(framing: Framing, entry: &Entry) -> TimestampMs {
         return TimestampMs::NONE;
     }
     parse_batch(&entry.data).map_or(TimestampMs::NONE, |unit| unit.max_timestamp)
+}
+
+/// The batch at the front, if every bit of it that its checksum covers is right.
+pub(crate) fn sound_batch(bytes: &[u8]) -> Option<(BatchHeader, &[u8])> {
+    let header = BatchHeader::parse(bytes).ok()?;
+    let batch = bytes.get(..header.batch_bytes as usize)?;
+    verify(batch).ok()?;
+    Some((header, batch))
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, LogIndex, Offset, Term, TimestampMs, crc32c, crc32c_append,
+    Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, TimestampMs, crc32c, crc32c_append,
 };
 
-use crate::cache::SegmentId;
+use super::framing::{Framing, Unit, is_bare, max_timestamp};
+use super::meta::SegmentId;
 use crate::codec::{count, index};
-use crate::unit::{Framing, Unit, is_bare, max_timestamp};
 use crate::{Checkpoint, Position, TermStart};
 
 /// Bytes of a segment that share one CRC.
@@ -366,6 +366,16 @@ pub(crate) fn bare_entry(
         base_offset: offset,
         next_offset: offset,
         data,
+    }
+}
+
+/// Forgets terms that end before the log start; the one that holds it stays. The start's index may
+/// lie behind its offset: those of records that are still there stay, too.
+pub(crate) fn prune_terms(terms: &mut Vec<TermStart>, start: LogStart) {
+    if term_at(terms, start.index).is_some() {
+        let begun = |t: &TermStart| t.index <= start.index && t.offset <= start.offset;
+        let keep = terms.partition_point(begun).saturating_sub(1);
+        terms.drain(..keep);
     }
 }
 

@@ -6,9 +6,9 @@ use corelog_base::{
 };
 use corelog_rt::AlignedBuf;
 
+use super::framing::Framing;
+use super::map::{Mark, Run, SegmentMap, bare_entry};
 use crate::codec::{count, count_u32, get, get_i64, get_u16, get_u32, get_u64, index, put};
-use crate::map::{Mark, Run, SegmentMap, bare_entry};
-use crate::unit::Framing;
 use crate::{Checkpoint, Position, TermStart};
 
 const MAGIC: &[u8; 8] = b"CLGSGMAP";
@@ -59,7 +59,7 @@ impl SegmentMap {
         self.file.chunk = self.chunks.len().saturating_sub(1);
     }
 
-    /// Whether the file holds so many outdated records that it should be written anew.
+    /// Whether the file holds so many outdated records that it should be rewritten.
     pub(crate) fn is_bloated(&self) -> bool {
         let content = self.runs.len() * RUN_BYTES
             + self.marks.len() * MARK_BYTES

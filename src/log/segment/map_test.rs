@@ -1,7 +1,7 @@
 //! Maps: what is written record by record is read back, whichever copy survives.
 
 use super::*;
-use crate::map_codec::parse_map;
+use crate::segment::map_codec::parse_map;
 
 const BLOCK: u32 = 4096;
 

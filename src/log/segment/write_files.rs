@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use corelog_base::IdMap;
 
-use crate::cache::SegmentId;
+use super::meta::SegmentId;
 use crate::codec::index;
 
 /// A segment's files, open for writing.

@@ -10,13 +10,15 @@ use bytes::Bytes;
 use corelog_base::{Entry, GroupId, TimestampMs};
 use corelog_rt::AlignedBuf;
 
-use crate::bulk::Bulk;
 use crate::codec::{count, index, round_down};
-use crate::core::Core;
-use crate::group::{Group, SegmentMeta, folder, map_path, segment_path};
-use crate::map::{ChunkSum, SegmentMap};
-use crate::reference::Place;
-use crate::unit::{Framing, is_bare};
+use crate::disk::layout::{folder, map_path, segment_path};
+use crate::journal::reference::Place;
+use crate::segment::framing::{Framing, is_bare};
+use crate::segment::map::{ChunkSum, SegmentMap};
+use crate::segment::meta::SegmentMeta;
+use crate::state::bulk::Bulk;
+use crate::state::core::Core;
+use crate::state::group::Group;
 
 /// What one cycle takes at most, unless one entry is larger.
 const CYCLE_BYTES_MAX: u64 = 8 << 20;
@@ -151,7 +153,7 @@ impl Group {
         let first = self.tail.range(from..to).next().and_then(|t| t.place);
         // What goes around the journal may be on its way into the segment, whose file and end belong to who
         // writes it. If the group's durability has changed, it is committed before it is there.
-        let is_underway = first.is_none() && self.goes_around();
+        let is_underway = first.is_none() && self.is_in_bulk();
         let to = if is_underway { from } else { to };
         for t in self.tail.range(from..to) {
             let differs = t.place.is_some() != first.is_some();
@@ -173,7 +175,7 @@ impl Group {
         }
     }
 
-    fn goes_around(&self) -> bool {
+    fn is_in_bulk(&self) -> bool {
         self.bulk.as_ref().is_some_and(Bulk::is_running)
     }
 
@@ -235,8 +237,8 @@ impl Group {
             entries.truncate(taken);
             sums = None;
         }
-        seals &= !self.goes_around();
-        // Who goes around the journal waits for a segment to begin.
+        seals &= !self.is_in_bulk();
+        // A group in bulk waits for a segment to begin.
         let begins = is_new && (full.is_some() || self.segments.next_due);
         if entries.is_empty() && !seals && !begins {
             return None;
@@ -256,18 +258,6 @@ impl Group {
         })
     }
 
-    /// Whether a start may find entries that were cut off: the journal does not hold what came in their
-    /// place. What lies behind the newest segment's end may be needed then.
-    pub(crate) fn needs_cut_off(&self, flushed_through: u64) -> bool {
-        self.segments.cut_off.is_some_and(|from| {
-            let said = self
-                .tail
-                .get(self.place(from))
-                .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
-            from > self.settled.index && !said
-        })
-    }
-
     fn terms_upto_settled(&self) -> Vec<crate::TermStart> {
         let upto = self
             .terms
@@ -277,23 +267,10 @@ impl Group {
 }
 
 impl<F: Clone> Core<F> {
-    /// A frame is flushed that says something of a group of which entries were cut off: settling may
-    /// have waited for it. True if the group is due now.
-    pub(crate) fn cut_is_said(&mut self, group: GroupId) -> bool {
-        let flushed_through = self.journal.flushed_through;
-        let state = self.groups.get_mut(&group);
-        let Some(state) = state.filter(|g| !g.needs_cut_off(flushed_through)) else {
-            return false;
-        };
-        state.segments.cut_off = None;
-        self.ask(group);
-        true
-    }
-
     /// The next cycle of a group that no other job works on.
     pub(crate) fn plan(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
         let state = self.groups.get(&group).filter(|g| !g.removed)?;
-        if state.needs_cut_off(self.journal.flushed_through) {
+        if state.needs_cut_off(self.journal.flushed_through()) {
             return None;
         }
         state.cycle(group, &self.options.dir, now)

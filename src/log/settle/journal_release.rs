@@ -3,12 +3,13 @@
 use corelog_base::{Entry, GroupId};
 use corelog_rt::{Runtime, oneshot};
 
+use super::reflush::flush_newest;
 use crate::Log;
 use crate::codec::count;
-use crate::core::{Core, live_upto};
-use crate::group::{Group, TailEntry, UNFRAMED, memory_of};
-use crate::journal::Item;
-use crate::rewrite::flush_newest;
+use crate::journal::intake::Item;
+use crate::state::core::Core;
+use crate::state::frames::live_upto;
+use crate::state::group::{Group, TailEntry, UNFRAMED, memory_of};
 
 /// A group with at least this much in a file that is to be released is settled, not carried.
 const SETTLE_BYTES_MIN: u64 = 64 << 10;
@@ -19,7 +20,7 @@ const RECORD_BYTES: u64 = 256;
 
 impl Group {
     /// What no release can move out of the journal: entries in it that are not committed, as all
-    /// are until consensus has gone on after a start, and those of a damaged group.
+    /// are until consensus has gone on after a start, and those of a corrupt group.
     fn held_bytes(&self) -> u64 {
         if !self.damage.is_empty() {
             return self.unsettled_bytes;
@@ -27,12 +28,6 @@ impl Group {
         let from = self.place(self.committed.next());
         let entries = self.tail.range(from..).filter(|t| t.sequence != UNFRAMED);
         entries.map(|t| memory_of(&t.entry)).sum()
-    }
-
-    /// Whether the entry before this place waits for its frame.
-    pub(crate) fn is_behind_unframed(&self, at: usize) -> bool {
-        let before = at.checked_sub(1).and_then(|at| self.tail.get(at));
-        before.is_some_and(|t| t.entry.index > self.settled.index && t.sequence == UNFRAMED)
     }
 
     /// The entry that says that others were cut off, while it waits for its frame.
@@ -53,11 +48,11 @@ impl<F: Clone> Core<F> {
         let carried_max = file_bytes / 4;
         let records = count(self.groups.len()) * RECORD_BYTES;
         let mut held = 0;
-        if self.memory.unsettled_bytes + records > carried_max {
+        if self.unsettled_bytes() + records > carried_max {
             held = records + self.groups.values().map(Group::held_bytes).sum::<u64>();
         }
         let beyond = held.saturating_sub(carried_max);
-        self.journal.room.held_files = beyond.div_ceil(file_bytes / 2);
+        self.journal.set_held_files(beyond.div_ceil(file_bytes / 2));
         self.journal.release_due()
     }
 
@@ -126,7 +121,9 @@ impl<F: Clone> Core<F> {
                     term: e.term,
                 })
                 .collect();
-            self.journal.carry.extend(entries);
+            for entry in entries {
+                self.journal.carry(entry);
+            }
             if has_record && is_stale {
                 self.queue_record(id);
             }
@@ -139,10 +136,11 @@ impl<F: Clone> Core<F> {
 pub(crate) async fn release_files<R: Runtime>(log: Log<R>) {
     loop {
         let due = log.with(|c| {
-            if c.journal.closed || c.disk.fenced.is_some() {
+            if c.journal.is_closed() || c.disk.is_fenced() {
                 return None;
             }
-            let may = !c.disk.settle_stalled && (!c.disk.closing || c.journal.is_blocked());
+            let may =
+                !c.disk.is_settle_stalled() && (!c.disk.is_closing() || c.journal.is_blocked());
             Some(c.release_due().filter(|_| may))
         });
         match due {
@@ -166,7 +164,7 @@ async fn release<R: Runtime>(log: &Log<R>, sequence: u64) {
             return;
         }
     }
-    if log.with(|c| c.disk.settle_stalled || c.disk.fenced.is_some()) {
+    if log.with(|c| c.disk.is_settle_stalled() || c.disk.is_fenced()) {
         return;
     }
     let Some(flushed) = log.with(|c| {
@@ -182,8 +180,8 @@ async fn release<R: Runtime>(log: &Log<R>, sequence: u64) {
     }
     log.with(|c| {
         if !c.is_live_upto(sequence) {
-            let is_mended = c.journal.is_damaged(c.journal.files.front());
-            c.stats.scrub.mended += u64::from(is_mended);
+            let is_repaired = c.journal.is_oldest_corrupt();
+            c.stats.scrub.mended += u64::from(is_repaired);
             c.journal.release(sequence);
         }
     });

@@ -1,7 +1,7 @@
 //! Files of a newest segment that are gone: others take their place, so that the group goes on.
 //!
 //! If only the map is gone, nothing is lost. If the segment is, an empty file stands for it: what was settled there
-//! counts as damaged, and other replicas fill it. What is settled next goes to another segment.
+//! counts as corrupt, and other replicas fill it. What is settled next goes to another segment.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,13 @@ use std::sync::Arc;
 use corelog_rt::{File, OpenMode, Runtime};
 
 use crate::codec::round_up;
-use crate::core::Core;
-use crate::group::{folder, map_path, segment_path};
-use crate::map::SegmentMap;
-use crate::open::make_folder;
-use crate::scan_segments::list;
-use crate::settler::{Hold, open_or_create, replace_map};
+use crate::disk::files::open_or_create;
+use crate::disk::folders::{list, make_folder};
+use crate::disk::layout::{folder, map_path, segment_path};
+use crate::segment::map::SegmentMap;
+use crate::segment::map_file::replace_map;
+use crate::state::core::Core;
+use crate::state::holds::Hold;
 use crate::{Error, Log};
 
 impl<F: Clone> Core<F> {
@@ -32,7 +33,7 @@ impl<F: Clone> Core<F> {
                 // Its data were in the file that is gone, too.
                 (entry.place, entry.sums) = (None, None);
             }
-            // Whatever is added to a damaged chunk can't be read.
+            // Whatever is added to a corrupt chunk can't be read.
             state.segments.seal_due |= !map.sealed && map.whole > 0;
         }
         state.segments.newest = Some(Arc::new(map));
@@ -60,7 +61,7 @@ impl<R: Runtime> Log<R> {
             return Err(error);
         };
         // Where the disk is not mounted any more, there is no journal either.
-        let journal = self.with(|c| c.journal.dir.clone());
+        let journal = self.with(|c| c.journal.dir().to_path_buf());
         if list(&self.rt, &journal).await?.is_empty() {
             return Err(error);
         }
@@ -75,7 +76,7 @@ impl<R: Runtime> Log<R> {
         let replaced = self.replace_segment(&map, &segment).await;
         let is_lost = replaced.map_err(|e| Error::io("replace missing segment", &segment, e))?;
         tracing::warn!(
-            "files of {} are gone and were made anew: {error}",
+            "files of {} are gone and were created again: {error}",
             folder.display()
         );
         if is_lost {

@@ -1,88 +1,28 @@
-//! Makes durable what was found at a start and may not be.
+//! Writes and flushes again what a start has found and that may not be durable.
 //!
 //! A process may have died after a write and before its flush, or after a flush that failed. What
 //! is read then need not be what a power loss leaves, and a flush that succeeds now does not say
 //! that it is: the kernel or the disk may have dropped what it could not write. So the bytes are
 //! written again, at the same place, and flushed. The same bytes harm nothing if that is torn.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
 use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use crate::bad_blocks::read_around;
 use crate::codec::{count, index, round_down, round_up};
-use crate::group::{folder, map_path, segment_path};
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::open::make_journal_sure;
-use crate::scan::KeptJournal;
-use crate::scan_journal::journal_folder;
-use crate::settler::{Hold, replace_map, seal};
-use crate::{Error, JournalId, Log, Position, Scan};
+use crate::disk::bad_blocks::read_around;
+use crate::disk::files::seal;
+use crate::disk::layout::{folder, map_path, segment_path};
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
+use crate::segment::map_file::replace_map;
+use crate::state::holds::Hold;
+use crate::{Error, Log, Position};
 
 /// Segments are read and written in pieces of this.
 const PIECE_BYTES: u64 = 1 << 20;
-
-/// What became of bytes that were to be written again.
-#[must_use]
-pub(crate) enum Again {
-    Written,
-    /// The disk does not give them any more.
-    Lost,
-}
-
-/// Reads `bytes` of a file and commits them again, with all of the blocks that they lie in.
-///
-/// # Errors
-/// What reading and writing say; `UnexpectedEof` if the file is shorter.
-pub(crate) async fn write_again<F: File>(file: &F, at: u64, bytes: u64) -> io::Result<Again> {
-    let block = u64::from(file.alignment());
-    let from = round_down(at, block);
-    let buf = AlignedBuf::with_capacity(index(round_up(at + bytes, block) - from));
-    let mut lost = Vec::new();
-    let (result, mut buf) = read_around(file, buf, from, &mut lost).await;
-    result?;
-    if !lost.is_empty() {
-        return Ok(Again::Lost);
-    }
-    if from + count(buf.len()) < at + bytes {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    buf.pad_to(index(block));
-    file.commit(buf, from).await.0.map(|()| Again::Written)
-}
-
-impl KeptJournal {
-    /// The frames that count and of which no other says that they were flushed.
-    pub(crate) fn unsure(&self) -> RangeInclusive<u64> {
-        let headers = self
-            .files
-            .iter()
-            .flat_map(|f| f.frames.iter().map(|(_, h)| h));
-        let sure = headers.map(|h| h.flushed_through).max().unwrap_or(0);
-        sure + 1..=self.last
-    }
-}
-
-impl Scan {
-    /// A process may have died before the flush of a record by which a log takes another one's place. The open
-    /// removes the old one, whichever core it is on: from then on a power loss must not take that record.
-    pub(crate) async fn make_sure<R: Runtime>(&self, rt: &R, dir: &Path) -> Result<(), Error> {
-        let groups = self.groups.iter().zip(&self.kept);
-        let replacing = groups.filter(|(_, kept)| kept.are_beside);
-        let journals: BTreeSet<JournalId> = replacing.map(|(group, _)| group.journal).collect();
-        for id in journals {
-            if let Some(found) = self.journals.get(&id) {
-                make_journal_sure(rt, &journal_folder(dir, id), found).await?;
-            }
-        }
-        Ok(())
-    }
-}
 
 /// What the files hold beyond this may not be durable.
 struct Unsure {
@@ -96,14 +36,14 @@ struct Unsure {
 /// and hold more than the journal knows to be settled. The caller may then release that journal.
 pub(crate) async fn flush_newest<R: Runtime>(log: &Log<R>, group: GroupId) -> Result<(), Error> {
     let hold = log.hold(group).await;
-    let result = make_sure(log, &hold).await;
+    let result = reflush(log, &hold).await;
     log.release_hold(hold);
     result
 }
 
-/// The same for who has the group already: before the next cycle adds to these files, for its
+/// The same for a caller that holds the group. It must happen before the next cycle adds to these files, because its
 /// flushes say nothing of what was there.
-pub(crate) async fn make_sure<R: Runtime>(log: &Log<R>, hold: &Hold) -> Result<(), Error> {
+pub(crate) async fn reflush<R: Runtime>(log: &Log<R>, hold: &Hold) -> Result<(), Error> {
     match flush_unsure(log, hold.group()).await {
         Err(error) if error.is_missing() => {
             log.replace_missing(hold, error).await?;
@@ -150,7 +90,7 @@ async fn flush<R: Runtime>(log: &Log<R>, group: GroupId, unsure: Unsure) -> Resu
     log.with(|c| {
         if let Some(state) = c.groups.get_mut(&group) {
             state.segments.unsure = false;
-            // Whatever is added to a damaged chunk can't be read.
+            // Whatever is added to a corrupt chunk can't be read.
             state.segments.seal_due |= has_lost && !map.sealed && map.whole > 0;
             state.segments.newest = Some(Arc::new(map));
         }

@@ -1,21 +1,19 @@
-//! The log start: where it may move, and what is unlinked below it.
+//! Retention: where the log start may move, and which segments are deleted below it.
 
-use std::path::{Path, PathBuf};
-
-use corelog_base::{GroupId, LogStart, Offset, PartitionIndex, TimestampMs, TopicId};
+use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 use corelog_rt::Runtime;
 
-use crate::anew::beside;
-use crate::close::before;
-use crate::core::Core;
-use crate::former::former;
-use crate::group::{Group, SegmentMeta, folder, map_path, segment_path};
-use crate::journal::Item;
-use crate::replay::prune_terms;
-use crate::rewrite::make_sure;
-use crate::settler::Hold;
-use crate::unit::{Framing, is_bare, max_timestamp};
-use crate::{Error, Kind, Log, Position};
+use super::reflush::reflush;
+use super::rollover::before;
+use crate::disk::layout::{folder, map_path, segment_path};
+use crate::journal::intake::Item;
+use crate::segment::framing::{Framing, is_bare, max_timestamp};
+use crate::segment::map::prune_terms;
+use crate::segment::meta::SegmentMeta;
+use crate::state::core::Core;
+use crate::state::group::Group;
+use crate::state::holds::Hold;
+use crate::{Log, Position};
 
 /// What the leader knows of the time when it asks for retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -145,7 +143,7 @@ impl<F: Clone> Core<F> {
             return false;
         }
         state.start = start;
-        self.journal.backlog.push_back(Item::Record {
+        self.journal.enqueue(Item::Record {
             group,
             answer: false,
         });
@@ -171,8 +169,8 @@ impl<R: Runtime> Log<R> {
         self.start(async move {
             if receiver.await.is_some() {
                 log.with(|c| {
-                    // The group may have been removed meanwhile, and made anew, or its log may have begun
-                    // anew further on.
+                    // The group may have been removed meanwhile, and created again. Or a snapshot may have
+                    // moved its start further on.
                     let is_it = |g: &&mut Group| {
                         let between = g.flushed_start.index..=g.start.index;
                         let offsets = g.flushed_start.offset..=g.start.offset;
@@ -201,7 +199,7 @@ impl<R: Runtime> Log<R> {
     /// The start that retention asks for, if it differs from the present one: the leader proposes
     /// it. A newest segment that is due is closed on the way, for the next time.
     pub fn retention(&self, group: GroupId, ages: &Ages) -> Option<LogStart> {
-        self.close_aged(group, ages.now);
+        self.roll_if_due(group, ages.now);
         let (found, loads, trims) = self.with(|c| {
             let state = c.groups.get(&group)?;
             let (found, loads) = (state.retention(group, ages), state.has_unknown_ends());
@@ -246,44 +244,6 @@ impl<R: Runtime> Log<R> {
         });
     }
 
-    /// Reads the ends of segments in the background, unless that is under way: whoever asks, asks again later.
-    pub(crate) fn learn_ends(&self, group: GroupId) {
-        let begins = self.with(|c| {
-            let state = c.groups.get_mut(&group);
-            state.is_some_and(|g| !std::mem::replace(&mut g.segments.learns_ends, true))
-        });
-        if !begins {
-            return;
-        }
-        let log = self.clone();
-        self.start(async move {
-            if let Err(error) = log.load_ends(group).await {
-                tracing::warn!("look at old segments of group {group}: {error}");
-            }
-            log.with(|c| {
-                if let Some(state) = c.groups.get_mut(&group) {
-                    state.segments.learns_ends = false;
-                }
-            });
-        });
-    }
-
-    /// Reads the maps of segments whose end is not known.
-    pub(crate) async fn load_ends(&self, group: GroupId) -> Result<(), Error> {
-        let unknown = self.with(|c| {
-            let state = c.group(group)?;
-            let list = state.segments.list.iter().filter(|s| s.end.is_none());
-            Ok(list.map(|s| s.base_offset).collect::<Vec<_>>())
-        })?;
-        for base_offset in unknown {
-            let loaded = self.segment_map(group, base_offset).await;
-            if self.has_segment(group, base_offset) {
-                loaded?;
-            }
-        }
-        Ok(())
-    }
-
     async fn unlink_below(&self, id: GroupId) {
         if let Err(error) = self.load_ends(id).await {
             tracing::warn!("look at old segments of group {id}: {error}");
@@ -310,15 +270,6 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Removes a file that nothing names any more. The next start does it if this cannot.
-    pub(crate) async fn unlink(&self, path: &Path) {
-        if let Err(error) = self.rt.remove_file(path).await
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!("remove {}: {error}", path.display());
-        }
-    }
-
     /// If everything in the newest segment lies below the start, seals it and begins an empty one.
     async fn replace_newest(&self, hold: &Hold) -> bool {
         let id = hold.group();
@@ -332,7 +283,7 @@ impl<R: Runtime> Log<R> {
             state.segments.seal_due |= below;
             below
         });
-        if let Err(error) = make_sure(self, hold).await {
+        if let Err(error) = reflush(self, hold).await {
             self.failed("trim", &error);
             return false;
         }
@@ -348,87 +299,8 @@ impl<R: Runtime> Log<R> {
             None => true,
         }
     }
-
-    /// After the deletion committed, or a quorum has confirmed the records: drops the entries and unlinks the folder. Fine if the group is
-    /// unknown. Idempotent, and called again at boot for deletions that were cut short.
-    ///
-    /// # Errors
-    /// `Io` if the folder cannot be removed.
-    pub async fn remove_group(
-        &self,
-        group: GroupId,
-        topic: TopicId,
-        partition: PartitionIndex,
-    ) -> Result<(), Error> {
-        let hold = self.hold(group).await;
-        let removed = self.remove_held(&hold, topic, partition).await;
-        self.release_hold(hold);
-        self.wake.release.notify();
-        removed
-    }
-
-    /// The last record stays live until the folder is gone for good.
-    pub(crate) async fn remove_held(
-        &self,
-        hold: &Hold,
-        topic: TopicId,
-        partition: PartitionIndex,
-    ) -> Result<(), Error> {
-        let group = hold.group();
-        if !self.bury(group).await {
-            return Err(Error::new(Kind::Fenced, "remove group").group(group));
-        }
-        let path: PathBuf = self.with(|c| {
-            c.cache.forget_group(group);
-            folder(&c.options.dir, topic, partition)
-        });
-        // What was to take its place, and what had it before.
-        self.clear(&beside(&path)).await?;
-        self.clear(&former(&path)).await?;
-        remove_folder(&self.rt, &path).await?;
-        self.with(|c| {
-            c.remove(group);
-            c.compaction.forget(group);
-        });
-        Ok(())
-    }
-
-    /// Writes the last record of a group: from now on nothing of it counts. Fine if it is unknown.
-    pub(crate) async fn bury(&self, group: GroupId) -> bool {
-        let flushed = self.with(|c| {
-            let Some(state) = c.groups.get_mut(&group) else {
-                return Some(None);
-            };
-            state.removed = true;
-            // Ahead of what waits for room: a release may wait for this group.
-            c.queue_record(group);
-            c.carry_barrier().map(Some)
-        });
-        self.wake.write.notify();
-        match flushed {
-            None => false,
-            Some(None) => true,
-            Some(Some(receiver)) => receiver.await.is_some(),
-        }
-    }
-}
-
-/// Removes a partition's folder for good.
-pub(crate) async fn remove_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
-    rt.remove_dir_all(path)
-        .await
-        .map_err(|e| Error::io("remove partition folder", path, e))?;
-    let Some(topic) = path.parent() else {
-        return Ok(());
-    };
-    match rt.sync_dir(topic).await {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::io("flush topic folder", topic, error))
-        }
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]
-#[path = "trim_test.rs"]
+#[path = "retention_test.rs"]
 mod tests;

@@ -1,11 +1,13 @@
 //! Retention by age against the same rule, said record by record.
 
-use super::*;
-use corelog_base::{Entry, EntryKind, LeaderEpoch, LogIndex, Random, Term};
+use corelog_base::{
+    Entry, EntryKind, LeaderEpoch, LogIndex, PartitionIndex, Random, Term, TopicId,
+};
 use corelog_record::{BatchBuilder, Codec};
 
+use super::*;
 use crate::GroupConfig;
-use crate::group::SegmentEnd;
+use crate::segment::meta::SegmentEnd;
 
 const GROUP: GroupId = GroupId(4);
 const DAY: i64 = 86_400_000;

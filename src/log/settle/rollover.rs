@@ -1,4 +1,4 @@
-//! Closing the newest segment of a group that does not fill it, so that retention and compaction can
+//! Rolls the newest segment of a group that does not fill it, so that retention and compaction can
 //! take what is in it.
 
 use std::ops::Range;
@@ -8,8 +8,8 @@ use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_rt::Runtime;
 
 use crate::Log;
-use crate::group::Group;
-use crate::unit::{Framing, is_bare, max_timestamp};
+use crate::segment::framing::{Framing, is_bare, max_timestamp};
+use crate::state::group::Group;
 
 /// One that keeps less is closed at this size: each closing costs some ten flushes.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
@@ -21,7 +21,7 @@ impl Group {
     /// Whether the newest segment is as old as one may get, or holds all that the group is to keep.
     /// What is in no segment yet counts as part of it. One that is sealed is due as well: it stays the
     /// newest until another one begins.
-    fn is_to_be_closed(&self, id: GroupId, now: TimestampMs) -> bool {
+    fn is_due_to_roll(&self, id: GroupId, now: TimestampMs) -> bool {
         let usable = Framing::of(id) == Framing::Kafka && self.damage.is_empty() && !self.removed;
         if !usable {
             return false;
@@ -55,11 +55,11 @@ impl Group {
 
 impl<R: Runtime> Log<R> {
     /// Has the newest segment closed and the next one begun, if it is time for that.
-    pub(crate) fn close_aged(&self, group: GroupId, now: TimestampMs) {
+    pub(crate) fn roll_if_due(&self, group: GroupId, now: TimestampMs) {
         let asks = self.with(|c| {
-            let busy = c.busy.contains_key(&group) || c.due.len() >= DUE_MAX;
+            let busy = c.is_held(group) || c.due_count() >= DUE_MAX;
             let state = c.groups.get_mut(&group).filter(|_| !busy);
-            let Some(state) = state.filter(|state| state.is_to_be_closed(group, now)) else {
+            let Some(state) = state.filter(|state| state.is_due_to_roll(group, now)) else {
                 return false;
             };
             match state.segments.newest.as_deref() {
@@ -76,8 +76,8 @@ impl<R: Runtime> Log<R> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Has the newest segment closed if some of these offsets are damaged in it. A chunk's sum goes on from the bytes
-    /// that it should have, so whatever is added to a damaged one can't be read either.
+    /// Has the newest segment closed if some of these offsets are corrupt in it. A chunk's sum goes on from the bytes
+    /// that it should have, so whatever is added to a corrupt one can't be read either.
     pub fn close_damaged(&self, group: GroupId, damaged: &Range<Offset>) {
         let closes = self.with(|c| {
             let state = c.groups.get_mut(&group);

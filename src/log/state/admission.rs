@@ -1,15 +1,15 @@
-//! Appending: what a log takes, what must wait for memory, and how entries get on their way.
+//! Admission: which appends a log takes, which must wait for memory, and how they are queued for the disk.
 
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Slot};
 use corelog_rt::Runtime;
 
+use super::core::Core;
+use super::group::TailEntry;
 use crate::codec::count;
-use crate::core::Core;
-use crate::group::TailEntry;
-use crate::journal::Item;
+use crate::journal::intake::Item;
 use crate::{Durability, Error, Event, Kind, Log};
 
-/// Who waits for memory is told once one of so many parts of the budget is free.
+/// Waiting producers are woken when a quarter of the budget is free.
 const RELEASES: u64 = 4;
 
 impl<F: Clone> Core<F> {
@@ -23,10 +23,10 @@ impl<F: Clone> Core<F> {
                 (Key::Slot(_), None) => error,
             }
         };
-        if self.disk.closing {
+        if self.disk.is_closing() {
             return Err(refused(Kind::Closed));
         }
-        if self.disk.fenced.is_some() {
+        if self.disk.is_fenced() {
             return Err(refused(Kind::Fenced));
         }
         let Some((slot, (group, state))) =
@@ -36,7 +36,7 @@ impl<F: Clone> Core<F> {
         };
         if let Some(damage) = state.damage.first() {
             let range = damage.base_offset..damage.next_offset;
-            return Err(Error::damaged("append", group, range));
+            return Err(Error::corrupt("append", group, range));
         }
         if bytes > self.options.journal.entry_bytes_max() {
             return Err(refused(Kind::TooLarge));
@@ -46,12 +46,12 @@ impl<F: Clone> Core<F> {
 
     pub(crate) fn admit(&mut self, key: Key, bytes: u64) -> Result<(), Error> {
         let (group, _) = self.may_append(key, bytes)?;
-        if self.disk.full || !self.journal.can_hold(bytes) {
+        if self.disk.is_full() || !self.journal.can_hold(bytes) {
             return Err(Error::new(Kind::DiskFull, "admit append").group(group));
         }
         if !self.has_memory(bytes) {
-            // Whoever is refused waits for the event that ends this, so it must have begun: the
-            // budget may not be used up by what does not fit into the rest of it.
+            // The refused caller waits for `Pressure(false)`, which is only sent after `Pressure(true)`. So raise
+            // the pressure here, even if the budget is not used up.
             let memory = &mut self.memory;
             memory.refused_bytes = memory.refused_bytes.max(bytes);
             self.set_pressure(true);
@@ -120,7 +120,7 @@ impl<F: Clone> Core<F> {
         if before.term == hard_state.term
             && before.vote == hard_state.vote
             && state.journaled.record_sequence != 0
-            && state.journaled.record_sequence <= self.journal.flushed_through
+            && state.journaled.record_sequence <= self.journal.flushed_through()
             && !state.journaled.record_queued
         {
             self.events
@@ -128,7 +128,7 @@ impl<F: Clone> Core<F> {
             return;
         }
         state.journaled.record_queued = true;
-        self.journal.backlog.push_back(Item::Record {
+        self.journal.enqueue(Item::Record {
             group,
             answer: true,
         });
@@ -145,7 +145,7 @@ impl<F: Clone> Core<F> {
             let (index, term) = (entry.index, entry.term);
             match &mut state.bulk {
                 Some(bulk) => bulk.push(index, term),
-                None => self.journal.backlog.push_back(Item::Entry {
+                None => self.journal.enqueue(Item::Entry {
                     group: slot.into(),
                     index,
                     term,
@@ -176,6 +176,10 @@ impl<F: Clone> Core<F> {
             self.memory.refused_bytes = 0;
         }
         self.events.push(Event::Pressure(next));
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
     }
 }
 

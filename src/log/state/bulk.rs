@@ -16,14 +16,13 @@ use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset, Slot, Term, Time
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Notify, oneshot};
 
-use crate::Durability;
+use super::core::Core;
+use super::group::{Group, TailEntry};
 use crate::codec::count;
-use crate::core::Core;
-use crate::error::is_full;
-use crate::group::{Group, TailEntry};
-use crate::journal::Item;
-use crate::map::ChunkSum;
-use crate::reference::Place;
+use crate::journal::intake::Item;
+use crate::journal::reference::Place;
+use crate::segment::map::ChunkSum;
+use crate::{Durability, is_full};
 
 /// Written at once, unless one entry is larger.
 const RUN_BYTES_MAX: u64 = 1 << 23;
@@ -138,7 +137,7 @@ impl Group {
         let Some(TailEntry { entry, .. }) = self.tail.get(self.place(first)) else {
             return false;
         };
-        if !self.may_go_around(entry, entry_bytes_min) || first < self.bulk_after {
+        if !self.fits_bulk(entry, entry_bytes_min) || first < self.bulk_after {
             return false;
         }
         let newest = self.segments.newest.as_ref();
@@ -157,7 +156,7 @@ impl Group {
         first.is_some_and(|t| t.entry.index > self.settled.index && t.place.is_some())
     }
 
-    fn may_go_around(&self, entry: &Entry, entry_bytes_min: u64) -> bool {
+    fn fits_bulk(&self, entry: &Entry, entry_bytes_min: u64) -> bool {
         entry.kind == EntryKind::Batch
             && entry.base_offset < entry.next_offset
             && count(entry.data.len()) >= entry_bytes_min
@@ -227,7 +226,7 @@ impl Group {
                 break;
             };
             let with = bytes + count(entry.data.len());
-            if !self.may_go_around(entry, entry_bytes_min) {
+            if !self.fits_bulk(entry, entry_bytes_min) {
                 break;
             }
             let fits = chain.end.position + with <= self.config.segment_bytes_max;
@@ -264,7 +263,7 @@ impl<F: Clone> Core<F> {
         // begins waits for all before it to commit.
         let begins = state.bulk.is_none()
             && state.wants_bulk(first, bulk.entry_bytes_min, bulk.bytes_ahead_min)
-            && !self.disk.full;
+            && !self.disk.is_full();
         if begins {
             state.bulk = Some(Bulk::new());
         }
@@ -273,18 +272,18 @@ impl<F: Clone> Core<F> {
 
     /// Begins if everything before is settled, and asks for that otherwise.
     pub(crate) fn take_over(&mut self, group: GroupId, now: TimestampMs) -> TakeOver {
-        if self.disk.closing || self.disk.fenced.is_some() {
+        if self.disk.is_stopping() {
             return TakeOver::No;
         }
         let is_busy = self.busy.contains_key(&group);
-        let flushed_through = self.journal.flushed_through;
+        let flushed_through = self.journal.flushed_through();
         let Some(state) = self.groups.get_mut(&group).filter(|g| !g.removed) else {
             return TakeOver::No;
         };
         if state.needs_cut_off(flushed_through) {
             return TakeOver::No;
         }
-        // Who works on the segment may be about to seal it.
+        // The task that holds the group may be about to seal it.
         if is_busy {
             return TakeOver::Wait;
         }
@@ -315,7 +314,7 @@ impl<F: Clone> Core<F> {
     }
 
     pub(crate) fn next_run(&self, group: GroupId, now: TimestampMs) -> Next {
-        if self.disk.closing || self.disk.fenced.is_some() {
+        if self.disk.is_stopping() {
             return Next::End;
         }
         let state = self.groups.get(&group).filter(|g| !g.removed);
@@ -355,7 +354,7 @@ impl<F: Clone> Core<F> {
             bulk.queue.pop_front();
             bulk.started = bulk.started.saturating_sub(1);
             let (index, term) = (entry.index, entry.term);
-            self.journal.backlog.push_back(Item::Entry {
+            self.journal.enqueue(Item::Entry {
                 group: group.into(),
                 index,
                 term,
@@ -381,7 +380,7 @@ impl<F: Clone> Core<F> {
         let is_missing = error.kind() == io::ErrorKind::NotFound;
         // The journal waits for space.
         if is_full(error) {
-            self.disk.full = true;
+            self.disk.note_full();
         } else if is_missing {
             // Whoever settles these entries puts another file there.
         } else if self.groups.get(&group).is_some_and(|g| !g.removed) {
@@ -402,14 +401,14 @@ impl<F: Clone> Core<F> {
             state.bulk_after = LogIndex(state.last().index.0 + REST_ENTRIES);
         }
         let has_waited = state.committed > state.settled.index;
-        if self.disk.fenced.is_some() {
+        if self.disk.is_fenced() {
             return;
         }
         if has_waited {
             self.ask(group);
         }
         for (index, term) in bulk.queue {
-            self.journal.backlog.push_back(Item::Entry {
+            self.journal.enqueue(Item::Entry {
                 group: group.into(),
                 index,
                 term,

@@ -1,26 +1,21 @@
-// Over 500 lines because all that a group is in memory changes together.
 //! One group in memory: its tail of entries, what it must never forget, its segments.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Monotonic, Offset, PartitionIndex,
-    Term, TimestampMs, TopicId,
+    Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId,
 };
 
-use crate::bulk::Bulk;
-use crate::cache::SegmentId;
+use super::bulk::Bulk;
+use super::segments::Segments;
 use crate::codec::count;
-use crate::copy::Copied;
-use crate::frame::RowHint;
-use crate::map::{ChunkSum, SegmentMap, term_at};
-use crate::record::GroupRecord;
-use crate::reference::Place;
-use crate::unit::{Framing, is_bare};
+use crate::journal::frame::RowHint;
+use crate::journal::group_record::{GroupRecord, start_within};
+use crate::journal::reference::Place;
+use crate::segment::framing::{Framing, is_bare};
+use crate::segment::map::{ChunkSum, term_at};
 use crate::{DamagedRange, GroupConfig, Position, TermStart};
 
 /// The sequence of an entry that is in no frame yet.
@@ -36,53 +31,6 @@ pub(crate) struct TailEntry {
     pub place: Option<Place>,
     /// Of the blocks that end in these data, if they were placed by this process.
     pub sums: Option<Box<[ChunkSum]>>,
-}
-
-/// One segment, as far as it is known without opening its files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SegmentMeta {
-    pub base_offset: Offset,
-    /// Of its file; above 0 if it is compacted.
-    pub generation: u32,
-    pub bytes: u64,
-    /// Known once the map was read or the segment was sealed.
-    pub end: Option<SegmentEnd>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SegmentEnd {
-    pub last: Position,
-    pub max_timestamp: TimestampMs,
-    pub begun: TimestampMs,
-}
-
-impl SegmentMeta {
-    pub(crate) fn of(map: &SegmentMap) -> Self {
-        Self {
-            base_offset: map.base_offset,
-            generation: map.generation,
-            bytes: map.whole,
-            end: Some(SegmentEnd::of(map)),
-        }
-    }
-
-    pub(crate) fn id(&self, group: GroupId) -> SegmentId {
-        SegmentId {
-            group,
-            base_offset: self.base_offset,
-            generation: self.generation,
-        }
-    }
-}
-
-impl SegmentEnd {
-    pub(crate) fn of(map: &SegmentMap) -> Self {
-        Self {
-            last: map.settled,
-            max_timestamp: map.max_timestamp,
-            begun: map.begun,
-        }
-    }
 }
 
 /// What the journal holds of a group beside its entries.
@@ -118,7 +66,7 @@ pub(crate) struct Group {
     pub members: Option<(LogIndex, Bytes)>,
     pub committed: LogIndex,
     pub settled: Position,
-    /// Ascending; contiguous but for damage. Some at the front may be settled: the tail cache.
+    /// Ascending; contiguous but for corruption. Some at the front may be settled: the tail cache.
     pub tail: VecDeque<TailEntry>,
     pub terms: Vec<TermStart>,
     pub journaled: Journaled,
@@ -133,87 +81,10 @@ pub(crate) struct Group {
     pub settleable_bytes: u64,
 }
 
-/// The segments of a group.
-#[derive(Default)]
-pub(crate) struct Segments {
-    /// Ascending by base offset.
-    pub list: Vec<SegmentMeta>,
-    /// The map of the last one.
-    pub newest: Option<Arc<SegmentMap>>,
-    /// The newest files were found after a start and may not be flushed.
-    pub unsure: bool,
-    /// What the journal said was settled, which is flushed.
-    pub sure: Position,
-    /// Offsets of which a start has found nothing, though their maps are there: nobody was told yet.
-    pub missing: Vec<Range<Offset>>,
-    /// Names of files that were put aside, and were missing or corrupt when they were last read. At most all that the
-    /// owner names.
-    pub lost_aside: BTreeSet<Offset>,
-    /// Waits in the queue of groups that are due.
-    pub queued: bool,
-    /// Entries from this one on were in the journal, or placed behind the newest one's end, and were cut
-    /// off. Until the journal says so, a start finds them, and looks for the data of the latter there.
-    pub cut_off: Option<LogIndex>,
-    /// Segments below the flushed log start are to be unlinked.
-    pub trim_due: bool,
-    /// The newest one is to be sealed by the next cycle, whatever its size.
-    pub seal_due: bool,
-    /// Then the next one begins, also with nothing in it: the newest is never compacted, and no segment
-    /// says when it ended but by the begin of the next.
-    pub next_due: bool,
-    /// A task reads the ends that are not known.
-    pub learns_ends: bool,
-    /// Where the last disk read ended: the next one is sequential if it begins here.
-    pub read_end: Offset,
-    /// The same of reads of entries: behind the last that was read.
-    pub entries_end: LogIndex,
-    /// How often files were replaced by compacted ones: a read that sees it change is repeated.
-    pub replaced: u64,
-    /// Compaction has looked at every record below.
-    pub clean: Offset,
-    /// Of another replica, for the log that takes this one's place.
-    pub copied: Option<Copied>,
-    /// The log that this one has followed may still be there, for other replicas.
-    pub may_have_former: bool,
-    /// Another replica copies segments of this log: compaction leaves them alone until then.
-    pub lent_until: Monotonic,
-}
-
-impl Segments {
-    pub(crate) fn find(&self, base_offset: Offset) -> Option<&SegmentMeta> {
-        let at = self.place(base_offset)?;
-        self.list.get(at)
-    }
-
-    pub(crate) fn find_mut(&mut self, base_offset: Offset) -> Option<&mut SegmentMeta> {
-        let at = self.place(base_offset)?;
-        self.list.get_mut(at)
-    }
-
-    fn place(&self, base_offset: Offset) -> Option<usize> {
-        let list = &self.list;
-        list.binary_search_by_key(&base_offset, |s| s.base_offset)
-            .ok()
-    }
-}
-
 /// What an append changed in memory, in bytes of the unsettled budget.
 pub(crate) struct Appended {
     pub added: u64,
     pub removed: u64,
-}
-
-/// The log start, as far as a log that ends with `last` can have it.
-pub(crate) fn start_within(start: LogStart, last: Position) -> LogStart {
-    let offset = start.offset.min(last.next_offset);
-    if start.index <= last.index.next() {
-        return LogStart { offset, ..start };
-    }
-    LogStart {
-        index: last.index.next(),
-        term_before: last.term,
-        offset,
-    }
 }
 
 /// The last entry with members: its index and its data.
@@ -243,26 +114,6 @@ fn start_numbers<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<
 
 pub(crate) fn memory_of(entry: &Entry) -> u64 {
     count(entry.data.len()) + ENTRY_OVERHEAD
-}
-
-/// The folder of a group's segments.
-pub(crate) fn folder(dir: &Path, topic: TopicId, partition: PartitionIndex) -> PathBuf {
-    dir.join("topics")
-        .join(topic.to_string())
-        .join(partition.to_string())
-}
-
-/// The file of a segment; compacted ones have a generation above 0.
-pub(crate) fn segment_path(folder: &Path, base_offset: Offset, generation: u32) -> PathBuf {
-    let base_offset = base_offset.0;
-    folder.join(match generation {
-        0 => format!("{base_offset:020}.log"),
-        _ => format!("{base_offset:020}.{generation:08x}.log"),
-    })
-}
-
-pub(crate) fn map_path(folder: &Path, base_offset: Offset) -> PathBuf {
-    folder.join(format!("{:020}.map", base_offset.0))
 }
 
 impl Group {
@@ -342,7 +193,7 @@ impl Group {
             .map_or(self.settled, |t| Position::of(&t.entry))
     }
 
-    /// Where in the tail the entry `index` is, or would be. Found at once but where damage left a
+    /// Where in the tail the entry `index` is, or would be. Found at once but where corruption left a
     /// gap: a search through a long tail misses the processor's caches at every step.
     pub(crate) fn place(&self, index: LogIndex) -> usize {
         let (Some(first), Some(last)) = (self.tail.front(), self.tail.back()) else {
@@ -475,16 +326,16 @@ impl Group {
         term_at(&self.terms, index)
     }
 
-    /// The damage that `offset` falls into.
-    pub(crate) fn damage_at(&self, offset: Offset) -> Option<Range<Offset>> {
+    /// The corruption that `offset` falls into.
+    pub(crate) fn corruption_at(&self, offset: Offset) -> Option<Range<Offset>> {
         self.damage
             .iter()
             .map(|d| d.base_offset..d.next_offset)
             .find(|d| d.contains(&offset))
     }
 
-    /// The first damaged offset after `offset`.
-    pub(crate) fn damage_after(&self, offset: Offset) -> Option<Offset> {
+    /// The first corrupt offset after `offset`.
+    pub(crate) fn corruption_after(&self, offset: Offset) -> Option<Offset> {
         self.damage
             .iter()
             .map(|d| d.base_offset)
@@ -548,7 +399,21 @@ impl Group {
         Some(entries)
     }
 
-    pub(crate) fn segment_bytes(&self) -> u64 {
-        self.segments.list.iter().map(|s| s.bytes).sum()
+    /// Whether the entry before this place waits for its frame.
+    pub(crate) fn is_behind_unframed(&self, at: usize) -> bool {
+        let before = at.checked_sub(1).and_then(|at| self.tail.get(at));
+        before.is_some_and(|t| t.entry.index > self.settled.index && t.sequence == UNFRAMED)
+    }
+
+    /// Whether a start may find entries that were cut off: the journal does not hold what came in their
+    /// place. What lies behind the newest segment's end may be needed then.
+    pub(crate) fn needs_cut_off(&self, flushed_through: u64) -> bool {
+        self.segments.cut_off.is_some_and(|from| {
+            let said = self
+                .tail
+                .get(self.place(from))
+                .is_some_and(|t| t.entry.index == from && t.sequence <= flushed_through);
+            from > self.settled.index && !said
+        })
     }
 }

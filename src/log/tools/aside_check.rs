@@ -4,8 +4,8 @@ use std::path::Path;
 
 use corelog_rt::Runtime;
 
-use crate::aside::{aside_path, load};
-use crate::tiling::compacted_upto;
+use crate::aside_files::{aside_path, load};
+use crate::segment::meta::compacted_upto;
 use crate::{AsideFile, Error, Finding, Scan};
 
 /// Each file that a group's checkpoint names must be there and pass its checksum, unless all of its transactions ended

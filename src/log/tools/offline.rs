@@ -6,9 +6,10 @@ use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, LogIndex, Term};
 use corelog_rt::Runtime;
 
-use crate::journal::Journal;
-use crate::open::{adopt, core, handle};
-use crate::scan::look;
+use crate::journal::state::Journal;
+use crate::recovery::scan::look;
+use crate::recovery::startup::adopt;
+use crate::state::core::Core;
 use crate::{Error, JournalId, Kind, Log, NoCheckpoints, Options, RestoredGroup};
 
 /// Of the files that are only read.
@@ -19,7 +20,7 @@ impl<R: Runtime> Log<R> {
     /// [`crate::Scan::is_incomplete`]. Changes nothing on the disk, and the log takes no appends.
     ///
     /// # Errors
-    /// `Io` if files cannot be read at all. Damage is no error.
+    /// `Io` if files cannot be read at all. Corruption is no error.
     pub async fn peek(
         rt: R,
         options: Options,
@@ -32,12 +33,18 @@ impl<R: Runtime> Log<R> {
         let journal = Journal::new(none, PathBuf::new(), options.journal.clone(), 0);
         let mut shares = scan.share_out(&[none], 0, |_| CoreId(0));
         let share = shares.remove(0);
-        let mut core = core(options, &share, journal, BLOCK_BYTES);
-        core.disk.closing = true;
+        let mut core = Core::new(
+            options,
+            share.epoch,
+            share.claims.clone(),
+            journal,
+            BLOCK_BYTES,
+        );
+        core.disk.begin_close();
         for (restored, kept) in share.groups.into_iter().zip(share.kept) {
             adopt(&mut core, restored, kept, true);
         }
-        let log = handle(rt, core, Box::new(NoCheckpoints));
+        let log = Log::new(rt, core, Box::new(NoCheckpoints));
         Ok((groups, log, is_incomplete))
     }
 
@@ -50,8 +57,8 @@ impl<R: Runtime> Log<R> {
             let hold = self.hold(group).await;
             self.settle(&hold).await;
             self.release_hold(hold);
-            let failed = self.with(|c| match (&c.disk.fenced, c.disk.settle_stalled) {
-                (Some(_), _) => Some(Kind::Fenced),
+            let failed = self.with(|c| match (c.disk.is_fenced(), c.disk.is_settle_stalled()) {
+                (true, _) => Some(Kind::Fenced),
                 (_, true) => Some(Kind::DiskFull),
                 _ => None,
             });
@@ -64,7 +71,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    /// Says of a damaged log, which takes no entries any more, in which term its replica is and which members its
+    /// Says of a corrupt log, which takes no entries any more, in which term its replica is and which members its
     /// group has: see [`RestoredGroup::members`]. Flushed before what is appended next.
     pub fn amend(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
         self.set_members(group, Some(members));

@@ -1,7 +1,7 @@
 //! `corelog log salvage`: copies what is sound in a stopped node's files to plain Kafka segments.
 //!
 //! Nothing but a batch's own checksum is trusted, so that a lost map costs nothing: a segment is
-//! walked batch by batch, and behind damage the next batch that is sound is looked for. What a
+//! walked batch by batch, and behind corruption the next batch that is sound is looked for. What a
 //! segment does not hold yet comes from its map's tail and from the journals.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,20 +9,21 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{Entry, EntryKind, GroupId, Offset, PartitionIndex, TopicId};
-use corelog_record::{BatchHeader, verify};
+use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use crate::Error;
-use crate::bad_blocks::read_around;
+use super::verify::journals;
 use crate::codec::{count, index, round_up};
-use crate::former::{earlier, newest};
-use crate::group::{map_path, segment_path};
-use crate::kept::KeptLog;
-use crate::leftovers::{generations, look_at_compacted};
-use crate::map_codec::parse_map;
-use crate::scan::look;
-use crate::scan_segments::{list, numbers, read_map_file};
-use crate::verify::journals;
+use crate::disk::bad_blocks::read_around;
+use crate::disk::folders::list;
+use crate::disk::layout::{generations, map_path, newest, numbers, segment_path};
+use crate::recovery::leftovers::look_at_compacted;
+use crate::recovery::scan::look;
+use crate::repair::kept_logs::earlier_logs;
+use crate::segment::framing::sound_batch;
+use crate::segment::map_codec::parse_map;
+use crate::segment::map_file::read_map_file;
+use crate::{Error, KeptLog};
 
 /// Read at once.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -51,7 +52,7 @@ pub struct Salvaged {
 /// among those of the journals.
 ///
 /// # Errors
-/// `Io` if a file cannot be read or written at all. Damage is no error.
+/// `Io` if a file cannot be read or written at all. Corruption is no error.
 pub async fn salvage<R: Runtime>(rt: &R, dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
     let ids = journals(rt, dir).await?;
     let restored = look(rt, dir, &ids, &|_| ()).await?;
@@ -70,7 +71,7 @@ pub async fn salvage<R: Runtime>(rt: &R, dir: &Path, out: &Path) -> Result<Vec<S
         topic,
         partition,
         path: from,
-    } in earlier(rt, dir, None).await?
+    } in earlier_logs(rt, dir, None).await?
     {
         let files = newest(&list(rt, &from).await?);
         let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
@@ -243,7 +244,7 @@ impl Saved {
         }
     }
 
-    /// Of a compacted segment, where offsets may jump: only around damage something is lost.
+    /// Of a compacted segment, where offsets may jump: only around corruption something is lost.
     fn walk_compacted(&mut self, bytes: &[u8], end: Option<Offset>) {
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -309,14 +310,6 @@ impl Saved {
         self.bytes += count(batch.len());
         self.sound.extend_from_slice(batch);
     }
-}
-
-/// The batch at the front, if every bit of it that its checksum covers is right.
-pub(crate) fn sound_batch(bytes: &[u8]) -> Option<(BatchHeader, &[u8])> {
-    let header = BatchHeader::parse(bytes).ok()?;
-    let batch = bytes.get(..header.batch_bytes as usize)?;
-    verify(batch).ok()?;
-    Some((header, batch))
 }
 
 /// The bytes from the next sound batch on, behind the front; empty if there is none.

@@ -7,17 +7,19 @@ use std::path::{Path, PathBuf};
 use corelog_base::{GroupId, Offset};
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use crate::bad_blocks::read_around;
+use super::aside_check::check_named;
 use crate::codec::{count, index, round_up};
+use crate::disk::bad_blocks::read_around;
+use crate::disk::folders::list;
+use crate::disk::layout::{BESIDE, beside, folder, map_path, numbers, segment_path};
 use crate::error::is_lost;
-use crate::leftovers::look_at_compacted;
-use crate::map::{CHUNK_BYTES, SegmentMap};
-use crate::map_codec::parse_map;
-use crate::scan::look;
-use crate::scan_journal::{FoundFile, FoundJournal, read_journal};
-use crate::scan_segments::{BESIDE, list, numbers, read_map_file};
-use crate::unit::Unit;
-use crate::verify_aside::check_named;
+use crate::recovery::journal_scan::{FoundFile, FoundJournal, read_journal};
+use crate::recovery::leftovers::look_at_compacted;
+use crate::recovery::scan::look;
+use crate::segment::framing::Unit;
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
+use crate::segment::map_codec::parse_map;
+use crate::segment::map_file::read_map_file;
 use crate::{AsideFile, Error, JournalId};
 
 /// Read at once from a segment: whole chunks.
@@ -36,7 +38,7 @@ pub struct Finding {
     pub what: String,
 }
 
-/// Reads every journal, map and segment under `dir` and names every damaged range. Changes nothing.
+/// Reads every journal, map and segment under `dir` and names every corrupt range. Changes nothing.
 ///
 /// # Errors
 /// `Io` if a file cannot be read at all.
@@ -63,7 +65,7 @@ pub async fn verify_with<R: Runtime>(
     for group in restored.groups() {
         for damage in &group.damage {
             findings.push(Finding {
-                path: crate::group::folder(dir, group.topic, group.partition),
+                path: folder(dir, group.topic, group.partition),
                 bytes: 0..0,
                 group: Some(group.group),
                 offsets: Some(damage.base_offset..damage.next_offset),
@@ -83,11 +85,11 @@ pub async fn verify_with<R: Runtime>(
     let logs = restored.folders(dir);
     let logs: BTreeMap<PathBuf, Offset> = logs.map(|(g, f)| (f, g.start.offset)).collect();
     // A log that is to take another one's place counts instead of that one.
-    let beside: Vec<&PathBuf> = logs.keys().filter(|folder| is_beside(folder)).collect();
+    let snapshots: Vec<&PathBuf> = logs.keys().filter(|folder| is_beside(folder)).collect();
     for folder in folders(rt, dir).await? {
         let counts = match is_beside(&folder) {
-            true => beside.contains(&&folder),
-            false => !beside.contains(&&crate::anew::beside(&folder)),
+            true => snapshots.contains(&&folder),
+            false => !snapshots.contains(&&beside(&folder)),
         };
         if counts {
             let start = logs.get(&folder).copied();
@@ -171,12 +173,12 @@ fn journal_findings(journal: &FoundJournal, findings: &mut Vec<Finding>) {
             group: None,
             offsets: None,
             what: format!(
-                "frame {sequence} of journal {:016x} is damaged",
+                "frame {sequence} of journal {:016x} is corrupt",
                 journal.id.0
             ),
         });
     }
-    if journal.verdict.damaged_more {
+    if journal.verdict.corrupt_more {
         findings.push(Finding {
             path: PathBuf::from("journal"),
             bytes: 0..0,
@@ -213,14 +215,14 @@ async fn check_folder<R: Runtime>(
     let entries = list(rt, folder).await?;
     // What a compaction that was cut short has left does not count.
     let gone = look_at_compacted(rt, folder, &entries).await?.gone;
-    let counts = |base: Offset| !gone.contains(&crate::group::map_path(folder, base));
+    let counts = |base: Offset| !gone.contains(&map_path(folder, base));
     let maps: Vec<(Offset, u64)> = numbers(&entries, ".map")
         .filter(|(base, _)| counts(*base))
         .collect();
     // Where the last segment ended; None if nobody knows.
     let mut end = start;
     for (at, (base_offset, _)) in maps.iter().enumerate() {
-        let path = crate::group::map_path(folder, *base_offset);
+        let path = map_path(folder, *base_offset);
         if let Some(end) = end.filter(|end| end < base_offset) {
             findings.push(Finding {
                 path: folder.to_path_buf(),
@@ -250,7 +252,7 @@ async fn check_folder<R: Runtime>(
                 bytes: position..position + 1,
                 group: Some(map.group),
                 offsets: None,
-                what: "one of a record's two copies is damaged; the other is sound".into(),
+                what: "a record of the map is corrupt; its duplicate is sound".into(),
             });
         }
         end = Some(map.settled.next_offset);
@@ -293,7 +295,7 @@ async fn check_segment<R: Runtime>(
     findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     let mut check = Check {
-        path: crate::group::segment_path(folder, map.base_offset, map.generation),
+        path: segment_path(folder, map.base_offset, map.generation),
         map,
         findings,
     };
@@ -430,7 +432,7 @@ pub async fn dump<R: Runtime>(
         let entries = list(rt, &folder).await?;
         let gone = look_at_compacted(rt, &folder, &entries).await?.gone;
         for (base_offset, _) in numbers(&entries, ".map") {
-            let path = crate::group::map_path(&folder, base_offset);
+            let path = map_path(&folder, base_offset);
             if gone.contains(&path) {
                 line(format!("map {}: replaced by compaction", path.display()));
                 continue;
@@ -442,7 +444,7 @@ pub async fn dump<R: Runtime>(
             };
             line(format!(
                 "segment {}: group {}, {} bytes, offsets {}..{}, {} runs, {}",
-                crate::group::segment_path(&folder, base_offset, map.generation).display(),
+                segment_path(&folder, base_offset, map.generation).display(),
                 map.group,
                 map.whole,
                 map.base_offset,

@@ -1,4 +1,4 @@
-//! The task of a group that goes around the journal: see `bulk.rs`.
+//! The task that writes a group in bulk, past the journal: see `state/bulk.rs`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,12 +8,12 @@ use corelog_base::{GroupId, Offset, crc32c};
 use corelog_rt::{AlignedBuf, File, Notify, OpenMode, Runtime, Shared, timeout};
 
 use crate::Log;
-use crate::bulk::{ChainEnd, Next, Placed, Run, TakeOver};
-use crate::cache::SegmentId;
 use crate::codec::{count, index, round_down};
-use crate::group::{folder, segment_path};
-use crate::map::{CHUNK_BYTES, Summed};
-use crate::reference::Place;
+use crate::disk::layout::{folder, segment_path};
+use crate::journal::reference::Place;
+use crate::segment::map::{CHUNK_BYTES, Summed};
+use crate::segment::meta::SegmentId;
+use crate::state::bulk::{ChainEnd, Next, Placed, Run, TakeOver};
 
 /// How long a group that has nothing to write keeps its way: taking over costs a wait.
 const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ struct Flight {
 }
 
 /// Writes a group's entries around the journal until it goes back.
-pub(crate) async fn go_around<R: Runtime>(log: Log<R>, group: GroupId) {
+pub(crate) async fn write_bulk<R: Runtime>(log: Log<R>, group: GroupId) {
     let notify = log.with(|c| c.bulk_notify(group));
     if let Some(notify) = notify {
         while take_over(&log, group, &notify).await
@@ -140,7 +140,7 @@ async fn take_off<R: Runtime>(
     }
     let data: usize = run.entries.iter().map(|e| e.data.len()).sum();
     let room = run.chain.end.tail.len() + data + index(block);
-    let mut buf = log.with(|c| c.take_spare(room));
+    let mut buf = log.with(|c| c.buffers.take(room));
     let (placed, end) = lay_out(&run, &mut buf, block);
     log.with(|c| c.run_started(group, &run, end));
     #[cfg(feature = "planted")]
@@ -173,7 +173,7 @@ fn land<R: Runtime>(
 ) -> bool {
     let bytes = count(buf.len());
     log.with(|c| {
-        c.give_spare(buf);
+        c.buffers.give(buf);
         match &result {
             Ok(()) => {
                 c.stats.bulk_bytes_written += bytes;

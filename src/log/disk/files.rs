@@ -1,0 +1,64 @@
+//! Steps on single files that the journal and the segments share.
+
+use std::io;
+use std::path::Path;
+
+use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+
+use super::bad_blocks::read_around;
+use crate::codec::{count, index, round_down, round_up};
+
+/// A new segment's file may have been left by a cycle that was cut short.
+pub(crate) async fn open_or_create<R: Runtime>(
+    rt: &R,
+    path: &Path,
+    is_new: bool,
+) -> io::Result<R::File> {
+    if !is_new {
+        return rt.open(path, OpenMode::ReadWrite).await;
+    }
+    match rt.open(path, OpenMode::CreateNew).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            let file = rt.open(path, OpenMode::ReadWrite).await?;
+            file.set_len(0).await?;
+            Ok(file)
+        }
+        other => other,
+    }
+}
+
+/// The padding of the last block goes once everything before it is durable.
+pub(crate) async fn seal<F: File>(file: &F, bytes: u64) -> io::Result<()> {
+    file.sync_data().await?;
+    file.set_len(bytes).await?;
+    file.sync_all().await
+}
+
+/// What became of bytes that were to be written again.
+#[must_use]
+pub(crate) enum Rewritten {
+    Written,
+    /// The disk does not give them any more.
+    Lost,
+}
+
+/// Reads `bytes` of a file and commits them again, with all of the blocks that they lie in.
+///
+/// # Errors
+/// What reading and writing say; `UnexpectedEof` if the file is shorter.
+pub(crate) async fn write_again<F: File>(file: &F, at: u64, bytes: u64) -> io::Result<Rewritten> {
+    let block = u64::from(file.alignment());
+    let from = round_down(at, block);
+    let buf = AlignedBuf::with_capacity(index(round_up(at + bytes, block) - from));
+    let mut lost = Vec::new();
+    let (result, mut buf) = read_around(file, buf, from, &mut lost).await;
+    result?;
+    if !lost.is_empty() {
+        return Ok(Rewritten::Lost);
+    }
+    if from + count(buf.len()) < at + bytes {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    buf.pad_to(index(block));
+    file.commit(buf, from).await.0.map(|()| Rewritten::Written)
+}

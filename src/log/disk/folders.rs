@@ -1,0 +1,61 @@
+//! Lists, creates and removes folders. Each change of a name is durable when the call returns.
+
+use std::io;
+use std::path::Path;
+
+use corelog_rt::{DirEntry, Runtime};
+
+use crate::Error;
+
+/// The folder's entries; none if it does not exist.
+pub(crate) async fn list<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<DirEntry>, Error> {
+    match rt.read_dir(path).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        other => other.map_err(|e| Error::io("list folder", path, e)),
+    }
+}
+
+/// Creates a folder and makes its name, and its parents' names, durable.
+pub(crate) async fn make_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
+    rt.create_dir_all(path)
+        .await
+        .map_err(|e| Error::io("create folder", path, e))?;
+    // The data directory and the two levels below it.
+    for parent in path.ancestors().skip(1).take(3) {
+        // Where a relative path begins.
+        let parent = match parent.as_os_str().is_empty() {
+            true => Path::new("."),
+            false => parent,
+        };
+        rt.sync_dir(parent)
+            .await
+            .map_err(|e| Error::io("flush folder", parent, e))?;
+    }
+    Ok(())
+}
+
+/// Removes a partition's folder for good.
+pub(crate) async fn remove_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
+    rt.remove_dir_all(path)
+        .await
+        .map_err(|e| Error::io("remove partition folder", path, e))?;
+    let Some(topic) = path.parent() else {
+        return Ok(());
+    };
+    match rt.sync_dir(topic).await {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(Error::io("flush topic folder", topic, error))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) async fn flush_name<R: Runtime>(rt: &R, folder: &Path) -> Result<(), Error> {
+    match folder.parent() {
+        Some(topic) => {
+            let flushed = rt.sync_dir(topic).await;
+            flushed.map_err(|e| Error::io("flush topic folder", topic, e))
+        }
+        None => Ok(()),
+    }
+}

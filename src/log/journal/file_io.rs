@@ -1,0 +1,92 @@
+//! Writes a frame, and creates journal files. Files are filled with zeros ahead of use, so a frame's flush changes no
+//! metadata of the file system.
+
+use std::io;
+use std::path::Path;
+
+use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+
+use super::state::{Frame, JournalFile};
+use crate::codec::{count, index};
+
+/// Zeros are written in pieces of this.
+const ZERO_BYTES: u64 = 1 << 20;
+
+pub(crate) async fn write_once<F: File>(
+    frame: &Frame<F>,
+    buf: AlignedBuf,
+) -> (io::Result<()>, AlignedBuf) {
+    if !frame.attached.flush {
+        return frame.file.write(buf, frame.position).await;
+    }
+    match &frame.unflushed {
+        None => frame.file.commit(buf, frame.position).await,
+        Some(others) => write_and_sync(frame, others, buf).await,
+    }
+}
+
+/// A commit makes nothing else durable, so frames that were only written need a flush of their
+/// files after this one is written.
+async fn write_and_sync<F: File>(
+    frame: &Frame<F>,
+    others: &[F],
+    buf: AlignedBuf,
+) -> (io::Result<()>, AlignedBuf) {
+    let (mut result, buf) = frame.file.write(buf, frame.position).await;
+    for file in others.iter().chain([&frame.file]) {
+        if result.is_ok() {
+            // Whatever it says, earlier frames may be gone: nothing that is repeated brings them back.
+            let flushed = file.sync_data().await;
+            result = flushed.map_err(|e| io::Error::other(format!("flush: {e}")));
+        }
+    }
+    (result, buf)
+}
+
+/// Creates a journal file and writes its first bytes with zeros; durable when Ok, with its name. One
+/// that does not get its room is removed.
+pub(crate) async fn create<R: Runtime>(
+    rt: &R,
+    path: &Path,
+    number: u32,
+    bytes: u64,
+) -> io::Result<JournalFile<R::File>> {
+    let file = match rt.open(path, OpenMode::CreateNew).await {
+        // Left by an attempt that ran out of space: it was never used.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            rt.open(path, OpenMode::ReadWrite).await?
+        }
+        other => other?,
+    };
+    if let Err(error) = write_zeros(&file, 0, bytes).await {
+        drop(file);
+        // It was never used. If it stays, the next attempt takes it.
+        drop(rt.remove_file(path).await);
+        return Err(error);
+    }
+    if let Some(folder) = path.parent() {
+        rt.sync_dir(folder).await?;
+    }
+    Ok(JournalFile {
+        number,
+        file,
+        prewritten: bytes,
+        used: 0,
+        first_sequence: 0,
+        last_sequence: 0,
+    })
+}
+
+pub(crate) async fn write_zeros<F: File>(file: &F, from: u64, to: u64) -> io::Result<()> {
+    let mut buf = AlignedBuf::with_capacity(index(ZERO_BYTES.min(to - from)));
+    let mut at = from;
+    while at < to {
+        buf.set_len(index(ZERO_BYTES.min(to - at)));
+        let bytes = count(buf.len());
+        let (result, back) = file.write(buf, at).await;
+        result?;
+        buf = back;
+        at += bytes;
+    }
+    file.sync_all().await
+}

@@ -1,0 +1,17 @@
+//! The start: reads the journals and the newest maps, works out what each group holds, and opens the logs.
+//!
+//! It drops a torn tail, and names everything else that is missing as corrupt. Corruption of one group never stops the
+//! start of the others.
+
+mod corrupt_frames;
+mod journal_opening;
+pub(crate) mod journal_scan;
+pub(crate) mod leftovers;
+mod losses;
+mod map_rebuild;
+mod references;
+mod replay;
+pub(crate) mod scan;
+mod segment_scan;
+pub(crate) mod startup;
+mod verdict;

@@ -1,0 +1,15 @@
+//! The format of segments and their maps, and a core's caches of them.
+//!
+//! A segment holds the committed batches of one partition. Its map holds an index, checksums and the producers'
+//! checkpoint. Nothing here knows of groups or of the journal.
+
+pub(crate) mod buffers;
+pub(crate) mod cache;
+pub(crate) mod flights;
+pub(crate) mod framing;
+pub(crate) mod map;
+pub(crate) mod map_codec;
+pub(crate) mod map_file;
+pub(crate) mod meta;
+pub(crate) mod positions;
+pub(crate) mod write_files;

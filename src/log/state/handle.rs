@@ -1,0 +1,136 @@
+//! The handle of a core's log: its state, its tasks, and how they are woken and stopped.
+
+use std::future::Future;
+
+use corelog_rt::{Gate, Notify, Runtime, Shared};
+
+use super::core::Core;
+use crate::{Checkpoints, Error, Event, Kind};
+
+/// What the log's tasks sleep on.
+#[derive(Clone, Default)]
+pub(crate) struct Wake {
+    pub write: Notify,
+    pub grow: Notify,
+    pub settle: Notify,
+    pub release: Notify,
+    pub monitor: Notify,
+    pub scrub: Notify,
+    pub events: Notify,
+}
+
+/// One core's log. Cheap to clone; never leaves its thread.
+pub struct Log<R: Runtime> {
+    pub(crate) rt: R,
+    core: Shared<Core<R::File>>,
+    pub(crate) wake: Wake,
+    pub(crate) checkpoints: Shared<Box<dyn Checkpoints>>,
+    /// Holds the tasks that settle; `close` waits for it first.
+    gate: Gate,
+    /// Holds the tasks of the journal, with those that release files and watch the disk: they serve
+    /// the others to their end, until everything that was appended is written.
+    journal_gate: Gate,
+}
+
+impl<R: Runtime> Clone for Log<R> {
+    fn clone(&self) -> Self {
+        Self {
+            rt: self.rt.clone(),
+            core: self.core.clone(),
+            wake: self.wake.clone(),
+            checkpoints: self.checkpoints.clone(),
+            gate: self.gate.clone(),
+            journal_gate: self.journal_gate.clone(),
+        }
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// No task works on it yet.
+    pub(crate) fn new(rt: R, core: Core<R::File>, checkpoints: Box<dyn Checkpoints>) -> Self {
+        Self {
+            rt,
+            core: Shared::new(core),
+            wake: Wake::default(),
+            checkpoints: Shared::new(checkpoints),
+            gate: Gate::new(),
+            journal_gate: Gate::new(),
+        }
+    }
+
+    pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core<R::File>) -> O) -> O {
+        self.core.with(visit)
+    }
+
+    /// Runs one of the log's tasks; `close` waits for its end.
+    pub(crate) fn start(&self, task: impl Future<Output = ()> + 'static) {
+        self.start_in(&self.gate, task);
+    }
+
+    /// Runs a task of the journal.
+    pub(crate) fn start_journal(&self, task: impl Future<Output = ()> + 'static) {
+        self.start_in(&self.journal_gate, task);
+    }
+
+    fn start_in(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
+        let pass = gate.enter();
+        self.rt.spawn(async move {
+            task.await;
+            drop(pass);
+        });
+    }
+
+    /// Waits for at least one event and returns all that there are. One caller at a time.
+    /// Cancel-safe.
+    pub async fn events(&self) -> Vec<Event> {
+        loop {
+            let events = self.with(|c| std::mem::take(&mut c.events));
+            if !events.is_empty() {
+                return events;
+            }
+            self.wake.events.notified().await;
+        }
+    }
+
+    /// Waits until all that was appended before is flushed, whatever its group's durability. False if
+    /// nothing is flushed any more.
+    pub async fn flush(&self) -> bool {
+        let flushed = self.with(|c| c.barrier());
+        self.wake.write.notify();
+        match flushed {
+            Some(flushed) => flushed.await.is_some(),
+            None => false,
+        }
+    }
+
+    /// Ends the settles at work, writes and flushes what is pending, releasing journal files for it
+    /// if need be, writes the closing seal, and stops the tasks. Appends are refused from the call on.
+    ///
+    /// # Errors
+    /// `Fenced` if a disk failed, or stays full: what was not written is lost, which for groups with
+    /// `Durability::Memory` may be acknowledged records.
+    pub async fn close(&self) -> Result<(), Error> {
+        self.with(|c| {
+            c.disk.begin_close();
+            let all = c.groups.values().filter_map(|g| g.bulk.as_ref());
+            all.for_each(|bulk| bulk.notify.notify());
+        });
+        self.wake.settle.notify();
+        self.wake.release.notify();
+        self.wake.monitor.notify();
+        self.wake.scrub.notify();
+        self.wake.write.notify();
+        self.gate.close().await;
+        self.with(|c| c.journal.begin_close());
+        self.wake.write.notify();
+        self.wake.grow.notify();
+        self.wake.release.notify();
+        self.wake.monitor.notify();
+        self.journal_gate.close().await;
+        self.with(|c| c.close_files());
+        match self.with(|c| c.disk.is_fenced()) {
+            true => Err(Error::new(Kind::Fenced, "close log")),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! At most one task works on a group's files at a time. It takes a [`Hold`] first.
+
+use corelog_base::GroupId;
+use corelog_rt::{Runtime, oneshot};
+
+use super::core::Core;
+use crate::Log;
+
+/// A group that is taken; given back by `Log::release_hold`.
+pub(crate) struct Hold(GroupId);
+
+impl Hold {
+    pub(crate) fn group(&self) -> GroupId {
+        self.0
+    }
+}
+
+impl<F: Clone> Core<F> {
+    pub(super) fn take(&mut self, group: GroupId) -> Option<Hold> {
+        if self.busy.contains_key(&group) {
+            return None;
+        }
+        self.busy.insert(group, Vec::new());
+        Some(Hold(group))
+    }
+
+    pub(crate) fn is_held(&self, group: GroupId) -> bool {
+        self.busy.contains_key(&group)
+    }
+
+    pub(crate) fn is_any_held(&self) -> bool {
+        !self.busy.is_empty()
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// Waits until nobody works on the group, and takes it.
+    pub(crate) async fn hold(&self, group: GroupId) -> Hold {
+        loop {
+            let waits = self.with(|c| {
+                if let Some(hold) = c.take(group) {
+                    return Ok(hold);
+                }
+                let (sender, receiver) = oneshot();
+                c.busy.entry(group).or_default().push(sender);
+                Err(receiver)
+            });
+            match waits {
+                Ok(hold) => return hold,
+                // The holder sends, or is dropped with the runtime, and this task with it.
+                Err(receiver) => drop(receiver.await),
+            }
+        }
+    }
+
+    pub(crate) fn release_hold(&self, hold: Hold) {
+        let waiting = self.with(|c| {
+            if let Some(notify) = c.bulk_notify(hold.0) {
+                notify.notify();
+            }
+            c.busy.remove(&hold.0).unwrap_or_default()
+        });
+        for sender in waiting {
+            // A waiter may have been dropped.
+            let _ = sender.send(());
+        }
+        self.wake.settle.notify();
+    }
+}

@@ -1,0 +1,17 @@
+//! All that a core's log has in memory, and the [`Log`](handle::Log) through which tasks reach it.
+//!
+//! Owns the groups, the memory budget, the disk's status, and the queues of background work. It does no I/O. A task
+//! takes an owned plan from here, does its I/O, and comes back to apply the result.
+
+mod admission;
+pub(crate) mod bulk;
+pub(crate) mod compaction_queue;
+pub(crate) mod core;
+pub(crate) mod disk_status;
+pub(crate) mod frames;
+pub(crate) mod group;
+pub(crate) mod handle;
+pub(crate) mod holds;
+mod reports;
+pub(crate) mod segments;
+mod settle_queue;

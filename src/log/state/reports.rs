@@ -1,0 +1,108 @@
+//! What the broker is told: corruption that was found, logs that were set aside, and statistics.
+
+use std::ops::Range;
+
+use corelog_base::{GroupId, Offset, TopicId};
+use corelog_rt::Runtime;
+
+use super::core::Core;
+use crate::codec::{count, count_u32};
+use crate::segment::map::SegmentMap;
+use crate::{CoreStats, Error, Event, Kind, Log};
+
+impl<R: Runtime> Log<R> {
+    /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
+    pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
+        let group = map.group;
+        self.with(|c| {
+            if c.has(map) {
+                c.events.push(Event::Unreadable { group, range });
+            }
+        });
+        self.wake.events.notify();
+    }
+
+    /// A segment is there, and nobody can read it without its map. Tells the broker.
+    pub(crate) fn lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
+        let next = self.with(|c| c.groups.get(&group)?.segment_after(base_offset));
+        let range = base_offset..next.unwrap_or(Offset(i64::MAX));
+        if self.has_segment(group, base_offset) {
+            let range = range.clone();
+            self.with(|c| c.events.push(Event::Unreadable { group, range }));
+            self.wake.events.notify();
+        }
+        Error::corrupt("read segment map", group, range)
+    }
+
+    /// Tells the broker of corruption that a read has found.
+    pub(crate) fn report_corruption(&self, error: &Error) {
+        if let (Kind::Damaged, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
+            let range = range.clone();
+            self.with(|c| c.events.push(Event::Damaged { group, range }));
+            self.wake.events.notify();
+        }
+    }
+
+    /// No segment has the offset, though one behind it is there. `OutOfRange` if none is to have it: the
+    /// log was replaced by a snapshot while it was read.
+    pub(crate) fn lost_behind(&self, group: GroupId, offset: Offset) -> Result<Error, Error> {
+        let next = self.with(|c| {
+            let state = c.group(group)?;
+            if offset >= state.settled.next_offset {
+                return Err(Error::new(Kind::OutOfRange, "find segment").group(group));
+            }
+            Ok(state.segment_after(offset))
+        })?;
+        let range = offset..next.unwrap_or(Offset(i64::MAX));
+        let error = Error::corrupt("find segment", group, range);
+        self.report_corruption(&error);
+        Ok(error)
+    }
+
+    /// False once it was trimmed away: what a read of it says does not count.
+    pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
+        self.with(|c| {
+            let list = c.groups.get(&group).map(|g| &g.segments.list);
+            list.is_some_and(|l| l.iter().any(|s| s.base_offset == base_offset))
+        })
+    }
+
+    pub(crate) fn note_kept(&self, topic: TopicId) {
+        self.with(|c| c.kept.insert(topic));
+    }
+
+    /// The topics of which something may have been set aside since the last call.
+    pub fn take_kept_topics(&self) -> Vec<TopicId> {
+        self.with(|c| std::mem::take(&mut c.kept).into_iter().collect())
+    }
+
+    pub fn core_stats(&self) -> CoreStats {
+        self.with(|c| CoreStats {
+            groups: count(c.groups.len()),
+            unsettled_bytes: c.memory.unsettled_bytes,
+            tail_cache_bytes: c.memory.cached_bytes,
+            block_cache_bytes: c.cache.block_bytes(),
+            journal_files: count_u32(c.journal.file_count()),
+            disk_full: c.disk.is_full(),
+            ..c.stats
+        })
+    }
+}
+
+impl<F: Clone> Core<F> {
+    /// Tells the broker what the start has missed of segments.
+    pub(crate) fn tell_missing(&mut self) {
+        let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
+        ids.sort_unstable();
+        for group in ids {
+            let Some(state) = self.groups.get_mut(&group) else {
+                continue;
+            };
+            let first = state.missing_first();
+            let missing = std::mem::take(&mut state.segments.repair.missing);
+            let missing = first.into_iter().chain(missing);
+            let told = missing.map(|range| Event::Unreadable { group, range });
+            self.events.extend(told);
+        }
+    }
+}

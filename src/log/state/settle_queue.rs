@@ -1,0 +1,144 @@
+//! Which groups are due to be settled, and in which order.
+
+use corelog_base::GroupId;
+
+use super::core::Core;
+use super::group::Group;
+use super::holds::Hold;
+
+/// Groups that are settled at the same time: their flushes share the file system's commits.
+const JOBS_MAX: usize = 16;
+
+/// While memory is short, one of so many groups is asked for at a time.
+const WAVES: usize = 8;
+
+/// While memory is short, the settler looks for such groups each time that 1/64 of the budget was filled.
+const LOOKS: u64 = 64;
+
+impl<F: Clone> Core<F> {
+    /// Puts a group into the queue, once. What goes around the journal comes first: much memory
+    /// comes free by one record in a map.
+    pub(crate) fn ask(&mut self, group: GroupId) {
+        if let Some(state) = self.groups.get_mut(&group)
+            && !state.segments.queued
+        {
+            state.segments.queued = true;
+            match state.bulk {
+                Some(_) => self.due.push_front(group),
+                None => self.due.push_back(group),
+            }
+        }
+    }
+
+    /// Puts a group before all others: somebody waits for it.
+    pub(crate) fn ask_first(&mut self, group: GroupId) {
+        let Some(state) = self.groups.get_mut(&group) else {
+            return;
+        };
+        if std::mem::replace(&mut state.segments.queued, true) {
+            self.due.retain(|due| *due != group);
+        }
+        self.due.push_front(group);
+    }
+
+    /// The next group that is due and free.
+    pub(crate) fn pop_due(&mut self) -> Option<Hold> {
+        if self.disk.is_fenced() || self.disk.is_settle_stalled() || self.busy.len() >= JOBS_MAX {
+            return None;
+        }
+        let mut at = 0;
+        while let Some(group) = self.due.get(at).copied() {
+            if self.busy.contains_key(&group) {
+                at += 1;
+                continue;
+            }
+            self.due.remove(at);
+            if let Some(state) = self.groups.get_mut(&group) {
+                state.segments.queued = false;
+                return self.take(group);
+            }
+        }
+        None
+    }
+
+    /// Asks for the groups with the most to settle, while memory is short. Not for all that have
+    /// much: groups that are written to alike would be due together, again and again, and producers
+    /// would wait for one great wave of flushes rather than have some all the time.
+    pub(crate) fn ask_under_pressure(&mut self) {
+        if !self.due.is_empty() {
+            return;
+        }
+        self.memory.looked_at_bytes = self.memory.unsettled_bytes;
+        if self.memory.unsettled_bytes < self.settles_from_bytes() && !self.memory.pressure {
+            return;
+        }
+        let block = u64::from(self.block);
+        let mut large = self.settleable(|group| group.settleable_bytes > block);
+        if large.is_empty() && self.memory.pressure {
+            large = self.settleable(|group| group.settleable_bytes > 0);
+        }
+        // Entries without records take memory, too. A batch as large as the budget waits for the last one.
+        if large.is_empty() && self.memory.pressure {
+            large = self.settleable(|group| group.committed > group.settled.index);
+        }
+        large.sort_unstable_by(|a, b| b.cmp(a));
+        large.truncate((self.groups.len() / WAVES).max(2 * JOBS_MAX));
+        for (_, group) in large {
+            self.ask(group);
+        }
+    }
+
+    /// Groups that nobody works on, with something to settle that is worth it.
+    fn settleable(&self, is_worth_it: impl Fn(&Group) -> bool) -> Vec<(u64, GroupId)> {
+        let groups = self.groups.iter();
+        groups
+            .filter(|(id, group)| is_worth_it(group) && !self.busy.contains_key(id))
+            .map(|(id, group)| (group.settleable_bytes, *id))
+            .collect()
+    }
+
+    fn settles_from_bytes(&self) -> u64 {
+        self.options.unsettled_bytes_max / 2
+    }
+
+    /// Whether the settler, which may sleep, would find work by `ask_under_pressure`. Not at each
+    /// commit: it looks at all groups, so only when there is a good deal more than the last time.
+    pub(crate) fn is_to_look(&self) -> bool {
+        let memory = &self.memory;
+        let more = memory.looked_at_bytes + self.options.unsettled_bytes_max / LOOKS;
+        let much = memory.unsettled_bytes >= self.settles_from_bytes().max(more);
+        (much || memory.pressure) && self.due.is_empty() && self.busy.len() < JOBS_MAX
+    }
+
+    /// Takes up the work that stopped for lack of space.
+    pub(super) fn ask_large(&mut self) {
+        let limit = self.options.settle_bytes;
+        let groups = self.groups.iter();
+        let mut due: Vec<GroupId> = groups
+            .filter(|(_, g)| g.settleable_bytes >= limit)
+            .map(|(id, _)| *id)
+            .collect();
+        due.sort_unstable();
+        for group in due {
+            self.ask(group);
+        }
+    }
+
+    /// A frame is flushed that says something of a group of which entries were cut off: settling may
+    /// have waited for it. True if the group is due now.
+    pub(crate) fn cut_is_said(&mut self, group: GroupId) -> bool {
+        let flushed_through = self.journal.flushed_through();
+        let state = self.groups.get_mut(&group);
+        let Some(state) = state.filter(|g| !g.needs_cut_off(flushed_through)) else {
+            return false;
+        };
+        state.segments.cut_off = None;
+        self.ask(group);
+        true
+    }
+
+    /// How many groups wait to be settled.
+    pub(crate) fn due_count(&self) -> usize {
+        self.due.len()
+    }
+}

@@ -1,0 +1,6 @@
+//! What `corelog log` does with the files of a stopped node. A running broker uses none of this.
+
+mod aside_check;
+mod offline;
+pub(crate) mod salvage;
+pub(crate) mod verify;

@@ -1,0 +1,63 @@
+//! The calls by which the broker appends and commits entries.
+
+use corelog_base::{Entry, GroupId, HardState, Key, LogIndex};
+use corelog_rt::Runtime;
+
+use super::bulk_writer::write_bulk;
+use super::owned_entries::own;
+use crate::{Error, Kind, Log};
+
+impl<R: Runtime> Log<R> {
+    /// Whether an append of `bytes` would be taken now: ask before proposing.
+    ///
+    /// # Errors
+    /// `Fenced`, `Damaged`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
+    pub fn admit(&self, group: impl Into<Key>, bytes: u64) -> Result<(), Error> {
+        let admitted = self.with(|c| c.admit(group.into(), bytes));
+        if admitted
+            .as_ref()
+            .is_err_and(|error| error.kind == Kind::Overloaded)
+        {
+            self.wake.settle.notify();
+            self.wake.events.notify();
+        }
+        admitted
+    }
+
+    /// Puts entries and a hard state into the pending journal frame. The entries are contiguous;
+    /// the first may cut off what the group has from its index on. Never blocks; `admit` is what
+    /// bounds it. Events follow.
+    ///
+    /// # Errors
+    /// `Fenced`, `Damaged`, `NoSuchGroup`, `TooLarge`, `Closed`: nothing was taken.
+    ///
+    /// # Panics
+    /// If an index leaves a gap, or cuts off what was committed: a bug of the caller.
+    pub fn append(
+        &self,
+        group: GroupId,
+        mut entries: Vec<Entry>,
+        hard_state: Option<HardState>,
+    ) -> Result<(), Error> {
+        own(&mut entries);
+        let (begins, has_events) = self.with(|c| {
+            let begins = c.append(group, entries, hard_state)?;
+            Ok((begins, c.has_events()))
+        })?;
+        if begins {
+            self.start(write_bulk(self.clone(), group));
+        }
+        self.wake.write.notify();
+        if has_events {
+            self.wake.events.notify();
+        }
+        Ok(())
+    }
+
+    /// Up to here entries may be settled. Never goes back.
+    pub fn commit(&self, group: impl Into<Key>, index: LogIndex) {
+        if self.with(|c| c.commit(group.into(), index)) {
+            self.wake.settle.notify();
+        }
+    }
+}

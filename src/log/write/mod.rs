@@ -1,0 +1,10 @@
+//! The path of an append to the disk: through the journal, or for bulk straight into a segment.
+//!
+//! Owns the tasks that write frames and prewrite journal files. An entry is reported as persisted only when it is as
+//! durable as its group asks.
+
+mod appends;
+mod bulk_writer;
+mod disk_probe;
+pub(crate) mod journal_writer;
+mod owned_entries;
