@@ -143,7 +143,10 @@ impl Partition {
             let taken = self.take((first, last), most, &mut portion, settings);
             for offset in &taken {
                 if let Some(record) = self.open.get_mut(offset) {
-                    record.count = record.count.saturating_add(1);
+                    // A last delivery that a change of the coordinator has interrupted is repeated under its number.
+                    if !record.may_be_held || record.count < settings.deliveries_max {
+                        record.count = record.count.saturating_add(1);
+                    }
                     record.holder = Some(holder.clone());
                     record.may_be_held = false;
                     extend(&mut acquired, *offset, record.count);
@@ -223,13 +226,19 @@ impl Partition {
         for batch in batches {
             check_form(batch)?;
         }
+        let before = (self.next, self.restored);
         for batch in batches {
             // A lock that is to go on must be there.
             let is_believed = !batch.types.contains(&RENEW);
             if is_believed {
                 self.reopen(batch, settings);
             }
-            self.check(member, batch, is_believed)?;
+            if let Err(refusal) = self.check(member, batch, is_believed) {
+                // Otherwise the reopened records would count a delivery that nobody got.
+                self.open.split_off(&before.0);
+                (self.next, self.restored) = before;
+                return Err(refusal);
+            }
         }
         let mut stores = false;
         for batch in batches {
@@ -328,22 +337,18 @@ impl Partition {
         }
     }
 
-    /// Frees what a member holds, or what of it came through one connection. True if it held
-    /// anything. Nobody knows whether the application saw these records, so this delivery does not
-    /// count: members that come and go make no group give up what it has never looked at.
-    pub(super) fn release(&mut self, member: &str, connection: Option<ConnectionId>) -> bool {
-        let held = |holder: &Holder| {
+    /// Frees what a member holds, or what of it came through one connection. True if it held anything. The delivery
+    /// counts, as in Kafka: the member may have died of one of these records.
+    pub(super) fn release(
+        &mut self,
+        member: &str,
+        connection: Option<ConnectionId>,
+        settings: &ShareSettings,
+    ) -> bool {
+        let is_gone = |holder: &Holder| {
             *holder.member == *member && connection.is_none_or(|only| holder.connection == only)
         };
-        let mut any = false;
-        for record in self.open.values_mut() {
-            if record.holder.as_ref().is_some_and(held) {
-                record.holder = None;
-                record.count -= 1;
-                any = true;
-            }
-        }
-        any
+        self.free_all(is_gone, settings)
     }
 
     /// Members could not say anything for a while: they hold what they have for as long once more.
@@ -355,9 +360,12 @@ impl Partition {
 
     /// Frees what was held for too long. True if there was any.
     pub(super) fn expire(&mut self, now: Monotonic, settings: &ShareSettings) -> bool {
-        let late = |holder: &Holder| holder.until <= now;
+        self.free_all(|holder| holder.until <= now, settings)
+    }
+
+    fn free_all(&mut self, is_over: impl Fn(&Holder) -> bool, settings: &ShareSettings) -> bool {
         let held = self.open.iter();
-        let freed = held.filter(|(_, record)| record.holder.as_ref().is_some_and(late));
+        let freed = held.filter(|(_, record)| record.holder.as_ref().is_some_and(&is_over));
         let freed: Vec<i64> = freed.map(|(offset, _)| *offset).collect();
         for offset in &freed {
             self.free(*offset, settings);

@@ -180,7 +180,7 @@ impl World {
                 let record = self.records.get_mut(&offset).expect("no marker is given");
                 assert!(!record.is_done, "{offset} is done with");
                 assert_eq!(record.holder, None, "{offset} is held");
-                record.count += 1;
+                record.count = (record.count + 1).min(3);
                 assert_eq!(record.count, count, "{offset}");
                 record.holder = Some((read.member, read.connection, until));
                 all += 1;
@@ -263,8 +263,7 @@ impl World {
                 .holder
                 .is_some_and(|(of, by, _)| of == member && only.is_none_or(|only| by == only))
             {
-                record.holder = None;
-                record.count -= 1;
+                record.free();
             }
         }
     }

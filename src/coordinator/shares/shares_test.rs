@@ -105,9 +105,8 @@ fn what_was_acknowledged_outlives_the_coordinator_and_what_was_held_does_not() {
     assert_eq!(bench.position(), (2, 2));
     let again = bench.acquire("b", 100, Mode::Batches);
     assert_eq!(again, [(2, 3, 2), (6, 10, 2)]);
-    // The members that are gone may never have looked at these.
     bench.release("b", None);
-    assert_eq!(bench.acquire("c", 1, Mode::Records), [(2, 2, 2)]);
+    assert_eq!(bench.acquire("c", 1, Mode::Records), [(2, 2, 3)]);
 }
 
 #[test]
@@ -186,7 +185,7 @@ fn the_end_of_a_connection_frees_what_came_through_it() {
     bench.connection = ConnectionId(2);
     assert_eq!(bench.acquire("a", 1, Mode::Records), [(2, 2, 1)]);
     bench.release("a", Some(ConnectionId(1)));
-    assert_eq!(bench.acquire("b", 3, Mode::Records), [(0, 1, 1), (3, 3, 1)]);
+    assert_eq!(bench.acquire("b", 3, Mode::Records), [(0, 1, 2), (3, 3, 1)]);
     assert_eq!(bench.acknowledge("a", 2, 2, &[1]), Ok(Reply::Done));
 }
 
@@ -252,4 +251,27 @@ fn a_verdict_counts_with_the_next_coordinator_too() {
         Err(Error::InvalidRecordState)
     );
     assert_eq!(bench.acknowledge("b", 6, 10, &[1]), Ok(Reply::Done));
+}
+
+#[test]
+fn a_record_that_kills_its_consumer_is_given_up_after_five_times() {
+    for connection in [None, Some(ConnectionId(1))] {
+        let mut bench = Bench::new();
+        for count in 1..=5 {
+            assert_eq!(bench.acquire("a", 1, Mode::Records), [(0, 0, count)]);
+            bench.release("a", connection);
+            bench.reload();
+        }
+        assert_eq!(bench.position(), (1, 0));
+        assert_eq!(bench.acquire("a", 1, Mode::Records), [(1, 1, 1)]);
+    }
+}
+
+#[test]
+fn a_refused_acknowledgement_counts_no_delivery() {
+    let mut bench = Bench::new();
+    bench.reload();
+    let refused = bench.acknowledge("a", 0, 9_999, &[1]);
+    assert_eq!(refused, Err(Error::InvalidRecordState));
+    assert_eq!(bench.acquire("b", 2, Mode::Records), [(0, 1, 1)]);
 }

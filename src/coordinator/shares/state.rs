@@ -77,7 +77,7 @@ impl Shares {
                 member,
                 connection,
             } => self.with(&key, |partition| {
-                if partition.release(&member, connection) {
+                if partition.release(&member, connection, &settings(at, &key)) {
                     out.push(partition.record(&key, at.wall));
                 }
                 Ok(Reply::Done)
