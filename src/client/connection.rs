@@ -137,6 +137,8 @@ impl Waiting {
 pub(crate) const SOFTWARE: ApiVersionsRequest<'static> = ApiVersionsRequest {
     client_software_name: "corelog",
     client_software_version: env!("CARGO_PKG_VERSION"),
+    cluster_id: None,
+    node_id: -1,
 };
 
 impl Connection {

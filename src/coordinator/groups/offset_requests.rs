@@ -33,7 +33,7 @@ impl Groups {
         }
         match commit.membership.generation < 0 {
             true => self.ensure(&commit.group, at.wall),
-            false => Err(Error::IllegalGeneration),
+            false => Err(Error::GroupNotFound),
         }
     }
 

@@ -70,7 +70,7 @@ fn only_members_of_the_generation_commit() {
     let elsewhere = commit("new", membership(1, "m"), "t", 1);
     assert_eq!(
         bench.tell(Request::Commit(elsewhere)),
-        Err(Error::IllegalGeneration)
+        Err(Error::GroupNotFound)
     );
 }
 

@@ -84,7 +84,7 @@ table! {
     SyncGroup 0..=5, Estimate::Frames(0), whole!(handlers::sync_group::handle);
     DescribeGroups 0..=6, Estimate::Frames(8), whole!(handlers::describe_groups::handle);
     ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle);
-    ApiVersions 0..=4, Estimate::Frames(1), whole!(handlers::api_versions::handle);
+    ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle);
     CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle);
     DeleteTopics 1..=6, Estimate::Frames(8), whole!(handlers::delete_topics::handle);
     DeleteRecords 0..=2, Estimate::Frames(4), whole!(handlers::delete_records::handle);
@@ -96,15 +96,15 @@ table! {
     AddOffsetsToTxn 0..=4, Estimate::Frames(2), whole!(handlers::transactions::add_offsets);
     EndTxn 0..=5, Estimate::Frames(2), whole!(handlers::transactions::end);
     WriteTxnMarkers 1..=2, Estimate::Frames(8), whole!(handlers::write_txn_markers::handle);
-    TxnOffsetCommit 0..=5, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle);
+    TxnOffsetCommit 0..=6, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle);
     DescribeAcls 1..=3, Estimate::Frames(1), whole!(handlers::acls::describe);
     CreateAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::create);
     DeleteAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::delete);
     DescribeConfigs 1..=4, Estimate::Handler, whole!(handlers::describe_configs::handle);
     AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle);
-    DescribeLogDirs 1..=4, Estimate::Image, whole!(handlers::describe_log_dirs::handle);
+    DescribeLogDirs 1..=5, Estimate::Image, whole!(handlers::describe_log_dirs::handle);
     CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle);
-    DeleteGroups 0..=2, Estimate::Frames(8), whole!(handlers::delete_groups::handle);
+    DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle);
     ElectLeaders 0..=2, Estimate::Image, whole!(handlers::elect_leaders::handle);
     IncrementalAlterConfigs 0..=1, Estimate::Frames(4),
         whole!(handlers::alter_configs::handle_incremental);
@@ -120,6 +120,7 @@ table! {
     UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle);
     DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle);
     DescribeProducers 0..=0, Estimate::Frames(16), whole!(handlers::describe_producers::handle);
+    UnregisterBroker 0..=0, Estimate::Frames(1), whole!(handlers::unregister_broker::handle);
     DescribeTransactions 0..=0, Estimate::Frames(8),
         whole!(handlers::list_transactions::describe);
     ListTransactions 0..=2, Estimate::Image, whole!(handlers::list_transactions::list);
@@ -144,6 +145,8 @@ table! {
         whole!(handlers::share_offsets::describe);
     AlterShareGroupOffsets 0..=0, Estimate::Frames(8), whole!(handlers::share_offsets::alter);
     DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), whole!(handlers::share_offsets::delete);
+    StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
+        whole!(handlers::streams_group::update_description);
 }
 
 impl Api {

@@ -126,7 +126,7 @@ impl<R: Runtime> Caller<R> {
 }
 
 fn encode<'m>(api: &Api, version: i16, correlation_id: i32, message: &impl Message<'m>) -> Reply {
-    let mut encoder = Encoder::response(api.key, version, correlation_id);
+    let mut encoder = Encoder::answer(api.key, version, correlation_id);
     message.encode(version, &mut encoder);
     match encoder.finish() {
         Ok(parts) => Reply::Send(Response {

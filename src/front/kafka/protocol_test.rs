@@ -27,7 +27,7 @@ fn raw(key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<Bytes> {
 }
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 58] = [
+const PROMISED: [(i16, i16, i16); 60] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -41,7 +41,7 @@ const PROMISED: [(i16, i16, i16); 58] = [
     (14, 0, 5),
     (15, 0, 6),
     (16, 0, 5),
-    (18, 0, 4),
+    (18, 0, 5),
     (19, 2, 7),
     (20, 1, 6),
     (21, 0, 2),
@@ -51,15 +51,15 @@ const PROMISED: [(i16, i16, i16); 58] = [
     (25, 0, 4),
     (26, 0, 5),
     (27, 1, 2),
-    (28, 0, 5),
+    (28, 0, 6),
     (29, 1, 3),
     (30, 1, 3),
     (31, 1, 3),
     (32, 1, 4),
     (33, 0, 2),
-    (35, 1, 4),
+    (35, 1, 5),
     (37, 0, 3),
-    (42, 0, 2),
+    (42, 0, 3),
     (43, 0, 2),
     (44, 0, 1),
     (45, 0, 1),
@@ -71,6 +71,7 @@ const PROMISED: [(i16, i16, i16); 58] = [
     (57, 0, 2),
     (60, 0, 2),
     (61, 0, 0),
+    (64, 0, 0),
     (65, 0, 0),
     (66, 0, 2),
     (68, 0, 1),
@@ -86,6 +87,7 @@ const PROMISED: [(i16, i16, i16); 58] = [
     (90, 0, 1),
     (91, 0, 0),
     (92, 0, 0),
+    (93, 0, 0),
 ];
 
 #[test]
@@ -107,16 +109,50 @@ fn the_table_is_sorted_known_and_what_was_promised() {
 fn api_versions_at_every_version() {
     check(|node| async move {
         let mut client = node.client(0).await;
-        for version in 0..=4 {
+        for version in 0..=5 {
             let request = ApiVersionsRequest {
                 client_software_name: "test",
                 client_software_version: "1.0",
+                ..Default::default()
             };
             let body = client.ask(version, &request).await;
             let response = ApiVersionsResponse::decode(version, &body).unwrap();
             assert_eq!(response.error_code, ErrorCode::NONE);
             let expected = advertised();
             assert_eq!(response.api_keys.iter().collect::<Vec<_>>(), expected);
+            let mut features = response.supported_features.iter();
+            assert_eq!(features.any(|f| f.min_version == 0), version >= 4);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_means_another_node_is_told_to_bootstrap_again() {
+    check(|node| async move {
+        let mut client = node.client(0).await;
+        let broker = node.broker(0);
+        let cluster = broker
+            .image(|image| image.cluster_id())
+            .unwrap()
+            .to_string();
+        let (cluster, me) = (Some(cluster.as_str()), broker.node().0);
+        for (cluster_id, node_id, expected) in [
+            (cluster, me, ErrorCode::NONE),
+            (cluster, me + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
+            (Some("other"), me, ErrorCode::REBOOTSTRAP_REQUIRED),
+            (cluster, -1, ErrorCode::INVALID_REQUEST),
+            (None, me, ErrorCode::INVALID_REQUEST),
+        ] {
+            let request = ApiVersionsRequest {
+                client_software_name: "test",
+                client_software_version: "1.0",
+                cluster_id,
+                node_id,
+            };
+            let body = client.ask(5, &request).await;
+            let response = ApiVersionsResponse::decode(5, &body).unwrap();
+            assert_eq!(response.error_code, expected, "{cluster_id:?} {node_id}");
+            assert_eq!(response.api_keys.is_empty(), !expected.is_none());
         }
     });
 }
@@ -128,6 +164,7 @@ fn api_versions_wants_a_sound_name_from_version_3_on() {
         let request = ApiVersionsRequest {
             client_software_name: "no good",
             client_software_version: "1.0",
+            ..Default::default()
         };
         let body = client.ask(3, &request).await;
         let response = ApiVersionsResponse::decode(3, &body).unwrap();
@@ -207,7 +244,7 @@ fn a_frame_of_100_mib_may_begin_and_a_longer_one_closes() {
 fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
     check(|node| async move {
         let mut client = node.client(0).await;
-        for version in [5, 99, -1] {
+        for version in [6, 99, -1] {
             client
                 .send_raw(raw(18, version, 77, b"whatever follows"))
                 .await;
@@ -217,7 +254,7 @@ fn api_versions_at_an_unknown_version_is_answered_at_version_0() {
             let response = ApiVersionsResponse::decode(0, body).unwrap();
             assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
             let own = response.api_keys.first().unwrap();
-            assert_eq!((own.api_key, own.min_version, own.max_version), (18, 0, 4));
+            assert_eq!((own.api_key, own.min_version, own.max_version), (18, 0, 5));
             assert_eq!(response.api_keys.len(), 1);
         }
         // The connection goes on.

@@ -8,14 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_cluster::{ClusterId, Node};
 use corelog_wire::kafka::{
-    ApiKey, ApiVersionsResponse, Encoder, ErrorCode, Message, MetadataRequest, MetadataResponse,
-    MetadataResponseBroker, MetadataResponseTopic, PartitionProduceResponse, ProduceRequest,
-    ProduceResponse, TopicProduceResponse, frame_bytes,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, Message, MetadataRequest,
+    MetadataResponse, MetadataResponseBroker, MetadataResponseTopic, PartitionProduceResponse,
+    ProduceRequest, ProduceResponse, TopicProduceResponse, frame_bytes,
 };
 use tokio::net::TcpListener;
 
 use super::api::{Api, advertised, unsupported};
 use super::call::Head;
+use super::handlers::api_versions;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 
@@ -60,18 +61,21 @@ impl Recovering {
         };
         let body = frame.get(head.body_at()..)?;
         match api.key {
-            ApiKey::ApiVersions => encode(
-                api.key,
-                head,
-                &ApiVersionsResponse {
-                    api_keys: advertised().into(),
-                    ..Default::default()
-                },
-            ),
+            ApiKey::ApiVersions => self.versions(head, body),
             ApiKey::Metadata => self.metadata(head, body),
             ApiKey::Produce => produce(head, body),
             _ => None,
         }
+    }
+
+    fn versions(&self, head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
+        let request = ApiVersionsRequest::decode(head.version, body).ok()?;
+        let mut response = ApiVersionsResponse::default();
+        match api_versions::check(&request, head.version, Some(self.cluster), self.node.id) {
+            Ok(()) => response.api_keys = advertised().into(),
+            Err(code) => response.error_code = code,
+        }
+        encode(ApiKey::ApiVersions, head, &response)
     }
 
     fn metadata(&self, head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
@@ -138,7 +142,7 @@ fn produce(head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
 }
 
 fn encode<'m>(key: ApiKey, head: Head, message: &impl Message<'m>) -> Option<Vec<Bytes>> {
-    let mut encoder = Encoder::response(key, head.version, head.correlation_id);
+    let mut encoder = Encoder::answer(key, head.version, head.correlation_id);
     message.encode(head.version, &mut encoder);
     encoder.finish().ok()
 }

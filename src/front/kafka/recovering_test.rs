@@ -71,6 +71,7 @@ fn it_says_that_it_is_not_ready() {
         let hello = ApiVersionsRequest {
             client_software_name: "test",
             client_software_version: "1",
+            ..Default::default()
         };
         let body = ask(&mut stream, (ApiKey::ApiVersions, 4), &hello).await;
         let body = body.expect("an answer");

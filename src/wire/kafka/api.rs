@@ -22,7 +22,7 @@ macro_rules! with_apis {
             SyncGroup = 14, 0..=5, flexible 4, SyncGroupRequest<'a>, SyncGroupResponse<'a>;
             DescribeGroups = 15, 0..=6, flexible 5, DescribeGroupsRequest<'a>, DescribeGroupsResponse<'a>;
             ListGroups = 16, 0..=5, flexible 3, ListGroupsRequest<'a>, ListGroupsResponse<'a>;
-            ApiVersions = 18, 0..=4, flexible 3, ApiVersionsRequest<'a>, ApiVersionsResponse<'a>;
+            ApiVersions = 18, 0..=5, flexible 3, ApiVersionsRequest<'a>, ApiVersionsResponse<'a>;
             CreateTopics = 19, 2..=7, flexible 5, CreateTopicsRequest<'a>, CreateTopicsResponse<'a>;
             DeleteTopics = 20, 1..=6, flexible 4, DeleteTopicsRequest<'a>, DeleteTopicsResponse<'a>;
             DeleteRecords = 21, 0..=2, flexible 2, DeleteRecordsRequest<'a>, DeleteRecordsResponse<'a>;
@@ -32,15 +32,15 @@ macro_rules! with_apis {
             AddOffsetsToTxn = 25, 0..=4, flexible 3, AddOffsetsToTxnRequest<'a>, AddOffsetsToTxnResponse;
             EndTxn = 26, 0..=5, flexible 3, EndTxnRequest<'a>, EndTxnResponse;
             WriteTxnMarkers = 27, 1..=2, flexible 1, WriteTxnMarkersRequest<'a>, WriteTxnMarkersResponse<'a>;
-            TxnOffsetCommit = 28, 0..=5, flexible 3, TxnOffsetCommitRequest<'a>, TxnOffsetCommitResponse<'a>;
+            TxnOffsetCommit = 28, 0..=6, flexible 3, TxnOffsetCommitRequest<'a>, TxnOffsetCommitResponse<'a>;
             DescribeAcls = 29, 1..=3, flexible 2, DescribeAclsRequest<'a>, DescribeAclsResponse<'a>;
             CreateAcls = 30, 1..=3, flexible 2, CreateAclsRequest<'a>, CreateAclsResponse<'a>;
             DeleteAcls = 31, 1..=3, flexible 2, DeleteAclsRequest<'a>, DeleteAclsResponse<'a>;
             DescribeConfigs = 32, 1..=4, flexible 4, DescribeConfigsRequest<'a>, DescribeConfigsResponse<'a>;
             AlterConfigs = 33, 0..=2, flexible 2, AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
-            DescribeLogDirs = 35, 1..=4, flexible 2, DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
+            DescribeLogDirs = 35, 1..=5, flexible 2, DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
             CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
-            DeleteGroups = 42, 0..=2, flexible 2, DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
+            DeleteGroups = 42, 0..=3, flexible 2, DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
             ElectLeaders = 43, 0..=2, flexible 2, ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;
             IncrementalAlterConfigs = 44, 0..=1, flexible 1, IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;
             AlterPartitionReassignments = 45, 0..=1, flexible 0, AlterPartitionReassignmentsRequest<'a>, AlterPartitionReassignmentsResponse<'a>;
@@ -52,6 +52,7 @@ macro_rules! with_apis {
             UpdateFeatures = 57, 0..=2, flexible 0, UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
             DescribeCluster = 60, 0..=2, flexible 0, DescribeClusterRequest, DescribeClusterResponse<'a>;
             DescribeProducers = 61, 0..=0, flexible 0, DescribeProducersRequest<'a>, DescribeProducersResponse<'a>;
+            UnregisterBroker = 64, 0..=0, flexible 0, UnregisterBrokerRequest, UnregisterBrokerResponse<'a>;
             DescribeTransactions = 65, 0..=0, flexible 0, DescribeTransactionsRequest<'a>, DescribeTransactionsResponse<'a>;
             ListTransactions = 66, 0..=2, flexible 0, ListTransactionsRequest<'a>, ListTransactionsResponse<'a>;
             ConsumerGroupHeartbeat = 68, 0..=1, flexible 0, ConsumerGroupHeartbeatRequest<'a>, ConsumerGroupHeartbeatResponse<'a>;
@@ -67,6 +68,7 @@ macro_rules! with_apis {
             DescribeShareGroupOffsets = 90, 0..=1, flexible 0, DescribeShareGroupOffsetsRequest<'a>, DescribeShareGroupOffsetsResponse<'a>;
             AlterShareGroupOffsets = 91, 0..=0, flexible 0, AlterShareGroupOffsetsRequest<'a>, AlterShareGroupOffsetsResponse<'a>;
             DeleteShareGroupOffsets = 92, 0..=0, flexible 0, DeleteShareGroupOffsetsRequest<'a>, DeleteShareGroupOffsetsResponse<'a>;
+            StreamsGroupTopologyDescriptionUpdate = 93, 0..=0, flexible 0, StreamsGroupTopologyDescriptionUpdateRequest<'a>, StreamsGroupTopologyDescriptionUpdateResponse<'a>;
         }
     };
 }

@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{ApiKey, RequestHeader, ResponseHeader};
+use super::substitutes::substitute;
+use super::{ApiKey, ErrorCode, RequestHeader, ResponseHeader};
 use crate::{Error, ErrorKind};
 
 /// Room for a small response without growing.
@@ -20,6 +21,8 @@ pub struct Encoder {
     gathered_bytes: usize,
     /// The buffer starts with the frame's length, filled in at the end.
     framed: bool,
+    /// The API and version of the request that a broker answers.
+    answers: Option<(ApiKey, i16)>,
     error: Option<Error>,
 }
 
@@ -31,6 +34,7 @@ impl Encoder {
             gathered: Vec::new(),
             gathered_bytes: 0,
             framed: false,
+            answers: None,
             error: None,
         }
     }
@@ -46,6 +50,14 @@ impl Encoder {
     pub fn response(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
         let mut encoder = Encoder::framed();
         ResponseHeader { correlation_id }.encode(key, version, &mut encoder);
+        encoder
+    }
+
+    /// As [`Encoder::response`], for a broker: an error code that this version doesn't carry is replaced by the code
+    /// that Kafka gives in that version.
+    pub fn answer(key: ApiKey, version: i16, correlation_id: i32) -> Encoder {
+        let mut encoder = Encoder::response(key, version, correlation_id);
+        encoder.answers = Some((key, version));
         encoder
     }
 
@@ -75,6 +87,15 @@ impl Encoder {
     #[inline]
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    pub(crate) fn put_code(&mut self, code: ErrorCode) {
+        let code = match self.answers {
+            Some((key, version)) if !code.is_none() => substitute(key, version, code),
+            _ => code,
+        };
+        self.put(&code.0.to_be_bytes());
     }
 
     /// Takes bytes over without copying them.

@@ -26,6 +26,7 @@ fn api_versions_request_3() {
     let request = ApiVersionsRequest {
         client_software_name: "abc",
         client_software_version: "12",
+        ..Default::default()
     };
     let mut encoder = Encoder::request(ApiKey::ApiVersions, 3, 2, Some("me"));
     request.encode(3, &mut encoder);

@@ -51,6 +51,7 @@ mod header;
 pub mod internal;
 mod messages;
 mod records;
+mod substitutes;
 mod table;
 mod value;
 
@@ -58,6 +59,8 @@ mod value;
 mod fuzz_test;
 #[cfg(test)]
 mod golden_test;
+#[cfg(test)]
+mod java_4_4_test;
 #[cfg(test)]
 mod java_streams_test;
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 
-const NEUTRAL: [&str; 3] = ["0", "-1", "\"\""];
+const NEUTRAL: [&str; 4] = ["0", "-1", "\"\"", "00000000-0000-0000-0000-000000000000"];
 
 /// Every scalar with the name of its field, sorted: the order of fields is the bytes' to show.
 ///
@@ -25,6 +25,8 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_copies: ",
         "corelog_reason: ",
         "unknown_tagged_fields: ",
+        // Of a version that the oracle lacks.
+        "is_cordoned: ",
     ] {
         text = without(&text, field);
     }

@@ -15,7 +15,11 @@ const MESSAGES: u64 = 60;
 
 /// Versions that the oracle lacks; golden tests show them instead. ListOffsets 11 is version 10
 /// with one more special timestamp; the others have a field or two more.
-const KNOWN_GAPS: [(ApiKey, i16); 7] = [
+const KNOWN_GAPS: [(ApiKey, i16); 11] = [
+    (ApiKey::ApiVersions, 5),
+    (ApiKey::TxnOffsetCommit, 6),
+    (ApiKey::DescribeLogDirs, 5),
+    (ApiKey::DeleteGroups, 3),
     (ApiKey::ListOffsets, 11),
     (ApiKey::OffsetCommit, 10),
     (ApiKey::OffsetFetch, 10),
@@ -89,6 +93,7 @@ macro_rules! compare {
 macro_rules! known {
     (StreamsGroupHeartbeat, $($then:tt)*) => {};
     (StreamsGroupDescribe, $($then:tt)*) => {};
+    (StreamsGroupTopologyDescriptionUpdate, $($then:tt)*) => {};
     ($name:ident, $($then:tt)*) => { $($then)* };
 }
 

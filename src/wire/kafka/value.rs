@@ -131,7 +131,7 @@ impl<'a> Value<'a> for ErrorCode {
 
     #[inline]
     fn write(&self, encoder: &mut Encoder, _: Version) {
-        encoder.put(&self.0.to_be_bytes());
+        encoder.put_code(*self);
     }
 }
 

@@ -9,7 +9,8 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 
-const WHY: &str = "this broker has no rights: whoever reaches it may do everything";
+const WHY: &str =
+    "no authorizer is configured: every client that reaches this broker may do everything";
 
 pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     DescribeAclsRequest::decode(call.version, call.body())?;

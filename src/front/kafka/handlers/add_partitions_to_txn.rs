@@ -1,9 +1,9 @@
 //! AddPartitionsToTxn: one transaction a request from clients, many from version 4 on.
 
+use corelog_coordinator::Producer;
 use corelog_coordinator::transactions::{
     Add, Partitions, Protocol, Reply as Answer, Request, Verify,
 };
-use corelog_coordinator::{Error, Producer};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -13,13 +13,11 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::transactions::{ask, fenced_code, producer};
+use super::groups::outcome_code;
+use super::transactions::{ask, producer};
 use crate::connection::Reply;
 
 const BATCHED_VERSION_MIN: i16 = 4;
-/// From these versions on, a client knows PRODUCER_FENCED (90) and TRANSACTION_ABORTABLE (120).
-const FENCED_VERSION_MIN: i16 = 2;
-const ABORTABLE_VERSION_MIN: i16 = 5;
 
 type Topics<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
 
@@ -103,8 +101,7 @@ async fn add<R: Runtime>(
         partitions,
     };
     let added = ask(&call.context, id, Request::Add(add)).await;
-    let known = call.version >= FENCED_VERSION_MIN;
-    let code = added.map_or_else(|error| fenced_code(error, known), |_| ErrorCode::NONE);
+    let code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
     vec![code; there.len()]
 }
 
@@ -129,14 +126,7 @@ async fn verify<R: Runtime>(
         Ok(_) => unreachable!("partitions are answered one by one"),
         Err(error) => vec![Err(error); count],
     };
-    let code = |outcome| match outcome {
-        Ok(()) => ErrorCode::NONE,
-        Err(Error::NotInTransaction) if call.version < ABORTABLE_VERSION_MIN => {
-            ErrorCode::INVALID_TXN_STATE
-        }
-        Err(error) => coordinator_code(error),
-    };
-    outcomes.into_iter().map(code).collect()
+    outcomes.into_iter().map(outcome_code).collect()
 }
 
 fn rows<'a>(topics: &Topics<'a>, codes: &[ErrorCode]) -> Vec<AddPartitionsToTxnTopicResult<'a>> {

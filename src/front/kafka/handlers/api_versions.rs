@@ -1,6 +1,7 @@
 //! ApiVersions: what this broker serves.
 
-use corelog_cluster::{LEVEL_FEATURE, LEVELS};
+use corelog_base::NodeId;
+use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, LEVELS};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FinalizedFeatureKey, SupportedFeatureKey,
@@ -10,69 +11,107 @@ use super::super::api::advertised;
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 
-/// At 2 clients give each transaction an epoch of its own, and leave it to Produce to add partitions
-/// (KIP-890).
-const TRANSACTION_VERSION: &str = "transaction.version";
-/// At 1 Kafka Streams may use its own group protocol (KIP-1071).
-const STREAMS_VERSION: &str = "streams.version";
+/// Older Java clients fail at a supported feature whose lowest level is 0 (KAFKA-17011).
+const LEVEL_ZERO_VERSION_MIN: i16 = 4;
+
+struct Feature {
+    name: &'static str,
+    supported: (i16, i16),
+    finalized: i16,
+}
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = ApiVersionsRequest::decode(call.version, call.body())?;
+    let broker = &call.context.broker;
+    let (cluster, level) = broker.image(|image| (image.cluster_id(), image.level()));
+    if let Err(error_code) = check(&request, call.version, cluster, broker.node()) {
+        return Ok(call.reply(&ApiVersionsResponse {
+            error_code,
+            ..Default::default()
+        }));
+    }
     let (name, version) = (
         request.client_software_name,
         request.client_software_version,
     );
-    if call.version >= 3 && !(is_software(name) && is_software(version)) {
-        return Ok(call.reply(&ApiVersionsResponse {
-            error_code: ErrorCode::INVALID_REQUEST,
-            ..Default::default()
-        }));
-    }
     tracing::debug!(peer = %call.peer, name, version, "a client said what it is");
-    let level = call.context.broker.image(|image| image.level());
-    let number = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
+    let features = features(level);
+    let is_understood =
+        |feature: &&Feature| feature.supported.0 > 0 || call.version >= LEVEL_ZERO_VERSION_MIN;
+    let supported = features
+        .iter()
+        .filter(is_understood)
+        .map(|feature| SupportedFeatureKey {
+            name: feature.name,
+            min_version: feature.supported.0,
+            max_version: feature.supported.1,
+        });
+    let finalized = features.iter().map(|feature| FinalizedFeatureKey {
+        name: feature.name,
+        max_version_level: feature.finalized,
+        min_version_level: feature.finalized,
+    });
     Ok(call.reply(&ApiVersionsResponse {
         api_keys: advertised().into(),
-        supported_features: vec![
-            SupportedFeatureKey {
-                name: TRANSACTION_VERSION,
-                min_version: 0,
-                max_version: 2,
-            },
-            SupportedFeatureKey {
-                name: STREAMS_VERSION,
-                min_version: 0,
-                max_version: 1,
-            },
-            SupportedFeatureKey {
-                name: LEVEL_FEATURE,
-                min_version: number(*LEVELS.start()),
-                max_version: number(*LEVELS.end()),
-            },
-        ]
-        .into(),
+        supported_features: supported.collect(),
         // It rises whenever a feature does.
         finalized_features_epoch: i64::from(level),
-        finalized_features: vec![
-            FinalizedFeatureKey {
-                name: TRANSACTION_VERSION,
-                max_version_level: 2,
-                min_version_level: 2,
-            },
-            FinalizedFeatureKey {
-                name: STREAMS_VERSION,
-                max_version_level: 1,
-                min_version_level: 1,
-            },
-            FinalizedFeatureKey {
-                name: LEVEL_FEATURE,
-                max_version_level: number(level),
-                min_version_level: number(level),
-            },
-        ]
-        .into(),
+        finalized_features: finalized.collect(),
         ..Default::default()
     }))
+}
+
+/// Whether a request is valid, and meant for this node (KIP-1242). `cluster` is None while this node doesn't know it.
+///
+/// # Errors
+/// `INVALID_REQUEST`; `REBOOTSTRAP_REQUIRED` if the address has gone to another node or cluster.
+pub(in super::super) fn check(
+    request: &ApiVersionsRequest<'_>,
+    version: i16,
+    cluster: Option<ClusterId>,
+    node: NodeId,
+) -> Result<(), ErrorCode> {
+    let software = [
+        request.client_software_name,
+        request.client_software_version,
+    ];
+    if version >= 3 && !software.into_iter().all(is_software) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let is_cluster = |meant: &str| cluster.is_none_or(|own| own.to_string() == meant);
+    match (request.cluster_id, request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
+        (Some(meant), id) if id == node.0 && is_cluster(meant) => Ok(()),
+        _ => Err(ErrorCode::REBOOTSTRAP_REQUIRED),
+    }
+}
+
+fn features(level: u16) -> [Feature; 5] {
+    let number = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
+    let highest = |name, level| Feature {
+        name,
+        supported: (0, level),
+        finalized: level,
+    };
+    [
+        // At 2 each transaction has an epoch of its own, and Produce adds its partitions (KIP-890).
+        highest("transaction.version", 2),
+        // At 1 Kafka Streams may use its own group protocol (KIP-1071).
+        highest("streams.version", 1),
+        Feature {
+            name: LEVEL_FEATURE,
+            supported: (number(*LEVELS.start()), number(*LEVELS.end())),
+            finalized: number(level),
+        },
+        // At 1 consumers may use the protocol of KIP-848.
+        highest("group.version", 1),
+        // At 1 there are share groups (KIP-932), and at 2 they have dead-letter topics (KIP-1191).
+        Feature {
+            finalized: if level >= LEVEL_OF_SAFETY_RULES { 2 } else { 1 },
+            ..highest("share.version", 2)
+        },
+    ]
 }
 
 /// KIP-511: letters, digits, '-' and '.', and neither of these at an end.

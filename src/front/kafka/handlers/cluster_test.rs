@@ -1,6 +1,7 @@
 //! Elections, reassignments, the metadata's quorum, and what there is to configure.
 
-use corelog_cluster::{LEVEL, LEVEL_FEATURE};
+use corelog_base::NodeId;
+use corelog_cluster::{LEVEL, LEVEL_FEATURE, NodeState};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
     ApiVersionsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
@@ -9,7 +10,9 @@ use corelog_wire::kafka::{
     ElectLeadersResponse, ElectLeadersTopicPartitions, ErrorCode, FeatureUpdateKey,
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, ReassignablePartition, ReassignableTopic, ScramUser,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 
 use super::describe_configs::{BROKER, BROKER_LOGGER as LOGGER, TOPIC};
@@ -209,6 +212,7 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
         let request = ApiVersionsRequest {
             client_software_name: "test",
             client_software_version: "1",
+            ..Default::default()
         };
         let body = client.ask(4, &request).await;
         let response = ApiVersionsResponse::decode(4, &body).unwrap();
@@ -245,5 +249,49 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
                 assert_eq!(code, expected, "{feature} {max_version_level} {version}");
             }
         }
+    });
+}
+
+#[test]
+fn unregistering_a_broker_removes_it() {
+    check(|node| async move {
+        let mut client = node.client(0).await;
+        let me = node.broker(0).node().0;
+        let other = NodeId(me + 1);
+        let mut unregister = async |broker_id| {
+            let body = client.ask(0, &UnregisterBrokerRequest { broker_id }).await;
+            UnregisterBrokerResponse::decode(0, &body)
+                .unwrap()
+                .error_code
+        };
+        assert_eq!(
+            unregister(other.0).await,
+            ErrorCode::BROKER_ID_NOT_REGISTERED
+        );
+        // No other node could take its partitions.
+        assert_eq!(unregister(me).await, ErrorCode::INVALID_REQUEST);
+        node.register_other(other).await;
+        assert_eq!(unregister(other.0).await, NONE);
+        let state = node
+            .broker(0)
+            .image(|image| image.node(other).map(|n| n.state));
+        assert!(
+            matches!(state, None | Some(NodeState::Leaving)),
+            "{state:?}"
+        );
+    });
+}
+
+#[test]
+fn a_topology_description_is_refused_as_by_kafka_without_a_plugin() {
+    check(|node| async move {
+        let request = StreamsGroupTopologyDescriptionUpdateRequest {
+            group_id: "g",
+            member_id: "m",
+            ..Default::default()
+        };
+        let body = node.client(0).await.ask(0, &request).await;
+        let response = StreamsGroupTopologyDescriptionUpdateResponse::decode(0, &body).unwrap();
+        assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
     });
 }

@@ -23,6 +23,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         results.push(DeletableGroupResult {
             group_id,
             error_code,
+            error_message: None,
         });
     }
     Ok(call.reply(&DeleteGroupsResponse {
@@ -33,9 +34,11 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 
 /// Of a share group without members, its places in partitions.
 async fn forget_places<R: Runtime>(call: &Call<R>, group: &str) -> Result<(), ErrorCode> {
-    let Ok(described) = described(call, group).await else {
-        // Another group, or none: deleting it will say.
-        return Ok(());
+    let described = match described(call, group).await {
+        // A group of another kind, or none: deleting it will say.
+        Err(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(()),
+        // After any other error the group may have places, and nobody would find them again.
+        described => described?,
     };
     if !described.members.is_empty() {
         return Err(ErrorCode::NON_EMPTY_GROUP);

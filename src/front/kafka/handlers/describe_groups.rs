@@ -28,7 +28,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let groups = found.iter().map(|(group, found)| DescribedGroup {
         group_id: group,
         authorized_operations: operations::of_groups(asked),
-        ..row(found, call.version)
+        ..row(found)
     });
     Ok(call.reply(&DescribeGroupsResponse {
         groups: groups.collect(),
@@ -36,7 +36,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn row(found: &Result<Described, ErrorCode>, version: i16) -> DescribedGroup<'_> {
+fn row(found: &Result<Described, ErrorCode>) -> DescribedGroup<'_> {
     match found {
         Ok(described) => DescribedGroup {
             group_state: described.state,
@@ -58,10 +58,7 @@ fn row(found: &Result<Described, ErrorCode>, version: i16) -> DescribedGroup<'_>
         },
         Err(ErrorCode::GROUP_ID_NOT_FOUND) => DescribedGroup {
             group_state: "Dead",
-            error_code: match version {
-                0..=5 => ErrorCode::NONE,
-                _ => ErrorCode::GROUP_ID_NOT_FOUND,
-            },
+            error_code: ErrorCode::GROUP_ID_NOT_FOUND,
             error_message: Some("there is no such classic group"),
             ..Default::default()
         },

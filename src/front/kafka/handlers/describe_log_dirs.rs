@@ -71,6 +71,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         topics: topics.collect(),
         total_bytes: space.map_or(-1, |space| signed(space.total_bytes)),
         usable_bytes: space.map_or(-1, |space| signed(space.free_bytes)),
+        is_cordoned: false,
     };
     Ok(call.reply(&DescribeLogDirsResponse {
         results: vec![result].into(),

@@ -61,9 +61,13 @@ pub(super) async fn ask_all<R: Runtime>(
         let asked = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
         match asked.await {
             Ok(answer) => answers.push(answer),
-            // It is this broker's, and doesn't answer yet. The client comes again.
+            // It is this broker's and doesn't answer yet, or it has no leader. The list would lack its part, so the
+            // client must come again.
             Err(Error::NotCoordinator)
-                if broker.leadership(partition).leader == Some(broker.node()) =>
+                if broker
+                    .leadership(partition)
+                    .leader
+                    .is_none_or(|leader| leader == broker.node()) =>
             {
                 failed = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
             }

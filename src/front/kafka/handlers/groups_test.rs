@@ -14,7 +14,7 @@ use corelog_wire::kafka::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
 };
 
-use crate::node::{Client, check};
+use crate::node::{Client, check, check_on_disk};
 
 /// Asks until the coordinator has loaded.
 async fn ready(client: &mut Client, group: &str) {
@@ -25,7 +25,8 @@ async fn ready(client: &mut Client, group: &str) {
         };
         let body = client.ask(4, &request).await;
         match HeartbeatResponse::decode(4, &body).unwrap().error_code {
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {}
+            // A coordinator that loads finds no fault with any member.
+            ErrorCode::NONE => {}
             ErrorCode::UNKNOWN_MEMBER_ID => return,
             other => panic!("{other}"),
         }
@@ -280,6 +281,7 @@ async fn commit_in_transaction(
     let topic = TxnOffsetCommitRequestTopic {
         name: "t",
         partitions: vec![partition].into(),
+        ..Default::default()
     };
     let request = TxnOffsetCommitRequest {
         transactional_id: "tx",
@@ -337,5 +339,50 @@ fn an_older_producer_can_go_on_after_a_rebalance_of_the_new_protocol() {
         assert_eq!(stale, ErrorCode::ILLEGAL_GENERATION);
         let current = commit_in_transaction(&mut client, who, 1).await;
         assert_eq!(current, ErrorCode::NONE);
+    });
+}
+
+#[test]
+fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
+    check_on_disk(|node| async move {
+        node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        ready(&mut client, "g").await;
+        // The load takes several reads from the disk.
+        let metadata = "m".repeat(4_000);
+        let partition = OffsetCommitRequestPartition {
+            committed_metadata: Some(&metadata),
+            ..Default::default()
+        };
+        let topic = OffsetCommitRequestTopic {
+            name: "t",
+            partitions: vec![partition; 200].into(),
+            ..Default::default()
+        };
+        let commit = OffsetCommitRequest {
+            group_id: "g",
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+        for _ in 0..4 {
+            client.ask(8, &commit).await;
+        }
+        node.slow_disk(100);
+        node.restart_damaged("this is nowhere").await;
+        let mut client = node.client(0).await;
+        let beat = HeartbeatRequest {
+            group_id: "g",
+            ..Default::default()
+        };
+        for version in 0..=4 {
+            let body = client.ask(version, &beat).await;
+            let response = HeartbeatResponse::decode(version, &body).unwrap();
+            assert_eq!(response.error_code, ErrorCode::NONE);
+        }
+        // It was loading all the while.
+        let body = client.ask(5, &ListGroupsRequest::default()).await;
+        let listed = ListGroupsResponse::decode(5, &body).unwrap();
+        assert_eq!(listed.error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        ready(&mut client, "g").await;
     });
 }

@@ -7,11 +7,9 @@ use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 
 use super::super::call::{Call, Malformed};
-use super::transactions::{NO_ID, ask, fenced_code, producer};
+use super::super::error::coordinator_code;
+use super::transactions::{NO_ID, ask, producer};
 use crate::connection::Reply;
-
-/// From this version on, a client knows PRODUCER_FENCED (90).
-const FENCED_VERSION_MIN: i16 = 4;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = InitProducerIdRequest::decode(call.version, call.body())?;
@@ -72,6 +70,6 @@ async fn transactional<R: Runtime>(
         Ok(Answer::Producer(producer)) => Ok(producer),
         Ok(_) => unreachable!("a producer gets its id"),
         Err(Error::TimedOut) => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
-        Err(error) => Err(fenced_code(error, call.version >= FENCED_VERSION_MIN)),
+        Err(error) => Err(coordinator_code(error)),
     }
 }

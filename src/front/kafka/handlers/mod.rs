@@ -53,6 +53,7 @@ pub(super) mod streams_group;
 pub(super) mod sync_group;
 pub(super) mod transactions;
 pub(super) mod txn_offset_commit;
+pub(super) mod unregister_broker;
 pub(super) mod update_features;
 pub(super) mod write_txn_markers;
 

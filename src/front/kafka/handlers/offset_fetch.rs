@@ -129,7 +129,7 @@ async fn fetch<R: Runtime>(
         require_stable,
     };
     let found = ask(call, group, Request::Fetch(fetch)).await;
-    let found = match found.map_err(asked_again)? {
+    let found = match found? {
         Answer::Fetched(found) => found,
         _ => unreachable!("offsets are answered by offsets"),
     };
@@ -165,14 +165,6 @@ fn with_id<R: Runtime>(call: &Call<R>, told: Told) -> Option<Told> {
     let broker = &call.context.broker;
     let id = broker.image(|image| image.topic_named(&told.name).map(|topic| topic.id))?;
     Some(Told { id, ..told })
-}
-
-/// Many consumers know of no coordinator that is not available here, and end. They come again to one that has moved.
-fn asked_again(code: ErrorCode) -> ErrorCode {
-    match code {
-        ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
-        code => code,
-    }
 }
 
 fn told(topic: FetchedTopic) -> Told {

@@ -11,7 +11,6 @@ use corelog_coordinator::transactions::{Add, Partitions, Protocol, Reply, Reques
 use corelog_coordinator::{Error, Producer};
 use corelog_record::BatchHeader;
 use corelog_rt::Runtime;
-use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::{Call, Fault};
 use super::super::error::coordinator_code;
@@ -19,8 +18,6 @@ use super::transactions::ask;
 
 /// From this version on, partitions join a transaction by being written.
 const IMPLICIT_VERSION_MIN: i16 = 12;
-/// From this version on, clients know TRANSACTION_ABORTABLE (120).
-const ABORTABLE_VERSION_MIN: i16 = 11;
 
 /// A batch in a transaction, and the name of its topic.
 pub(super) struct Batch {
@@ -67,7 +64,7 @@ pub(super) async fn verify<R: Runtime>(
         let outcomes = ask_about(call, id, producer, batches, &places).await;
         for (place, outcome) in places.into_iter().zip(outcomes) {
             if let Err(error) = outcome {
-                found[place] = Err(Fault::new(code(call.version, error), error.to_string()));
+                found[place] = Err(Fault::new(coordinator_code(error), error.to_string()));
             }
         }
     }
@@ -128,27 +125,10 @@ async fn ask_about<R: Runtime>(
     }
 }
 
-/// As Kafka tells clients of Produce what a coordinator says.
-fn code(version: i16, error: Error) -> ErrorCode {
-    match error {
-        Error::NotInTransaction if version < ABORTABLE_VERSION_MIN => ErrorCode::INVALID_TXN_STATE,
-        Error::ProducerFenced => ErrorCode::INVALID_PRODUCER_EPOCH,
-        Error::ConcurrentTransactions if version >= IMPLICIT_VERSION_MIN => {
-            ErrorCode::CONCURRENT_TRANSACTIONS
-        }
-        // Retriable in every version.
-        Error::ConcurrentTransactions
-        | Error::Loading
-        | Error::NotCoordinator
-        | Error::Unavailable
-        | Error::TimedOut => ErrorCode::NOT_ENOUGH_REPLICAS,
-        error => coordinator_code(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use corelog_base::{LeaderEpoch, NodeId, Offset};
+    use corelog_wire::kafka::ErrorCode;
 
     use super::*;
 
@@ -167,21 +147,6 @@ mod tests {
         for (version, expected) in [(11, Verified::After(ended)), (12, Verified::ByEpoch)] {
             let closed = known(version, &Ok(Standing::Closed { ended }));
             assert_eq!(closed.unwrap(), expected);
-        }
-    }
-
-    #[test]
-    fn codes_that_clients_know() {
-        for (version, error, number) in [
-            (10, Error::NotInTransaction, 48),
-            (11, Error::NotInTransaction, 120),
-            (11, Error::ConcurrentTransactions, 19),
-            (12, Error::ConcurrentTransactions, 51),
-            (9, Error::ProducerFenced, 47),
-            (13, Error::Loading, 19),
-            (13, Error::UnknownProducer, 49),
-        ] {
-            assert_eq!(code(version, error).0, number, "{error} at {version}");
         }
     }
 }

@@ -64,6 +64,10 @@ struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
+    fn is_spent(&self) -> bool {
+        self.records_left == 0 || self.bytes_left == 0
+    }
+
     /// Of records in transactions, only those that are committed.
     fn isolation(&self) -> Isolation {
         match self.settings.committed {
@@ -167,10 +171,8 @@ impl<'a> Wanted<'a> {
             },
             records_left: u32::try_from(request.max_records)
                 .unwrap_or(0)
-                .clamp(1, RECORDS_MAX),
-            bytes_left: u64::try_from(request.max_bytes)
-                .unwrap_or(0)
-                .clamp(1, BYTES_MAX),
+                .min(RECORDS_MAX),
+            bytes_left: u64::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX),
         }
     }
 }
@@ -182,6 +184,10 @@ async fn fetch<R: Runtime>(
     max_wait_ms: i32,
     rows: &mut Vec<(Place, Row)>,
 ) {
+    // A member that only acknowledges asks for 0 bytes, and is answered at once.
+    if wanted.is_spent() {
+        return;
+    }
     let rt = call.context.broker.runtime();
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
@@ -191,7 +197,7 @@ async fn fetch<R: Runtime>(
         let shares = &call.context.shares;
         let places = shares.with(|shares| shares.places(wanted.member));
         for place in places {
-            if wanted.records_left == 0 || wanted.bytes_left == 0 {
+            if wanted.is_spent() {
                 break;
             }
             match look(call, place, &mut wanted).await {

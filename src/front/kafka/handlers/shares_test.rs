@@ -269,11 +269,37 @@ fn the_end_of_a_connection_gives_back_what_came_by_it() {
         let held = fetch(&mut other, "other", topic, 0).await;
         assert_eq!(held, Ok((none, Vec::new())));
         client.close();
-        // Long before the locks run out. Nobody knows whether that delivery was seen.
+        // Long before the locks run out. The member may have died of one of these records, so that delivery counts.
         let given = fetch(&mut other, "other", topic, 1).await;
-        assert_eq!(given, Ok((none, vec![(0, 3, 1)])));
+        assert_eq!(given, Ok((none, vec![(0, 3, 2)])));
         let mut client = node.client(0).await;
         let missing = Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
         assert_eq!(fetch(&mut client, "m", topic, epoch + 1).await, missing);
+    });
+}
+
+#[test]
+fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
+    check(|node| async move {
+        let topic = node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let epoch = begin(&mut client, topic).await;
+        client.produce("t", 0, &batch(&["a"])).await;
+        for (share_session_epoch, max_bytes, max_records) in [(epoch, 0, 9), (epoch + 1, 9, 0)] {
+            let request = ShareFetchRequest {
+                group_id: Some("g"),
+                member_id: Some("m"),
+                share_session_epoch,
+                max_bytes,
+                max_records,
+                ..Default::default()
+            };
+            let body = client.ask(2, &request).await;
+            let response = ShareFetchResponse::decode(2, &body).unwrap();
+            assert_eq!(response.error_code, ErrorCode::NONE);
+            assert!(response.responses.is_empty());
+        }
+        let given = fetch(&mut client, "m", topic, epoch + 2).await;
+        assert_eq!(given, Ok((ErrorCode::NONE, vec![(0, 0, 1)])));
     });
 }

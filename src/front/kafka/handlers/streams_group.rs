@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat and StreamsGroupDescribe (KIP-1071).
+//! StreamsGroupHeartbeat, StreamsGroupDescribe (KIP-1071) and StreamsGroupTopologyDescriptionUpdate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use corelog_wire::kafka::{
     KeyValue, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupDescribeAssignment,
     StreamsGroupDescribeMember, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupStatus,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
     StreamsTaskIds, StreamsTaskOffset, StreamsTopicPartitions,
 };
 
@@ -278,6 +279,21 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     });
     Ok(call.reply(&StreamsGroupDescribeResponse {
         groups: groups.collect(),
+        ..Default::default()
+    }))
+}
+
+/// Kafka stores descriptions only through a plugin, and has none by default. This is its answer without one. Members
+/// send a description only if their heartbeat's answer asks for it, which it never does here.
+pub(in super::super) async fn update_description<R: Runtime>(
+    call: &Call<R>,
+) -> Result<Reply, Malformed> {
+    StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
+    Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {
+        error_code: ErrorCode::UNSUPPORTED_VERSION,
+        error_message: Some(
+            "this broker stores no topology descriptions: it has no plugin for them",
+        ),
         ..Default::default()
     }))
 }

@@ -235,7 +235,16 @@ fn a_new_producer_fences_the_old_one() {
     });
 }
 
-async fn commit_offset(client: &mut Client, version: i16, (id, epoch): Who) -> ErrorCode {
+async fn commit_offset(client: &mut Client, version: i16, who: Who) -> ErrorCode {
+    commit_offset_of(client, version, who, TopicId::ZERO).await
+}
+
+async fn commit_offset_of(
+    client: &mut Client,
+    version: i16,
+    (id, epoch): Who,
+    topic_id: TopicId,
+) -> ErrorCode {
     let request = TxnOffsetCommitRequest {
         transactional_id: "tx",
         group_id: "g",
@@ -243,6 +252,7 @@ async fn commit_offset(client: &mut Client, version: i16, (id, epoch): Who) -> E
         producer_epoch: epoch,
         topics: vec![TxnOffsetCommitRequestTopic {
             name: "t",
+            topic_id,
             partitions: vec![TxnOffsetCommitRequestPartition {
                 partition_index: 0,
                 committed_offset: 42,
@@ -388,5 +398,32 @@ fn bad_requests_have_their_codes() {
         assert_eq!(stranger, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         let stranger = produce(&mut client, IMPLICIT, &batch((77, 0), 0, "v")).await;
         assert_eq!(stranger, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+    });
+}
+
+#[test]
+fn offsets_of_a_fenced_producer_are_refused_with_47_in_every_version() {
+    check(|node| async move {
+        let topic = node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let (_, old) = init(&mut client, None).await;
+        let (_, new) = init(&mut client, None).await;
+        for version in 0..=6 {
+            let code = commit_offset_of(&mut client, version, old, topic).await;
+            assert_eq!(code, ErrorCode::INVALID_PRODUCER_EPOCH, "version {version}");
+        }
+        let code = commit_offset_of(&mut client, 4, new, topic).await;
+        assert_eq!(code, ErrorCode::TRANSACTION_ABORTABLE);
+        let code = commit_offset_of(&mut client, 6, new, TopicId([7; 16])).await;
+        assert_eq!(code, ErrorCode::UNKNOWN_TOPIC_ID);
+        let code = commit_offset_of(&mut client, 6, new, topic).await;
+        assert_eq!(code, ErrorCode::NONE);
+        assert_eq!(
+            offset(&mut client).await.0,
+            ErrorCode::UNSTABLE_OFFSET_COMMIT
+        );
+        assert_eq!(end(&mut client, 5, new, true).await.0, ErrorCode::NONE);
+        while offset(&mut client).await.0 == ErrorCode::UNSTABLE_OFFSET_COMMIT {}
+        assert_eq!(offset(&mut client).await, (ErrorCode::NONE, 42));
     });
 }

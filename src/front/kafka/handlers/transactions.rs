@@ -25,8 +25,6 @@ pub(super) const NO_ID: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The last epoch that a client gets; one that ends a transaction in it needs another producer id.
 const EPOCH_MAX: i16 = i16::MAX - 1;
-/// From these versions on, a client knows PRODUCER_FENCED (90); before, 47 says so.
-const FENCED_VERSION_MIN: i16 = 2;
 /// From this version of EndTxn on, each transaction has an epoch of its own.
 const EPOCHS_VERSION_MIN: i16 = 5;
 
@@ -45,14 +43,6 @@ pub(super) async fn ask<R: Runtime>(
     match answer.await? {
         Answer::Transaction(reply) => Ok(reply),
         _ => unreachable!("a coordinator of transactions answers about them"),
-    }
-}
-
-/// `known`: the client's version has the code 90.
-pub(super) fn fenced_code(error: Error, known: bool) -> ErrorCode {
-    match error {
-        Error::ProducerFenced if !known => ErrorCode::INVALID_PRODUCER_EPOCH,
-        _ => coordinator_code(error),
     }
 }
 
@@ -94,8 +84,7 @@ pub(in super::super) async fn add_offsets<R: Runtime>(
         }
         Err(error) => Err(error),
     };
-    let known = call.version >= FENCED_VERSION_MIN;
-    let error_code = added.map_or_else(|error| fenced_code(error, known), |_| ErrorCode::NONE);
+    let error_code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
     Ok(call.reply(&AddOffsetsToTxnResponse {
         error_code,
         ..Default::default()
@@ -142,10 +131,9 @@ async fn end_of<R: Runtime>(
         committed: request.committed,
         fresh,
     });
-    let known = call.version >= FENCED_VERSION_MIN;
     match ask(&call.context, id, end).await {
         Ok(Reply::Producer(next)) => Ok(next),
         Ok(_) => unreachable!("an end is answered by a producer"),
-        Err(error) => Err(fenced_code(error, known)),
+        Err(error) => Err(coordinator_code(error)),
     }
 }

@@ -4,7 +4,7 @@ use corelog_base::{LeaderEpoch, Offset, TopicId};
 use corelog_broker::{PartitionKey, Standing, StandingPart, Verified};
 use corelog_coordinator::groups::{Commit, CommitPartition, CommitTopic, TransactionalCommit};
 use corelog_coordinator::transactions::{Add, Protocol, Reply as Answer, Request, Verify};
-use corelog_coordinator::{Error, Kind, Producer};
+use corelog_coordinator::{Kind, Producer};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
@@ -20,30 +20,14 @@ use crate::connection::Reply;
 /// From this version on, the offsets' partition joins the transaction by itself (KIP-890).
 const IMPLICIT_VERSION_MIN: i16 = 5;
 
-/// From this version on, clients know what a group of KIP-848 refuses by (KIP-1319).
-const EPOCHS_VERSION_MIN: i16 = 6;
+/// From this version on, topics are named by their ids (KIP-1319).
+const IDS_VERSION_MIN: i16 = 6;
 
 /// The offsets' partition is in a producer's transaction.
 struct Joined {
     producer: Producer,
     partition: PartitionKey,
     verified: Verified,
-}
-
-/// A producer that meets a code that it does not know is of no use any more. Older ones know this one:
-/// they abort, and go on.
-fn known_to(version: i16, code: ErrorCode) -> ErrorCode {
-    match code {
-        ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND
-            if version < EPOCHS_VERSION_MIN =>
-        {
-            ErrorCode::ILLEGAL_GENERATION
-        }
-        ErrorCode::TRANSACTION_ABORTABLE if version < IMPLICIT_VERSION_MIN => {
-            ErrorCode::INVALID_TXN_STATE
-        }
-        code => code,
-    }
 }
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
@@ -59,6 +43,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         let partitions = topic.partitions.iter().zip(&mut codes);
         TxnOffsetCommitResponseTopic {
             name: topic.name,
+            topic_id: topic.topic_id,
             partitions: partitions
                 .map(|(partition, error_code)| TxnOffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
@@ -127,7 +112,6 @@ async fn join<R: Runtime>(
             })
         }
     };
-    let implicit = call.version >= IMPLICIT_VERSION_MIN;
     let answered = ask_transaction(&call.context, request.transactional_id, asked).await;
     let refused = match answered {
         Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().find_map(Result::err),
@@ -140,11 +124,6 @@ async fn join<R: Runtime>(
             partition,
             verified,
         }),
-        Some(Error::NotInTransaction) if !implicit => Err(ErrorCode::INVALID_TXN_STATE),
-        // Retriable for older clients too.
-        Some(Error::ConcurrentTransactions) if !implicit => {
-            Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
-        }
         Some(error) => Err(coordinator_code(error)),
     }
 }
@@ -162,19 +141,26 @@ async fn commit<R: Runtime>(
     let mut topics = Vec::new();
     for topic in request.topics.iter() {
         let found = call.context.broker.image(|image| {
-            let found = image.topic_named(topic.name);
-            found.map(|topic| (topic.id, topic.partition_count()))
+            let found = match call.version {
+                IDS_VERSION_MIN.. => image.topic(topic.topic_id),
+                _ => image.topic_named(topic.name),
+            };
+            found.map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
         });
-        let (id, count) = found.unwrap_or((TopicId::ZERO, 0));
+        let unknown = match found {
+            Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            None => ErrorCode::UNKNOWN_TOPIC_ID,
+        };
+        let (id, name, count) = found.unwrap_or((TopicId::ZERO, String::new(), 0));
         let mut known = CommitTopic {
-            name: topic.name.to_owned(),
+            name,
             id,
             partitions: Vec::new(),
         };
         for partition in topic.partitions.iter() {
             let index = partition.partition_index;
             let exists = u32::try_from(index).is_ok_and(|index| index < count);
-            outcomes.push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            outcomes.push((!exists).then_some(unknown));
             if exists {
                 known.partitions.push(CommitPartition {
                     partition: index,
@@ -202,8 +188,7 @@ async fn commit<R: Runtime>(
         TransactionalCommit { producer, commit },
     );
     let answer = broker.commit_offsets(partition, commit, verified, ANSWER_MAX);
-    let codes = codes(answer.await.map_err(coordinator_code), count).into_iter();
-    let mut codes = codes.map(|code| known_to(call.version, code));
+    let mut codes = codes(answer.await.map_err(coordinator_code), count).into_iter();
     let outcomes = outcomes.into_iter();
     outcomes
         .map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())

@@ -49,7 +49,7 @@ async fn finalize<R: Runtime>(
         return refused("this feature has one level, which doesn't change");
     }
     let Ok(level @ 1..) = u16::try_from(update.max_version_level) else {
-        return refused("the cluster's level can't be taken away");
+        return refused("the feature level can't be disabled");
     };
     let asked = AdminRequest::Finalize {
         level,

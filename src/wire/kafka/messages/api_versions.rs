@@ -10,6 +10,9 @@ message! {
     ApiVersionsRequest<'a> {
         client_software_name: &'a str [3..],
         client_software_version: &'a str [3..],
+        /// The cluster and the node that the client means to reach: both or neither (KIP-1242).
+        cluster_id: Option<&'a str> [5..] nullable [5..],
+        node_id: i32 [5..] = -1,
     }
 }
 

@@ -22,5 +22,6 @@ message! {
     DeletableGroupResult<'a> {
         group_id: &'a str [0..],
         error_code: ErrorCode [0..],
+        error_message: Option<&'a str> [3..] nullable [3..],
     }
 }

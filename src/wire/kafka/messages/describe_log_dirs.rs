@@ -32,6 +32,7 @@ message! {
         topics: Array<'a, DescribeLogDirsTopic<'a>> [0..],
         total_bytes: i64 [4..] = -1,
         usable_bytes: i64 [4..] = -1,
+        is_cordoned: bool [5..],
     }
 
     DescribeLogDirsTopic<'a> {

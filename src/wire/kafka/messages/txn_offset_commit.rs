@@ -1,5 +1,7 @@
 //! TxnOffsetCommit.
 
+use corelog_base::TopicId;
+
 use crate::kafka::table::message;
 use crate::kafka::{Array, ErrorCode};
 
@@ -18,7 +20,8 @@ message! {
     }
 
     TxnOffsetCommitRequestTopic<'a> {
-        name: &'a str [0..],
+        name: &'a str [0..=5],
+        topic_id: TopicId [6..],
         partitions: Array<'a, TxnOffsetCommitRequestPartition<'a>> [0..],
     }
 
@@ -39,7 +42,8 @@ message! {
     }
 
     TxnOffsetCommitResponseTopic<'a> {
-        name: &'a str [0..],
+        name: &'a str [0..=5],
+        topic_id: TopicId [6..],
         partitions: Array<'a, TxnOffsetCommitResponsePartition> [0..],
     }
 
