@@ -25,6 +25,8 @@
 //! says now would contradict that. So its leader first makes sure that there is none: every other voter
 //! answers a heartbeat that was sent after the new life was heard of, and so is in no later term. Only
 //! then do the rules above go on. The leader's number of the heartbeat comes back in the answer.
+//! Until then the replica acknowledges nothing, so it is no part of the leader's quorum: a leader that hears no others
+//! steps down, and the group is offline for all to see.
 //! Nobody waits for voters because of a learner: nothing rests on what it acknowledges, and it gets a
 //! vote only once it has recovered. It may be there to replace a voter that never answers again.
 //!
@@ -214,11 +216,12 @@ impl Engine {
             peer.lost_state.doubted = lost_votes.then_some(round);
         }
         // Entries are for one that has a log, and that may take them.
-        let waits = peer.lost_state.doubted.is_some() || peer.status.needs_snapshot;
+        let is_doubted = peer.lost_state.doubted.is_some();
+        let waits = is_doubted || peer.status.needs_snapshot;
         let Some(progress) = self.node.raft.mut_prs().get_mut(from) else {
             return false;
         };
-        progress.recent_active = true;
+        progress.recent_active |= !is_doubted;
         // Each answer has the engine send entries, which this member's disk doesn't take.
         let is_heartbeat = message.raft.get_msg_type() == MessageType::MsgHeartbeatResponse;
         if is_heartbeat && is_stuck {
