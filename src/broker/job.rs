@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_consensus::{Beginning, Forgot};
 use corelog_coordinator::transactions::Mark;
-use corelog_log::{Position, ReadPlan, SegmentFile};
+use corelog_log::{LogEnd, Position, ReadPlan, SegmentFile};
 use corelog_partition::Aside;
 
 use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
@@ -34,6 +34,14 @@ pub(crate) enum Job {
     RepairBlocks(GroupId),
     /// All segments of a replica are read and verified.
     Scrub(GroupId),
+    Confirm(ConfirmJob),
+}
+
+/// Another node will delete a log that ends there, if this replica has the same records on its disk.
+pub(crate) struct ConfirmJob {
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) group: GroupId,
+    pub(crate) end: LogEnd,
 }
 
 /// A batch waits until this node knows all producer ids that were given out.

@@ -369,3 +369,24 @@ fn a_segment_that_is_gone_is_not_whole() {
         log.close().await.unwrap();
     });
 }
+
+#[test]
+fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
+    in_folder(|rt, path| async move {
+        let losses: [fn(&Path); 3] = [
+            |file| fs::remove_file(file).unwrap(),
+            |file| fs::remove_file(file.with_extension("map")).unwrap(),
+            |file| fs::write(file, []).unwrap(),
+        ];
+        for (number, lose) in losses.into_iter().enumerate() {
+            let path = path.join(number.to_string());
+            let log = log(&rt, &path).await;
+            // Files and maps are in the caches from now on.
+            assert_eq!(holes(&log, &path).await, []);
+            assert!(log.has_all_files(GROUP).await);
+            lose(&segments(&path)[1].1);
+            assert!(!log.has_all_files(GROUP).await, "loss {number}");
+            log.close().await.unwrap();
+        }
+    });
+}

@@ -9,16 +9,48 @@ use super::blocks;
 use super::cx::{Cx, Driver};
 use super::state::Scrub;
 use crate::api::{Inspected, Inspection};
-use crate::job::Job;
+use crate::job::{ConfirmJob, Job};
+use crate::message::{Reply, ReplyTo};
 use crate::replica::condition::Condition;
 
 /// How long other replicas get to repair what a scrub has found, and how often the scrub looks.
 const REPAIR_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Answers from memory, and starts a scrub if one is asked for. None while this node starts, and if the group is another
-/// core's.
-pub(crate) fn inspect<R: Runtime>(
+/// Answers from memory. Only a confirmation waits for a look at the disk, because a log is deleted on its word.
+pub(crate) fn answer<R: Runtime>(
+    cx: &mut Cx<'_, R>,
+    reply_to: ReplyTo,
+    group: GroupId,
+    inspection: Inspection,
+) {
+    match (inspection, inspect(cx, group, inspection)) {
+        (Inspection::Holds(end), Some(told)) if told.holds => {
+            let job = ConfirmJob {
+                reply_to,
+                group,
+                end,
+            };
+            cx.fx.jobs.push(Job::Confirm(job));
+        }
+        (_, told) => cx.fx.reply(reply_to, Reply::Inspected(told)),
+    }
+}
+
+/// A file may have gone that nobody has read since.
+pub(crate) async fn confirm(core: &impl Driver, job: ConfirmJob) {
+    let has_files = core.log().has_all_files(job.group).await;
+    core.repair(|cx| {
+        let told = inspect(cx, job.group, Inspection::Holds(job.end)).map(|told| Inspected {
+            holds: told.holds && has_files,
+            ..told
+        });
+        cx.fx.reply(job.reply_to, Reply::Inspected(told));
+    });
+}
+
+/// Starts a scrub if one is asked for. None while this node starts, and if the group is another core's.
+fn inspect<R: Runtime>(
     cx: &mut Cx<'_, R>,
     id: GroupId,
     inspection: Inspection,

@@ -74,7 +74,7 @@ pub(crate) fn handle<R: Runtime>(
             Reply::Remains(force::remains(&shard.view(), &shard.site.log, group))
         }
         Request::Inspect(group, asked) => {
-            Reply::Inspected(repair(shard, fx, |cx| scrub::inspect(cx, group, asked)))
+            return repair(shard, fx, |cx| scrub::answer(cx, to, group, asked));
         }
     };
     fx.reply(to, reply);

@@ -4,11 +4,15 @@
 //! covers are corruption. Only the maps say where segments end, and a start reads them in the background. Reads and
 //! compaction don't wait for that check: each finds a gap by itself.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use corelog_base::{GroupId, Offset};
 use corelog_rt::Runtime;
 
+use crate::disk::folders::list;
+use crate::disk::layout::{folder, map_path, segment_path};
 use crate::state::group::Group;
 use crate::{Error, Kind, Log};
 
@@ -31,6 +35,52 @@ impl<R: Runtime> Log<R> {
                 Err(error) => tracing::warn!("check the files of a log: {error}"),
             }
         }
+    }
+
+    /// Whether the disk has all files of a group now, each as long as it must be. An open file or a cached map outlives
+    /// its name, so this looks at the folder. The broker hears of segments that are lost or too short.
+    pub async fn has_all_files(&self, group: GroupId) -> bool {
+        if self.check_files_of(group).await.is_err() || self.check_tiling(group).is_err() {
+            return false;
+        }
+        // Settling, compaction and retention change the folder and the list of segments one after the other.
+        let hold = self.hold(group).await;
+        let has_all = self.has_segment_files(group).await;
+        self.release_hold(hold);
+        has_all.unwrap_or(false)
+    }
+
+    async fn has_segment_files(&self, group: GroupId) -> Result<bool, Error> {
+        let (folder, segments) = self.with(|c| {
+            let state = c.group(group)?;
+            let folder = folder(&c.options.dir, state.topic, state.partition);
+            let is_needed = |end: Offset| end > state.start.offset;
+            let needed = state.segments.list.iter().filter_map(|segment| {
+                let end = segment.end?.last.next_offset;
+                (end > segment.base_offset && is_needed(end)).then_some((*segment, end))
+            });
+            Ok::<_, Error>((folder, needed.collect::<Vec<_>>()))
+        })?;
+        let files = list(&self.rt, &folder).await?.into_iter();
+        let lengths: BTreeMap<PathBuf, u64> = files
+            .map(|file| (folder.join(file.name), file.bytes))
+            .collect();
+        let mut has_all = true;
+        for (segment, end) in segments {
+            let base = segment.base_offset;
+            let length = lengths.get(&segment_path(&folder, base, segment.generation));
+            let is_short = length.copied().unwrap_or(0) < segment.bytes;
+            if is_short || !lengths.contains_key(&map_path(&folder, base)) {
+                has_all = false;
+                // Otherwise the repair would read the file that is still open, and find nothing wrong.
+                self.with(|c| c.cache.forget(segment.id(group)));
+                // The map of the newest segment is in memory, and the next cycle writes it again.
+                if is_short || self.segment_map(group, base).await.is_err() {
+                    self.report_corruption(&Error::corrupt("find segment", group, base..end));
+                }
+            }
+        }
+        Ok(has_all)
     }
 
     async fn check_files_of(&self, group: GroupId) -> Result<(), Error> {

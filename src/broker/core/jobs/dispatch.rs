@@ -32,6 +32,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
             Job::Offsets(job) => reads::offsets(&task, job).await,
             Job::Remove(job) => kept::remove(&task, job).await,
             Job::Scrub(group) => scrub::run(&task, group).await,
+            Job::Confirm(job) => scrub::confirm(&task, job).await,
             Job::CatchUp(job) => catch_up::run(&task, job).await,
             Job::Load(job) => load::run(&task, job).await,
             Job::Mark(job) => markers::run(&task, job).await,
@@ -57,6 +58,7 @@ fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
         }
         Job::Offsets(job) => (job.reply_to, Reply::Offsets(stopping(job.sought.len()))),
         Job::ServeSegment(job) => (job.reply_to, Reply::Segment(Err(Error::Stopping))),
+        Job::Confirm(job) => (job.reply_to, Reply::Inspected(None)),
         Job::Flush(FlushJob { to, flushed }) => match flushed {
             Flushed::Markers(outcomes) => (to, Reply::Produce(stopping(outcomes.len()))),
             Flushed::Starts(outcomes) => (to, Reply::Trim(stopping(outcomes.len()))),
