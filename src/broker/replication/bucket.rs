@@ -15,14 +15,32 @@ pub(super) struct Bucket {
     /// Both only grow.
     taken_bytes: u64,
     paid_bytes: u64,
+    /// Bytes that were sent beyond what was taken. They are paid first, so senders that wait already wait for them too.
+    debt_bytes: u64,
     /// Until when that was worked out.
     paid: Monotonic,
+}
+
+/// What one turn has taken of each of its buckets, and what it has sent.
+#[derive(Clone, Copy)]
+pub(super) struct Usage {
+    pub(super) taken_bytes: u64,
+    pub(super) sent_bytes: u64,
+}
+
+impl Usage {
+    pub(super) fn of(taken_bytes: u64) -> Self {
+        Self {
+            taken_bytes,
+            sent_bytes: 0,
+        }
+    }
 }
 
 impl Bucket {
     /// Gives the place in the queue.
     pub(super) fn take(&mut self, now: Monotonic, bytes: u64) -> u64 {
-        if self.paid_bytes == self.taken_bytes {
+        if self.paid_bytes == self.taken_bytes && self.debt_bytes == 0 {
             // Time in which nobody wanted to send gives nothing for later.
             self.paid = now;
         }
@@ -31,9 +49,21 @@ impl Bucket {
         place
     }
 
-    /// Bytes that were taken and not sent: those behind need not wait for them.
-    pub(super) fn give_back(&mut self, bytes: u64) {
-        self.paid_bytes = self.taken_bytes.min(self.paid_bytes.saturating_add(bytes));
+    /// Settles a turn. Later senders need not wait for bytes that were taken and not sent. A batch is never split, so a
+    /// turn may also send more than it has taken: that excess is owed.
+    pub(super) fn settle(&mut self, usage: Usage) {
+        match usage.sent_bytes.checked_sub(usage.taken_bytes) {
+            Some(excess) => self.debt_bytes = self.debt_bytes.saturating_add(excess),
+            None => self.pay(usage.taken_bytes - usage.sent_bytes),
+        }
+    }
+
+    fn pay(&mut self, bytes: u64) {
+        let repaid = bytes.min(self.debt_bytes);
+        self.debt_bytes -= repaid;
+        self.paid_bytes = self
+            .taken_bytes
+            .min(self.paid_bytes.saturating_add(bytes - repaid));
     }
 
     /// How long this place has to wait at so many bytes per second.
@@ -43,9 +73,11 @@ impl Bucket {
         // Less than a byte is not lost.
         if earned > 0 {
             self.paid = now;
-            self.paid_bytes = self.taken_bytes.min(self.paid_bytes.saturating_add(earned));
+            self.pay(earned);
         }
-        let owed = place.saturating_sub(self.paid_bytes);
+        let owed = place
+            .saturating_add(self.debt_bytes)
+            .saturating_sub(self.paid_bytes);
         let owed = owed.saturating_sub(rate / AHEAD);
         Duration::from_secs_f64(owed as f64 / rate as f64)
     }

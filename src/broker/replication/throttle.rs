@@ -12,7 +12,7 @@ use corelog_cluster::core_of;
 use corelog_consensus::{Roster, Standing};
 use corelog_rt::Runtime;
 
-use super::bucket::{Limited, Places, Throttles};
+use super::bucket::{Limited, Places, Throttles, Usage};
 use super::cx::Driver;
 use crate::api::PartitionKey;
 use crate::view::View;
@@ -24,12 +24,12 @@ const COUNT_EVERY: Duration = Duration::from_millis(250);
 /// Replicas catch up at any rate, also at 0, as with Kafka: so many bytes per second are sent by each core.
 const RATE_MIN: u64 = 1_000;
 
-/// Bytes that may be sent to the replicas of a partition. Those that are not [used](Turn::used) are given back.
+/// Bytes that may be sent to the replicas of a partition. Its end settles what was [used](Turn::used).
 pub(crate) struct Turn<'a, D: Driver> {
     core: &'a D,
     group: GroupId,
     places: Places,
-    bytes: u64,
+    usage: Usage,
 }
 
 impl<D: Driver> Turn<'_, D> {
@@ -43,7 +43,7 @@ impl<D: Driver> Turn<'_, D> {
                 let waits = rates.into_iter().map(|(limited, rate)| {
                     let bucket = throttles.all.entry(limited).or_default();
                     let place = self.places.entry(limited);
-                    let place = *place.or_insert_with(|| bucket.take(now, self.bytes));
+                    let place = *place.or_insert_with(|| bucket.take(now, self.usage.taken_bytes));
                     bucket.wait(now, rate, place)
                 });
                 waits.max().unwrap_or_default()
@@ -56,7 +56,7 @@ impl<D: Driver> Turn<'_, D> {
     }
 
     pub(crate) fn used(&mut self, bytes: u64) {
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.usage.sent_bytes += bytes;
     }
 
     /// The next turn of this partition goes on from this one's place.
@@ -72,7 +72,7 @@ impl<D: Driver> Drop for Turn<'_, D> {
         self.core.replicate(|cx| {
             for limited in self.places.keys() {
                 if let Some(bucket) = cx.state.throttles.all.get_mut(limited) {
-                    bucket.give_back(self.bytes);
+                    bucket.settle(self.usage);
                 }
             }
         });
@@ -87,7 +87,7 @@ pub(crate) fn queue<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Turn<'_,
         core,
         group,
         places,
-        bytes,
+        usage: Usage::of(bytes),
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn turn<D: Driver>(core: &D, group: GroupId, bytes: u64) -> Tur
         core,
         group,
         places,
-        bytes,
+        usage: Usage::of(bytes),
     };
     turn.wait().await;
     turn

@@ -1,8 +1,10 @@
 use corelog_base::{Member, Monotonic};
 use corelog_cluster::{ConfigScope, ConfigsChanged, Record};
 use corelog_consensus::{Consensus, Forgot, In, Restored, Spec};
+use corelog_rt::Shared;
 
 use super::super::bucket::Bucket;
+
 use super::*;
 use crate::core::testing::{TOPIC, check, grows};
 use crate::metadata::Fresh;
@@ -18,7 +20,10 @@ fn pieces(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
         if now > end {
             break;
         }
-        bucket.give_back(1_000_000);
+        bucket.settle(Usage {
+            taken_bytes: 2_000_000,
+            sent_bytes: 1_000_000,
+        });
         pieces += 1;
     }
     assert!(expected.contains(&pieces), "{pieces} at {rate} bytes/s");
@@ -168,4 +173,41 @@ fn a_node_is_sent_no_more_for_its_copies_than_it_takes() {
         bench.hear([Fresh::Records(vec![others])]);
         assert_eq!(wait().await, Duration::ZERO, "another replica is named");
     });
+}
+
+/// Each read asks for 256 KiB and brings one batch of 1 MB.
+#[test]
+fn batches_larger_than_a_turn_do_not_raise_the_rate() {
+    for senders in [1, 3, 40] {
+        check(3, move |bench| async move {
+            let (_, Spec { group, .. }) = bench.create_lone("t");
+            let here = &bench.here;
+            let limit = ConfigsChanged {
+                scope: ConfigScope::Broker(NodeId(3)),
+                changes: [(
+                    "follower.replication.throttled.rate".into(),
+                    Some("1000000".into()),
+                )]
+                .into(),
+            };
+            bench.hear([Fresh::Records(vec![Record::ConfigsChanged(limit), grows()])]);
+            here.rt.sleep(Duration::from_secs(2)).await;
+            let batches = Shared::new(0);
+            for _ in 0..senders {
+                let (core, batches) = (here.clone(), batches.clone());
+                here.rt.spawn(async move {
+                    while batches.with(|count| *count < 100) {
+                        turn(&core, group, 256 << 10).await.used(1_000_000);
+                        batches.with(|count| *count += 1);
+                    }
+                });
+            }
+            here.rt.sleep(Duration::from_secs(20)).await;
+            let sent = batches.with(|count| *count);
+            assert!(
+                (19..=22).contains(&sent),
+                "{senders} senders: {sent} MB in 20 s"
+            );
+        });
+    }
 }
