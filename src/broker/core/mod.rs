@@ -13,6 +13,8 @@ mod core;
 mod core_test;
 mod driver;
 mod effects;
+#[cfg(test)]
+mod findings_test;
 pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod inspect;

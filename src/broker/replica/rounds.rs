@@ -23,6 +23,8 @@ pub(crate) struct Rounds {
     left: Vec<GroupId>,
     /// The time of the last permit. It stands still without a controller quorum, and so nothing expires.
     permitted: TimestampMs,
+    /// When the last permit was given, or this core has started.
+    permitted_at: Monotonic,
     /// When the last quorum read was started.
     read_at: Option<Monotonic>,
     is_reading: bool,
@@ -34,6 +36,7 @@ impl Rounds {
             steady: SteadyClock::new(outside.now(), outside.wall()),
             left: Vec::new(),
             permitted: TimestampMs(0),
+            permitted_at: outside.now(),
             read_at: None,
             is_reading: false,
         }
@@ -49,10 +52,15 @@ impl Rounds {
         self.permitted
     }
 
+    /// How long this core has had no permit.
+    pub(crate) fn without_permit(&self, now: Monotonic) -> Duration {
+        now.since(self.permitted_at)
+    }
+
     /// A node that is alone is its own quorum.
     pub(crate) fn permit_alone(&mut self, outside: &impl Outside) -> Permit {
         let time = self.clock(outside);
-        self.permitted = time;
+        (self.permitted, self.permitted_at) = (time, outside.now());
         Permit { time }
     }
 
@@ -70,6 +78,7 @@ impl Rounds {
         self.is_reading = false;
         if let Some(permit) = permit {
             self.permitted = permit.time;
+            self.permitted_at = self.read_at.unwrap_or(self.permitted_at);
         }
     }
 

@@ -12,8 +12,15 @@ use super::log_events::release_blocked;
 use super::outputs::{flush, shorten_metadata};
 use super::shard::Shard;
 use crate::effects::Effects;
+use crate::findings::{Finding, FindingKind, Subject};
+use crate::message::METADATA_CORE;
 use crate::replica::{self, COMMIT_WAIT_MAX, Deletion, Permit, delete};
 use crate::visits::ItemId;
+
+/// A warning, because all partitions may take writes meanwhile, and a rolling restart may be what ends it.
+const NO_PERMIT: FindingKind = FindingKind::warning("no_permit_to_delete");
+/// A core asks for a permit every few seconds. An election or a restart takes far less than this.
+const NO_PERMIT_AFTER: Duration = Duration::from_secs(120);
 
 /// A node that is silent for this long is replaced where others can do its work.
 const LOST_AFTER: Duration = Duration::from_secs(600);
@@ -61,6 +68,7 @@ pub(crate) fn upkeep<R: Runtime>(
     let next_producer = ProducerId(shard.image.next_producer());
     let next_producer = shard.boot.is_complete().then_some(next_producer);
     let permit = permit_alone(shard);
+    check_permit(shard);
     let settings = shard.image.broker_settings();
     let mut waiting = Vec::new();
     let round = shard.rounds.next(&shard.site, settings, next_producer);
@@ -112,6 +120,35 @@ fn permit_alone<R: Runtime>(shard: &mut Shard<R>) -> Option<Permit> {
 /// The start has replayed all metadata, and recorded what was edited in this node's file.
 fn is_current<R: Runtime>(shard: &Shard<R>) -> bool {
     shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
+}
+
+/// Without a permit nothing is deleted and the disk fills, so health and the log say when there has long been none.
+fn check_permit<R: Runtime>(shard: &mut Shard<R>) {
+    if shard.rounds.without_permit(shard.site.rt.now()) < NO_PERMIT_AFTER {
+        return shard.findings.clear(NO_PERMIT, Subject::Node);
+    }
+    let cause = match shard.boot.is_complete() && !is_current(shard) {
+        true => {
+            "the cluster has not recorded which settings to delete by. Give all nodes the same retention settings \
+                 in their configuration files"
+        }
+        false => {
+            "no controller quorum confirms that its metadata is current. Check that it reaches a majority of the \
+                  controller quorum"
+        }
+    };
+    let why = format!(
+        "it has had no permit to delete for over {} minutes, so retention, compaction and expiry stand still and its \
+         disk may fill: {cause}",
+        NO_PERMIT_AFTER.as_secs() / 60
+    );
+    let is_new = shard.findings.why(NO_PERMIT, Subject::Node).is_none();
+    if is_new && shard.site.core() == METADATA_CORE {
+        tracing::warn!(node = shard.site.node.0, "{why}");
+    }
+    shard
+        .findings
+        .set(NO_PERMIT, Subject::Node, Finding::new(why));
 }
 
 /// Whether to start a quorum read for a permit now, while so many replicas wait for one.
