@@ -89,6 +89,27 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
     Bench { here, sent }
 }
 
+/// A topic with one partition, whose only replica is on node 1.
+pub(crate) fn lone_topic(name: &str) -> Record {
+    topic(name, vec![member(1)])
+}
+
+fn topic(name: &str, replicas: Vec<Member>) -> Record {
+    let (group, partition) = (GroupId(100), PartitionIndex(0));
+    Record::TopicCreated(TopicCreated {
+        id: TOPIC,
+        name: name.into(),
+        partitions: vec![Partition {
+            index: partition,
+            group,
+            replicas,
+            moving: None,
+        }],
+        // More than there are: all are enough.
+        configs: [("min.insync.replicas".into(), "4".into())].into(),
+    })
+}
+
 pub(crate) fn member(node: i32) -> Member {
     Member {
         node: NodeId(node),
@@ -174,18 +195,7 @@ impl Bench {
             voters: replicas.clone(),
             learners: Vec::new(),
         };
-        let created = Record::TopicCreated(TopicCreated {
-            id: TOPIC,
-            name: name.into(),
-            partitions: vec![Partition {
-                index: partition,
-                group,
-                replicas,
-                moving: None,
-            }],
-            // More than there are: all are enough.
-            configs: [("min.insync.replicas".into(), "4".into())].into(),
-        });
+        let created = topic(name, replicas);
         // Before the metadata is complete, a new replica may be one that has left.
         self.hear([Fresh::Complete, Fresh::Records(vec![created])]);
         let topic = TOPIC;

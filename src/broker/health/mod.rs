@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod disk;
+mod reassignments;
 mod replicas;
 mod settings;
 mod sources;

@@ -16,6 +16,7 @@ pub(crate) fn report(
     let mut found = set.clone();
     super::disk::find(view, log, repairs, &mut found);
     super::replicas::find(view, &mut found);
+    super::reassignments::find(view, &mut found);
     super::settings::find(view, &mut found);
     found.report(view.node, view.image)
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, IdMap, Monotonic};
+use corelog_base::{GroupId, IdMap, Member, Monotonic};
+use corelog_cluster::Moving;
 
 use crate::admin::AdminRequest;
+use crate::replica::condition::Condition;
 use crate::view::View;
 
 /// Reports get lost, so one is repeated after this time until the metadata shows its effect.
@@ -35,22 +37,37 @@ impl Reports {
 }
 
 fn done(view: &View<'_>) -> Vec<(GroupId, AdminRequest)> {
-    let moves = view.image.moves().filter_map(|(topic, partition, moving)| {
-        let group = partition.group;
-        view.replicas.get(&group)?.partition().leading()?;
-        let roster = view.consensus.roster(group)?;
-        let is_target = roster.voters.len() == moving.target.len()
-            && moving.target.iter().all(|m| roster.voters.contains(m));
-        let is_done = roster.is_final && roster.epoch == moving.epoch && is_target;
-        is_done.then(|| {
-            let request = AdminRequest::Moved {
-                topic: topic.id,
-                partition: partition.index,
-                replicas: moving.target.clone(),
-                epoch: moving.epoch,
-            };
-            (group, request)
-        })
+    let moves = view.image.moves();
+    let done = moves.filter(|(_, partition, moving)| is_done(view, partition.group, moving));
+    let reports = done.map(|(topic, partition, moving)| {
+        let request = AdminRequest::Moved {
+            topic: topic.id,
+            partition: partition.index,
+            replicas: moving.target.clone(),
+            epoch: moving.epoch,
+        };
+        (partition.group, request)
     });
-    moves.collect()
+    reports.collect()
+}
+
+fn is_done(view: &View<'_>, group: GroupId, moving: &Moving) -> bool {
+    let replica = view.replicas.get(&group);
+    let Some(replica) = replica.filter(|replica| replica.partition().leading().is_some()) else {
+        return false;
+    };
+    if view.conditions.of(group) == Condition::ReadOnly {
+        // It has no Raft engine that could change members. But it is the only voter, so a move that is cancelled has
+        // nothing left to do.
+        let (node, id) = (view.node, replica.assigned.me);
+        return moving.target == [Member { node, id }];
+    }
+    view.consensus.roster(group).is_some_and(|roster| {
+        let is_target = roster.voters.len() == moving.target.len()
+            && moving
+                .target
+                .iter()
+                .all(|member| roster.voters.contains(member));
+        roster.is_final && roster.epoch == moving.epoch && is_target
+    })
 }
