@@ -41,6 +41,7 @@ mod replication;
 mod shard;
 mod site;
 mod status;
+mod turns;
 mod view;
 mod visits;
 

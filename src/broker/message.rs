@@ -1,8 +1,11 @@
 //! What one core says to another: one closed enum, all of it owned.
 //!
-//! A request takes a reply credit of its lane before it is posted, so its reply always fits. No
-//! handler of a request waits for another core. What is lost if a message is dropped is said at
-//! each variant; lanes drop nothing before shutdown.
+//! A request takes a credit of its lane before it is posted, which bounds the requests that the other core has not taken
+//! yet. The credit comes back with the reply. Replies may wait for long, for a partition that can't commit or for the
+//! controller. So a core that has used its last credit probes, and gets back the credits of all that was taken.
+//!
+//! No handler of a request waits for another core. What is lost if a message is dropped is said at each variant; lanes
+//! drop nothing before shutdown.
 
 use std::sync::Arc;
 
@@ -56,6 +59,10 @@ pub(crate) enum Message {
     Request { slot: u64, request: Request },
     /// Dropped: as above.
     Reply { slot: u64, reply: Reply },
+    /// The lane has no credit left. The answer is `Taken`. Dropped: credits come back with their replies only.
+    Probe { slot: u64 },
+    /// The sender has taken all requests up to this slot, so their credits are free. Dropped: as above.
+    Taken { slot: u64 },
     /// A fetch no longer waits. Dropped: the wait fires once for nobody.
     Disarm { wait: u64 },
     /// Committed changes of the metadata, in order. Dropped: this core would serve an old image.

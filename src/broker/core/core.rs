@@ -21,10 +21,11 @@ use crate::metadata::ProducerIds;
 use crate::remote::Frame;
 use crate::shard::Shard;
 use crate::shard::requests::handle;
+use crate::turns::Turns;
 use crate::view::View;
 use crate::{Error, Result};
 
-/// How many requests of a core may wait for one other core's replies.
+/// How many requests of a core may be on their way to one other core.
 pub(crate) const LANE_CREDITS: u64 = 1024;
 
 /// One core: its shard, its log, and the ways to all others.
@@ -38,17 +39,17 @@ pub(crate) struct Core<R: Runtime> {
     pub(super) mesh: Shared<Option<Mesh<Message>>>,
     pub(crate) pending: Shared<Pending>,
     /// By destination core.
-    pub(super) reply_credits: Vec<Credits>,
+    pub(super) lane_credits: Vec<Credits>,
     pub(super) peers: Box<dyn Peers>,
     /// The nodes that know which partitions are led here.
     pub(super) told: Shared<BTreeSet<NodeId>>,
     pub(crate) producer_ids: Shared<ProducerIds>,
     /// Proposals wait in the groups for the flush task.
     pub(super) proposals: Notify,
-    /// Turns for reads from the disk.
-    pub(super) disk_turns: Credits,
-    /// The same for reads on behalf of other replicas.
-    pub(super) replication_turns: Credits,
+    /// Turns for clients' reads from the disk, by partition.
+    pub(super) disk_turns: Turns<GroupId>,
+    /// The same for reads on behalf of other replicas, by their nodes.
+    pub(super) replication_turns: Turns<NodeId>,
     /// Work in flight: jobs, and requests from the listeners.
     pub(crate) gate: Gate,
     /// `effects::carry_out`. Effects start jobs and jobs run steps, so naming it here would make all of them one circle.
@@ -100,9 +101,15 @@ impl<R: Runtime> Core<R> {
             self.run(|shard, fx| handle(shard, reply_to, request, fx));
             return receiver;
         }
-        let credit = self.reply_credits[usize::from(to.0)].take(1).await;
-        let (slot, receiver) = self.pending.with(|pending| pending.open(Some(credit)));
+        let credits = &self.lane_credits[usize::from(to.0)];
+        let credit = credits.take(1).await;
+        let (slot, receiver) = self
+            .pending
+            .with(|pending| pending.open(Some((to, credit))));
         self.post(to, Message::Request { slot, request });
+        if credits.free() == 0 {
+            self.post(to, Message::Probe { slot });
+        }
         receiver
     }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 use corelog_base::{GroupId, HardState, NodeId};
 use corelog_consensus::Forgot;
 use corelog_log::Log;
-use corelog_rt::{Credits, Runtime};
+use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::peers;
 use crate::job::InstallSnapshotJob;
 use crate::remote::{Answer, Question, SegmentPart};
 use crate::replica::{self, Replica};
+use crate::turns::Turns;
 use crate::{repair, replication, shard};
 
 impl<R: Runtime> replication::Driver for Rc<Core<R>> {
@@ -30,7 +31,7 @@ impl<R: Runtime> replication::Driver for Rc<Core<R>> {
         self.stopping()
     }
 
-    fn replication_turns(&self) -> &Credits {
+    fn replication_turns(&self) -> &Turns<NodeId> {
         &self.replication_turns
     }
 

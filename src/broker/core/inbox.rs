@@ -27,6 +27,8 @@ pub(super) fn receive<R: Runtime>(here: &Rc<Core<R>>, from: CoreId, parcel: Vec<
             Message::Reply { slot, reply } => {
                 here.deliver(ReplyTo::here(here.rt.core(), slot), reply)
             }
+            Message::Probe { slot } => here.post(from, Message::Taken { slot }),
+            Message::Taken { slot } => drop(here.pending.with(|pending| pending.taken(from, slot))),
             Message::Disarm { wait } => here.disarm(wait),
             Message::Metadata(update) => {
                 here.run(|shard, fx| apply_metadata(shard, from, &update, fx))

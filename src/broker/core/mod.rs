@@ -19,6 +19,8 @@ pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod inspect;
 mod jobs;
+#[cfg(test)]
+mod lanes_test;
 mod loops;
 pub(crate) mod peers;
 mod pending;

@@ -1,6 +1,6 @@
 //! Requests of this core that wait for an answer, by slot.
 
-use corelog_base::NodeId;
+use corelog_base::{CoreId, NodeId};
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Credit, oneshot};
 
@@ -9,14 +9,14 @@ use crate::numbered::Numbered;
 
 struct Waiting {
     sender: Sender<Reply>,
-    /// The reply's place in the lane; none for a request to the own core. Held until the reply
-    /// has come, also when the asker has gone, so that replies in flight stay bounded.
-    _credit: Option<Credit>,
+    /// The request's place in the lane to a core; none for the own core. Held until that core is known to have taken the
+    /// request, also when the asker has gone.
+    credit: Option<(CoreId, Credit)>,
     /// The other broker that was asked; none for cores of this one.
     node: Option<NodeId>,
 }
 
-/// Bounded by the reply credits of all lanes plus the requests to the own core.
+/// Bounded by the requests that the listeners have in flight.
 pub(crate) struct Pending {
     waiting: Numbered<Waiting>,
 }
@@ -39,7 +39,7 @@ impl Pending {
         waiting.is_some_and(|waiting| waiting.node == Some(node))
     }
 
-    pub(crate) fn open(&mut self, credit: Option<Credit>) -> (u64, Receiver<Reply>) {
+    pub(crate) fn open(&mut self, credit: Option<(CoreId, Credit)>) -> (u64, Receiver<Reply>) {
         self.insert(credit, None)
     }
 
@@ -48,11 +48,15 @@ impl Pending {
         self.insert(None, Some(node))
     }
 
-    fn insert(&mut self, credit: Option<Credit>, node: Option<NodeId>) -> (u64, Receiver<Reply>) {
+    fn insert(
+        &mut self,
+        credit: Option<(CoreId, Credit)>,
+        node: Option<NodeId>,
+    ) -> (u64, Receiver<Reply>) {
         let (sender, receiver) = oneshot();
         let waiting = Waiting {
             sender,
-            _credit: credit,
+            credit,
             node,
         };
         (self.waiting.insert(waiting), receiver)
@@ -65,6 +69,21 @@ impl Pending {
         let slots = slots.filter(|(_, waiting)| waiting.node == Some(lost));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
         slots.iter().filter_map(|slot| self.take(*slot)).collect()
+    }
+
+    /// A core has taken all requests up to this slot. Gives their credits, which the caller drops outside of any borrow.
+    pub(crate) fn taken(&mut self, core: CoreId, upto: u64) -> Vec<Credit> {
+        let is_taken =
+            |waiting: &Waiting| waiting.credit.as_ref().is_some_and(|(to, _)| *to == core);
+        let slots = self
+            .waiting
+            .iter()
+            .filter(|(slot, waiting)| *slot <= upto && is_taken(waiting));
+        let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
+        let credits = slots
+            .into_iter()
+            .filter_map(|slot| self.waiting.get_mut(slot)?.credit.take());
+        credits.map(|(_, credit)| credit).collect()
     }
 
     /// Takes the slot's sender; None if it was closed meanwhile. The caller sends outside of any

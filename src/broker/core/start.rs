@@ -21,6 +21,7 @@ use crate::metadata::{Boot, Deleted, Lost, ProducerIds, Replay, apply_entry};
 use crate::shard::lifecycle::start_controller;
 use crate::shard::{CheckpointSource, Shard};
 use crate::site::Site;
+use crate::turns::Turns;
 
 const METADATA_LOST: &str = "the metadata is lost: nothing of it is left in the journals or in \
     segments; restore the data directory from a backup, or take what is sound out of it with \
@@ -118,15 +119,15 @@ impl<R: Runtime> Opened<R> {
             shard,
             mesh: Shared::new(None),
             pending: Shared::new(pending),
-            reply_credits: (0..setup.cores)
+            lane_credits: (0..setup.cores)
                 .map(|_| Credits::new(LANE_CREDITS))
                 .collect(),
             peers: setup.peers,
             told: Shared::new(BTreeSet::new()),
             producer_ids: Shared::new(ProducerIds::default()),
             proposals: Notify::new(),
-            disk_turns: Credits::new(DISK_TURNS),
-            replication_turns: Credits::new(REPLICATION_TURNS),
+            disk_turns: Turns::new(DISK_TURNS),
+            replication_turns: Turns::new(REPLICATION_TURNS),
             gate: Gate::new(),
             carry_out: effects::carry_out,
         });

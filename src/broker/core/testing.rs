@@ -10,7 +10,7 @@ use corelog_base::{CoreId, GroupId, LeaderEpoch, Member, NodeId, PartitionIndex,
 use corelog_cluster::{Local, MoveReason, Moving, Node, Partition, Record, TopicCreated, core_of};
 use corelog_consensus::{Consensus, In, Out, PeerMessage, Spec};
 use corelog_log::{JournalId, Options, scan};
-use corelog_rt::{Runtime, Shared};
+use corelog_rt::{Runtime, Shared, oneshot};
 use corelog_sim::{Options as SimOptions, Sim, SimRuntime};
 
 use super::{Core, Opened, Peers, Setup, Traffic, inbox, lanes};
@@ -29,6 +29,8 @@ type Sent = Shared<Vec<(NodeId, Frame)>>;
 pub(crate) struct Bench {
     pub(crate) here: Rc<Core<SimRuntime>>,
     sent: Sent,
+    /// Of the second core, until it is started.
+    second: Shared<Option<Setup>>,
 }
 
 struct Silent(Sent);
@@ -62,7 +64,8 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
     let journals = [JournalId(1), JournalId(2)];
     let mut shares = found.share_out(&journals, 1, |group| core_of(group.group, CORES));
     let sent = Sent::new(Vec::new());
-    let setup = Setup {
+    let mut lanes = lanes(CORES, 1);
+    let mut setup = || Setup {
         node: NODE,
         cores: CORES,
         seed: 5,
@@ -74,7 +77,7 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
             ..Options::default()
         },
         share: shares.remove(0),
-        mesh: lanes(CORES, 1).remove(0),
+        mesh: lanes.remove(0),
         peers: Box::new(Silent(sent.clone())),
         local: Arc::new(Local::new(NODE)),
         metadata_voters: (1..=nodes).map(member).collect(),
@@ -84,9 +87,10 @@ async fn open(rt: SimRuntime, nodes: i32) -> Bench {
         scan_incomplete: false,
         metadata_expected: false,
     };
-    let opened = Opened::open(rt, setup).await.unwrap();
+    let opened = Opened::open(rt, setup()).await.unwrap();
     let here = opened.serve().await.unwrap();
-    Bench { here, sent }
+    let second = Shared::new(Some(setup()));
+    Bench { here, sent, second }
 }
 
 /// A topic with one partition, whose only replica is on node 1.
@@ -145,6 +149,21 @@ pub(crate) fn moved(replicas: [u64; 3]) -> Record {
 }
 
 impl Bench {
+    /// Starts the second core, and runs a task there.
+    pub(crate) async fn on_second_core<T: 'static>(
+        &self,
+        task: impl AsyncFnOnce(Rc<Core<SimRuntime>>) -> T + 'static,
+    ) -> T {
+        let setup = self.second.with(Option::take).expect("it starts once");
+        let rt = self.here.rt.host().runtime(CoreId(1));
+        let (done, outcome) = oneshot();
+        rt.clone().spawn(async move {
+            let opened = Opened::open(rt, setup).await.unwrap();
+            drop(done.send(task(opened.serve().await.unwrap()).await));
+        });
+        outcome.await.expect("the task ends")
+    }
+
     /// This core hears of a topic whose partitions are led by these nodes.
     pub(crate) fn learn(&self, leaders: &[i32]) -> Vec<PartitionKey> {
         let partitions = (0i32..).zip(leaders).map(|(index, leader)| Partition {

@@ -22,7 +22,8 @@ use crate::view::View;
 const PIECE_BYTES: u32 = 1 << 20;
 /// How long the leader's node may take for a piece, until it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// How long a piece waits for its turn, where a rate is set. The other node asks again after [`ANSWER_MAX`].
+/// How long a piece waits for the throttle and for a turn at the disk. After that it is not answered, and the other node
+/// asks again after [`ANSWER_MAX`]. So each of its replicas has one question in the queue at most.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Until it is asked again where it cannot be reached.
 const RETRY: Duration = Duration::from_secs(1);
@@ -52,16 +53,23 @@ impl From<corelog_log::Error> for Missed {
 
 /// Gives another node a piece.
 pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
-    let mut turn = None;
+    let Some(node) = job.reply_to.node else {
+        unreachable!("only other nodes ask for segments")
+    };
+    let (rt, mut turn) = (core.rt(), None);
+    let until = rt.now() + PAUSE_MAX;
     if let SegmentPart::Bytes(..) = job.part {
         core.log().lend(job.group);
         let turn = turn.insert(throttle::queue(core, job.group, PIECE_BYTES.into()));
-        if timeout(core.rt(), PAUSE_MAX, turn.wait()).await.is_err() {
+        if timeout(rt, PAUSE_MAX, turn.wait()).await.is_err() {
             // The other node gets no answer, asks again, and finds its place in the queue.
             return turn.keep();
         }
     }
-    let _read = core.replication_turns().take(1).await;
+    let reading = core.replication_turns().take(node);
+    let Ok(_reading) = timeout(rt, until.since(rt.now()), reading).await else {
+        return;
+    };
     let told = read(core.log(), job.group, job.part).await;
     if let (Some(turn), Ok(SegmentPiece::Data(bytes))) = (&mut turn, &told) {
         turn.used(bytes.len() as u64);

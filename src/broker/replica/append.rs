@@ -312,6 +312,8 @@ fn refuse(replica: &mut Replica, appender: Appender, error: Error, cx: &mut Cx<'
 /// proposed, and the batch is judged again once that has committed; a replica that leads no more
 /// tells the producer so instead.
 fn doubt(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
+    // It takes memory until the next commit, as a proposed batch does.
+    uncommitted::proposed(replica, append.batch.len() as u64, cx);
     replica.batches.doubted.push_back(append);
     let at = replica.partition.next_offset();
     cx.propose(replica.assigned.group, EntryKind::Opening, at, Bytes::new());

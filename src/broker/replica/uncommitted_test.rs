@@ -76,3 +76,17 @@ fn a_batch_that_was_not_proposed_leaves_with_its_request() {
     assert_eq!(told(bench.commit()), answers);
     assert!(bench.proposed().is_empty(), "the last one is never written");
 }
+
+/// Each retry of a batch that is out of sequence would wait for one more barrier.
+#[test]
+fn batches_that_wait_for_a_barrier_have_the_same_bounds() {
+    let mut bench = Bench::new(3);
+    bench.lead();
+    assert_eq!(told(bench.append(batch(0, 5, 7))), []);
+    bench.core.elapsed.set(COMMIT_WAIT_MAX);
+    let refused = [(item(1), Err(Error::NotEnoughReplicas))];
+    assert_eq!(told(bench.append(batch(1, 5, 7))), refused);
+    assert_eq!(told(bench.commit()), [(item(0), Err(Error::SequenceGap))]);
+    bench.append(batch(2, 5, 0));
+    assert_eq!(told(bench.commit()), [(item(2), Ok(Offset(0)))]);
+}

@@ -3,7 +3,7 @@
 //! A read waits for three things: the rate that an operator has set (`throttle.rs`), room on the way to the follower's
 //! node (`window.rs`), and a turn at the disk.
 
-use corelog_base::Entry;
+use corelog_base::{Entry, NodeId};
 use corelog_consensus::In;
 use corelog_log::Entries;
 use corelog_rt::Runtime;
@@ -25,7 +25,7 @@ pub(crate) async fn run(core: &impl Driver, job: CatchUpJob) {
     };
     core.replicate(|cx| cx.state.windows.enter(way, bytes_max))
         .await;
-    let entries = read(core, &job).await;
+    let entries = read(core, &job, way.node).await;
     let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
     if let Some(turn) = &mut turn {
         turn.used(bytes);
@@ -53,9 +53,9 @@ fn way(core: &impl Driver, job: &CatchUpJob) -> Option<Way> {
 }
 
 /// Gives nothing if the read fails or is of no use any more: consensus asks again at the follower's next answer.
-async fn read(core: &impl Driver, job: &CatchUpJob) -> Vec<Entry> {
+async fn read(core: &impl Driver, job: &CatchUpJob, to: NodeId) -> Vec<Entry> {
     // Many followers may come back at a time, and each read has memory of its own.
-    let _turn = core.replication_turns().take(1).await;
+    let _turn = core.replication_turns().take(to).await;
     if way(core, job).is_none() {
         return Vec::new();
     }

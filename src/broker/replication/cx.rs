@@ -1,12 +1,13 @@
 //! What a step of replication works with, and what its tasks need of their core.
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, NodeId};
 use corelog_log::Log;
-use corelog_rt::{Credits, Runtime};
+use corelog_rt::Runtime;
 
 use super::state::Replication;
 use crate::effects::Effects;
 use crate::replica::{self, Replica};
+use crate::turns::Turns;
 use crate::view::View;
 
 pub(crate) struct Cx<'a> {
@@ -25,8 +26,8 @@ pub(crate) trait Driver {
 
     fn is_stopping(&self) -> bool;
 
-    /// Turns for disk reads on behalf of other replicas. Clients have their own.
-    fn replication_turns(&self) -> &Credits;
+    /// Turns for disk reads on behalf of other replicas, by their nodes. Clients have their own.
+    fn replication_turns(&self) -> &Turns<NodeId>;
 
     /// Runs one step, and then carries out its effects.
     fn replicate<O>(&self, step: impl FnOnce(&mut Cx<'_>) -> O) -> O;

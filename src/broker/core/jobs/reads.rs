@@ -10,24 +10,20 @@ use crate::api::{Fetched, Isolation, OffsetFound};
 use crate::core::core::Core;
 use crate::items::FetchItem;
 use crate::job::{FetchJob, OffsetsJob, Part, Sought};
-use crate::message::{FetchReply, Reply};
+use crate::message::{FetchReply, Reply, ReplyTo};
 use crate::replica::Share;
 use crate::shard::{Shard, requests};
+use crate::turns::Turn;
 use crate::{Error, Result};
 
-/// How many clients' jobs of a core read from the disk at once: each takes a block, and what is read
-/// ahead, before the memory of an answer is known. More wait for their turn, first in, first out.
+/// How many reads for clients a core makes at once: each takes a block, and what is read ahead, before the memory of an
+/// answer is known. A request takes a turn per partition, so one with thousands of partitions lets others in between.
 pub(crate) const DISK_TURNS: u64 = 32;
 
 pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
-    let _turn = here.disk_turns.take(1).await;
-    if here.is_abandoned(job.reply_to) {
-        here.deliver(job.reply_to, Reply::Fetch(FetchReply::default()));
-        return;
-    }
     let mut outcomes = Vec::new();
     for (item, part) in job.items.iter().zip(job.parts) {
-        outcomes.push(read_part(here, item, job.isolation, part).await);
+        outcomes.push(read_part(here, (job.reply_to, item), job.isolation, part).await);
     }
     // Others were left out for what a part on disk would bring. If it brought nothing, because
     // compaction has left nothing there or the read has failed, they would wait for ever.
@@ -45,7 +41,13 @@ pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
                 is_first: true,
             };
             let read = |shard: &mut Shard<R>| requests::read(shard, item, share);
-            *outcome = read_part(here, item, job.isolation, here.shard.with(read)).await;
+            *outcome = read_part(
+                here,
+                (job.reply_to, item),
+                job.isolation,
+                here.shard.with(read),
+            )
+            .await;
             is_empty = !has_found(outcome);
         }
     }
@@ -55,7 +57,7 @@ pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
 
 async fn read_part<R: Runtime>(
     here: &Rc<Core<R>>,
-    item: &FetchItem,
+    (to, item): (ReplyTo, &FetchItem),
     isolation: Isolation,
     part: Part,
 ) -> Result<Fetched> {
@@ -69,7 +71,8 @@ async fn read_part<R: Runtime>(
         } => (fetched, plan, Some(compacted)),
         Part::Disk { fetched, plan } => (fetched, plan, None),
     };
-    // Each further turn follows the first compaction of a segment.
+    let _turn = turn(here, to, item.group).await?;
+    // Each further round follows the first compaction of a segment.
     loop {
         let compacted = match read_at.take() {
             Some(compacted) => compacted,
@@ -94,40 +97,46 @@ async fn read_part<R: Runtime>(
 }
 
 pub(super) async fn offsets<R: Runtime>(here: &Rc<Core<R>>, job: OffsetsJob) {
-    let _turn = here.disk_turns.take(1).await;
-    if here.is_abandoned(job.reply_to) {
-        here.deliver(job.reply_to, Reply::Offsets(Vec::new()));
-        return;
-    }
     let mut outcomes = Vec::new();
     for sought in job.sought {
-        let (group, found) = match sought {
-            Sought::Known(outcome) => {
-                outcomes.push(outcome);
-                continue;
-            }
-            Sought::AtTime { group, time, end } => {
-                (group, here.log.offset_at_time(group, time, end).await)
-            }
-            Sought::MaxTimestamp { group, end } => {
-                (group, here.log.max_timestamp(group, end).await)
-            }
-        };
-        outcomes.push(match found {
-            Ok(None) => Ok(OffsetFound::NONE),
-            Ok(Some((offset, timestamp))) => Ok(OffsetFound {
-                offset,
-                timestamp,
-                epoch: here
-                    .shard
-                    .with(|shard| requests::epoch_at(shard, group, offset)),
-            }),
-            Err(error) => Err(here
-                .shard
-                .with(|shard| read_failed(shard, group, None, &error))),
-        });
+        outcomes.push(seek(here, job.reply_to, sought).await);
     }
     here.deliver(job.reply_to, Reply::Offsets(outcomes));
+}
+
+async fn seek<R: Runtime>(here: &Core<R>, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
+    let (group, time, end) = match sought {
+        Sought::Known(outcome) => return outcome,
+        Sought::AtTime { group, time, end } => (group, Some(time), end),
+        Sought::MaxTimestamp { group, end } => (group, None, end),
+    };
+    let _turn = turn(here, to, group).await?;
+    let found = match time {
+        Some(time) => here.log.offset_at_time(group, time, end).await,
+        None => here.log.max_timestamp(group, end).await,
+    };
+    here.shard.with(|shard| match found {
+        Ok(None) => Ok(OffsetFound::NONE),
+        Ok(Some((offset, timestamp))) => Ok(OffsetFound {
+            offset,
+            timestamp,
+            epoch: requests::epoch_at(shard, group, offset),
+        }),
+        Err(error) => Err(read_failed(shard, group, None, &error)),
+    })
+}
+
+/// Waits for a turn at the disk. `TimedOut` if the client has gone meanwhile.
+async fn turn<R: Runtime>(
+    here: &Core<R>,
+    to: ReplyTo,
+    group: GroupId,
+) -> Result<Turn<'_, GroupId>> {
+    let turn = here.disk_turns.take(group).await;
+    match here.is_abandoned(to) {
+        true => Err(Error::TimedOut),
+        false => Ok(turn),
+    }
 }
 
 /// What a failed read is to its reader: meanwhile the partition may have gone.
