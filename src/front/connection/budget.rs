@@ -3,6 +3,7 @@
 use corelog_rt::Credits;
 
 use super::options::Options;
+use super::places::Places;
 
 /// Of one core. Clones share it.
 #[derive(Clone)]
@@ -17,7 +18,7 @@ pub struct Budget {
     pub(crate) records: Credits,
     /// For what subscriptions remember. Nobody waits for it, as it is held for hours.
     pub(crate) streams: Credits,
-    pub(crate) connections: Credits,
+    pub(crate) connections: Places,
 }
 
 impl Budget {
@@ -31,7 +32,7 @@ impl Budget {
             work: Credits::new(work),
             records: Credits::new(all - frames - work - streams),
             streams: Credits::new(streams),
-            connections: Credits::new(u64::from(options.connections_max)),
+            connections: Places::new(options.connections_max),
         }
     }
 

@@ -1,11 +1,14 @@
 //! The door of one core: its accept loop, its table of connections, its sweep, its drain.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Add;
 use std::rc::Rc;
+use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream};
 use futures_lite::future::or;
 
@@ -14,7 +17,11 @@ use super::connection::Connection;
 use super::frames::{Frames, Framing};
 use super::lane::{End, Lane, Pressed};
 use super::options::{ACCEPT_PAUSE_MAX, ACCEPT_PAUSE_MIN, Options, SWEEP_EVERY};
+use super::places::{Admission, Place};
 use super::service::Service;
+
+/// Clients connect again at once, so the log says only this often that the limit is reached.
+const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
 
 /// What the door has done on this core, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
@@ -84,6 +91,8 @@ struct Inner<R: Runtime> {
     counters: Shared<Counters>,
     /// Every connection is inside.
     gate: Gate,
+    /// When the log last said that there are too many connections.
+    told_full: Cell<Option<Monotonic>>,
     stop_accepting: Notify,
     stop_sweeping: Notify,
 }
@@ -116,6 +125,7 @@ impl<R: Runtime> Door<R> {
             open: Shared::new(BTreeMap::new()),
             counters: Shared::new(Counters::default()),
             gate: Gate::new(),
+            told_full: Cell::new(None),
             stop_accepting: Notify::new(),
             stop_sweeping: Notify::new(),
         }));
@@ -193,8 +203,12 @@ impl<R: Runtime> Inner<R> {
     }
 
     fn admit(self: &Rc<Self>, stream: R::Stream) {
-        let (Some(place), Some(pass)) = (self.budget.connections.try_take(1), self.gate.enter())
-        else {
+        let lane = Lane::new(self.rt.now(), &self.options);
+        let admitted = self
+            .gate
+            .enter()
+            .and_then(|pass| Some((self.place(&stream, &lane)?, pass)));
+        let Some((place, pass)) = admitted else {
             self.counters
                 .with(|counters| counters.connections_refused += 1);
             stream.close();
@@ -205,7 +219,6 @@ impl<R: Runtime> Inner<R> {
             counters.connections_accepted += 1;
             counters.connections_accepted
         });
-        let lane = Lane::new(self.rt.now(), &self.options);
         let frames = Frames::new(
             stream.clone(),
             lane.clone(),
@@ -230,6 +243,30 @@ impl<R: Runtime> Inner<R> {
                 .with(|counters| counters.connections_open -= 1);
             drop((place, pass));
         });
+    }
+
+    /// None if the connection is refused. A client can't be told why, so the log says it.
+    fn place(&self, stream: &R::Stream, lane: &Lane) -> Option<Place> {
+        let address = stream.peer_addr().ip();
+        let (place, closed) = match self.budget.connections.take(address, lane) {
+            Admission::Free(place) => return Some(place),
+            Admission::Displaced(place, other) => (Some(place), other),
+            Admission::Refused => (None, address),
+        };
+        let now = self.rt.now();
+        if self
+            .told_full
+            .get()
+            .is_none_or(|at| now.since(at) >= TELL_FULL_EVERY)
+        {
+            self.told_full.set(Some(now));
+            tracing::warn!(
+                "closed a connection from {closed}: this core has reached its limit of {} connections. Look for a \
+                 client that leaks connections, or raise the limit",
+                self.options.connections_max
+            );
+        }
+        place
     }
 
     /// Closes what is overdue. One timer a core, instead of several a request.

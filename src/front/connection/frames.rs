@@ -33,6 +33,10 @@ pub(crate) enum Prefix {
     Dropped,
 }
 
+/// A connection's frames take one of so many parts of the pool at most, or else one frame. Otherwise one producer whose
+/// partition is slow would hold all of it, and no other connection could send a large request.
+const POOL_SHARES: u64 = 4;
+
 /// No protocol has a longer prefix.
 const PREFIX_BYTES_MAX: usize = 64;
 const _: () = assert!(PREFIX_BYTES_MAX < CHUNK_BYTES);
@@ -93,6 +97,10 @@ impl<S: Stream> Frames<S> {
                 // Its deadline is for the peer, who need not wait for others.
                 self.lane.pause_frame(true);
                 self.lane.nothing_before().await;
+                let share = self.pool.total() / POOL_SHARES;
+                self.lane
+                    .running_at_most(share.saturating_sub(bytes.into()))
+                    .await;
                 // A prefix on top of the largest request may not fit: then it has all that there is.
                 let wanted = u64::from(bytes).min(self.pool.total());
                 let credit = self.pool.take(wanted).await;

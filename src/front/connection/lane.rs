@@ -36,8 +36,12 @@ pub(crate) enum Outgoing {
 struct State {
     read: VecDeque<Frame>,
     /// Beside each other, in order; the first may be out of the queue, being awaited.
-    running: VecDeque<Task<Reply>>,
+    running: VecDeque<(u64, Task<Reply>)>,
     first_runs: bool,
+    /// Of the frames of those that run, which each has beside it in `running`.
+    running_bytes: u64,
+    /// Of the frame that was taken last.
+    taken_bytes: u64,
     /// A request that has been taken and is not in `running`.
     taken: bool,
     /// Streams that have begun and are not yet driven; bounded by what the service lets begin.
@@ -226,6 +230,11 @@ impl Lane {
         self.until(|state| (state.read.is_empty() && !state.taken).then_some(()))
     }
 
+    /// Waits until the requests that run hold no more than so many bytes of frames.
+    pub(crate) fn running_at_most(&self, bytes: u64) -> impl Future<Output = ()> {
+        self.until(move |state| (state.running_bytes <= bytes).then_some(()))
+    }
+
     pub(crate) fn push(&self, frame: Frame) {
         self.change(|state| state.read.push_back(frame));
     }
@@ -242,6 +251,7 @@ impl Lane {
             match state.read.pop_front() {
                 Some(frame) => {
                     state.taken = true;
+                    state.taken_bytes = frame.bytes.len() as u64;
                     Some(Some(frame))
                 }
                 None => state.end.is_some().then_some(None),
@@ -258,7 +268,8 @@ impl Lane {
     pub(crate) fn run(&self, task: Task<Reply>) {
         self.change(|state| {
             state.taken = false;
-            state.running.push_back(task);
+            state.running_bytes += state.taken_bytes;
+            state.running.push_back((state.taken_bytes, task));
         });
     }
 
@@ -284,8 +295,10 @@ impl Lane {
                 state.first_runs = first.is_some();
                 first
             });
-            let reply = first.await.await;
+            let (bytes, task) = first.await;
+            let reply = task.await;
             self.change(|state| {
+                state.running_bytes -= bytes;
                 state.first_runs = false;
                 state.finish(reply);
             });

@@ -11,8 +11,11 @@ mod door;
 mod frames;
 mod lane;
 mod options;
+mod places;
 mod pushes;
 mod service;
+#[cfg(test)]
+mod shares_test;
 
 #[cfg(test)]
 mod connection_test;

@@ -58,7 +58,7 @@ pub struct Options {
     /// The core's pool: three quarters for frames; of the rest, three quarters for records that
     /// are sent, and one for decoding and other responses.
     pub memory_bytes: u64,
-    /// Connections of this core; those above it are closed at once.
+    /// Connections of this core. Those above it are closed at once, unless another address holds more than half.
     pub connections_max: u32,
     /// A frame must arrive whole within this and a second for each MiB of its length.
     pub frame_wait: Duration,

@@ -110,7 +110,15 @@ impl TestRuntime {
 
     /// Connects to the listener; gives the client's side.
     pub(crate) fn dial(&self) -> Client {
-        let pipe = Shared::new(Pipe::default());
+        self.dial_from(0)
+    }
+
+    /// The same from one of several addresses.
+    pub(crate) fn dial_from(&self, host: u8) -> Client {
+        let pipe = Shared::new(Pipe {
+            host,
+            ..Pipe::default()
+        });
         self.offer(Ok(MemoryStream(pipe.clone())));
         Client {
             pipe,
@@ -129,6 +137,7 @@ impl TestRuntime {
 /// A socket in memory, from the server's side.
 #[derive(Default)]
 struct Pipe {
+    host: u8,
     to_server: BytesMut,
     client_closed: bool,
     server_closed: bool,
@@ -202,7 +211,7 @@ pub(crate) struct MemoryStream(Shared<Pipe>);
 
 impl Stream for MemoryStream {
     fn peer_addr(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], 1))
+        SocketAddr::from(([127, 0, self.0.with(|pipe| pipe.host), 1], 1))
     }
 
     fn recv(

@@ -21,6 +21,8 @@ pub(super) struct Subscriptions {
     own: Credits,
     /// Of the core.
     pool: Credits,
+    /// What this connection may still take of the pool: half of it, or one subscription that is larger.
+    share: Credits,
 }
 
 impl Subscriptions {
@@ -28,6 +30,7 @@ impl Subscriptions {
         Self {
             open: Shared::new(BTreeMap::new()),
             own: Credits::new(OWN_PARTS),
+            share: Credits::new(pool.total() / 2),
             pool,
         }
     }
@@ -50,8 +53,16 @@ impl Subscriptions {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
         let parts = parts as u64;
-        let memory = self.own.try_take(parts);
-        let memory = memory.or_else(|| self.pool.try_take(parts * PART_BYTES));
+        let pooled = || {
+            let bytes = parts * PART_BYTES;
+            let share = self.share.try_take(bytes.min(self.share.total()))?;
+            Some(vec![share, self.pool.try_take(bytes)?])
+        };
+        let memory = self
+            .own
+            .try_take(parts)
+            .map(|own| vec![own])
+            .or_else(pooled);
         let memory = memory.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
         let control = Control::new(credit_bytes);
         self.open.with(|open| open.insert(id, control.clone()));
@@ -83,7 +94,7 @@ pub(super) struct Place {
     pub(super) id: u64,
     pub(super) control: Control,
     home: Subscriptions,
-    _memory: Credit,
+    _memory: Vec<Credit>,
 }
 
 impl Drop for Place {
@@ -164,5 +175,22 @@ impl Control {
                 false => Poll::Pending,
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_connection_takes_half_of_the_pool_or_one_subscription() {
+        let pool = Credits::new(4_000 * PART_BYTES);
+        let [one, other] = [(); 2].map(|()| Subscriptions::new(pool.clone()));
+        let held = [1, 2].map(|id| one.begin(id, 1_000, 0).unwrap());
+        let refusal = one.begin(3, 1_000, 0).err();
+        assert_eq!(refusal, Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
+        assert!(other.begin(1, 2_000, 0).unwrap().is_some());
+        drop(held);
+        assert!(one.begin(3, 4_000, 0).unwrap().is_some());
     }
 }
