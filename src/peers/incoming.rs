@@ -1,7 +1,9 @@
 //! Connections that others make to this core.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -74,9 +76,12 @@ impl<R: Runtime> Inner<R> {
         let stop = Notify::new();
         let id = self.nodes.with(|nodes| {
             let id = nodes.next_id();
-            nodes.strangers.insert(id, stop.clone());
+            nodes
+                .strangers
+                .insert(id, (stream.peer_addr().ip(), stop.clone()));
             id
         });
+        self.make_room();
         let closed = async {
             stop.notified().await;
             Ok(None)
@@ -91,6 +96,31 @@ impl<R: Runtime> Inner<R> {
             }
             // It was too slow, or has gone.
             Ok(Err(Failed::Io(_))) | Err(_) => None,
+        }
+    }
+
+    /// If all places for greetings are taken, and one address has more than half of them, closes its oldest connection.
+    /// Otherwise a program that connects and says nothing would keep all nodes out.
+    fn make_room(&self) {
+        let oldest = self.nodes.with(|nodes| {
+            if (nodes.strangers.len() as u64) < STRANGERS_MAX {
+                return None;
+            }
+            let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
+            let largest = nodes.strangers.values().find_map(|(address, _)| {
+                let count = counts.entry(*address).or_default();
+                *count += 1;
+                (2 * *count > STRANGERS_MAX).then_some(*address)
+            })?;
+            nodes
+                .strangers
+                .values()
+                .find(|(address, _)| *address == largest)
+                .cloned()
+        });
+        if let Some((address, stop)) = oldest {
+            tracing::debug!(%address, "too many connections from this address have not greeted yet: closed the oldest");
+            stop.notify();
         }
     }
 

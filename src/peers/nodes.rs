@@ -1,6 +1,7 @@
 //! What a core knows of other nodes, and its connections with them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Credits, Notify, Shared};
@@ -63,7 +64,7 @@ pub(crate) struct Nodes {
     incoming: u32,
     next_id: u64,
     /// What ends those who are being greeted.
-    pub(crate) strangers: BTreeMap<u64, Notify>,
+    pub(crate) strangers: BTreeMap<u64, (IpAddr, Notify)>,
     pub(crate) told: Told,
     pub(crate) directories: Directories,
     pub(crate) closed: bool,

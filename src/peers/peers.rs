@@ -164,7 +164,11 @@ impl<R: Runtime> Peers<R> {
             nodes.closed = true;
             let all = nodes.nodes.values().flat_map(|node| node.links.values());
             let links: Vec<Link> = all.cloned().collect();
-            let strangers: Vec<Notify> = nodes.strangers.values().cloned().collect();
+            let strangers: Vec<Notify> = nodes
+                .strangers
+                .values()
+                .map(|(_, stop)| stop.clone())
+                .collect();
             (links, strangers, nodes.pulses())
         });
         links.iter().for_each(Link::close);

@@ -283,3 +283,18 @@ fn nobody_is_let_in_before_somebody_hears_what_they_send() {
         !other.frames().is_empty()
     });
 }
+
+#[test]
+fn silent_connections_of_one_address_keep_no_node_out() {
+    let world = World::new(6, 3);
+    let one = world.start(me(0, 0));
+    let rt = world.hosts[2].runtime(CoreId(0));
+    for _ in 0..600 {
+        let dialing = rt.clone();
+        rt.spawn(async move { drop(hear(&connect(&dialing).await).await) });
+    }
+    world.sim.run_for(MS * 100);
+    let other = world.start(me(1, 0));
+    assert_eq!(send(&other, (0, 0), Lane::Urgent, 1, 10), Sent::Queued);
+    world.until(MS * 500, || one.frames().len() == 1);
+}
