@@ -262,7 +262,7 @@ impl<R: Runtime> Inner<R> {
             self.told_full.set(Some(now));
             tracing::warn!(
                 "closed a connection from {closed}: this core has reached its limit of {} connections. Look for a \
-                 client that leaks connections, or raise the limit",
+                 client that leaks connections, or raise kafka.connections_max",
                 self.options.connections_max
             );
         }

@@ -14,13 +14,13 @@ mod options;
 mod places;
 mod pushes;
 mod service;
-#[cfg(test)]
-mod shares_test;
 
 #[cfg(test)]
 mod connection_test;
 #[cfg(test)]
 mod deadlines_test;
+#[cfg(test)]
+mod shares_test;
 #[cfg(test)]
 mod testing;
 

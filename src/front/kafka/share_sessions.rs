@@ -14,6 +14,8 @@ use corelog_wire::kafka::ErrorCode;
 
 /// Sessions of one core; Kafka's default for a broker.
 const SESSIONS_MAX: usize = 2_000;
+/// Sessions of one connection, so that it leaves some to others. A client needs one.
+const CONNECTION_SESSIONS_MAX: usize = SESSIONS_MAX / 2;
 /// Partitions of one session.
 const PARTITIONS_MAX: usize = 10_000;
 
@@ -72,7 +74,14 @@ impl ShareSessions {
     ) -> Result<ConnectionId, ErrorCode> {
         let epoch = entry.epoch;
         if epoch == OPEN {
-            if self.open.len() >= SESSIONS_MAX && !self.open.contains_key(member) {
+            let own = self
+                .connections
+                .get(&peer)
+                .map(|connection| &connection.holds);
+            let has_its_share = own.is_some_and(|own| {
+                own.len() >= CONNECTION_SESSIONS_MAX && !own.contains_key(member)
+            });
+            if has_its_share || self.open.len() >= SESSIONS_MAX && !self.open.contains_key(member) {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
             self.open.insert(member.clone(), Session::default());
@@ -211,11 +220,15 @@ mod tests {
     fn sessions_end_with_their_connection() {
         let mut sessions = ShareSessions::default();
         let member = |n: usize| ("g".to_owned(), n.to_string());
-        for n in 0..SESSIONS_MAX {
-            enter(&mut sessions, &member(n), 1, OPEN, &[place(0), place(1)]).unwrap();
-        }
         let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         let last = member(SESSIONS_MAX);
+        for n in 0..CONNECTION_SESSIONS_MAX {
+            enter(&mut sessions, &member(n), 1, OPEN, &[place(0), place(1)]).unwrap();
+        }
+        assert_eq!(enter(&mut sessions, &last, 1, OPEN, &[]), full);
+        for n in CONNECTION_SESSIONS_MAX..SESSIONS_MAX {
+            enter(&mut sessions, &member(n), 3, OPEN, &[]).unwrap();
+        }
         assert_eq!(enter(&mut sessions, &last, 2, OPEN, &[]), full);
         sessions.hold(&member(3), peer(1), place(1));
         sessions.hold(&member(5), peer(1), place(0));
