@@ -245,6 +245,7 @@ mod tests {
             enter(&mut sessions, &last, 2, OPEN, &[]),
             Ok(ConnectionId(2))
         );
+        assert!(sessions.leave(peer(3)).is_some());
         assert_eq!(sessions.open.len(), 2);
     }
 }
