@@ -1,0 +1,111 @@
+//! Lengths of time and sizes on the command line: `1.5h`, `1h30m`, `64KiB`. The units are those of settings.
+
+use std::time::Duration;
+
+use corelog_base::Unit;
+
+/// A length of time. A bare number is seconds.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let millis = amount(Unit::Milliseconds, text)?;
+    let seconds = millis.map(|ms| ms / 1000.0).or_else(|| number(text));
+    let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    duration.ok_or_else(|| "give a time such as 10s, 500ms or 2m".to_owned())
+}
+
+/// A size. A bare number is bytes.
+pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+    let bytes = with_unit(Unit::Bytes, text)?.and_then(|bytes| usize::try_from(bytes).ok());
+    let bytes = bytes.or_else(|| text.trim().parse().ok());
+    bytes.ok_or_else(|| "give a number of bytes, or a size such as 64KiB or 1MB".to_owned())
+}
+
+/// A text that names its unit, as a whole number of `unit`. None for any other text, also for a bare number.
+///
+/// # Errors
+/// Both readings of a text that has two.
+pub(crate) fn with_unit(unit: Unit, text: &str) -> Result<Option<i64>, String> {
+    /// Up to here a float holds every whole number.
+    const EXACT_MAX: f64 = (1u64 << 53) as f64;
+    let Some(amount) = amount(unit, text)? else {
+        return Ok(None);
+    };
+    let is_whole = amount < EXACT_MAX && (amount - amount.round()).abs() < 1e-3;
+    let whole = is_whole.then(|| amount.round() as i64);
+    Ok(unit.convert(text).or(whole))
+}
+
+/// The sum of all terms, such as `1h` and `30m`. Only a time has more than one.
+fn amount(unit: Unit, text: &str) -> Result<Option<f64>, String> {
+    let text = text.trim();
+    let (mut rest, mut sum) = (text, None);
+    while !rest.is_empty() {
+        let is_digit = |c: char| c.is_ascii_digit() || c == '.';
+        let (count, after) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
+        let (suffix, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
+        let term = format!("{count}{}", suffix.trim());
+        let one = format!("1{}", suffix.trim());
+        if let Some(both) = unit.ambiguity(&term) {
+            return Err(format!("{term} {both}"));
+        }
+        let Some(count) = number(count) else {
+            return Ok(None);
+        };
+        if let Some(both) = unit.ambiguity(&one) {
+            return Err(format!("the unit of {term} is not clear. {one} {both}"));
+        }
+        let Some(each) = unit.convert(&one) else {
+            return Ok(None);
+        };
+        if sum.is_some() && unit == Unit::Bytes {
+            return Ok(None);
+        }
+        sum = Some(sum.unwrap_or(0.0) + count * each as f64);
+        rest = after;
+    }
+    Ok(sum)
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lengths_of_time() {
+        for (text, micros) in [
+            ("10", 10_000_000),
+            ("0.5", 500_000),
+            ("0.5ms", 500),
+            ("2m", 120_000_000),
+            ("2 min", 120_000_000),
+            ("1.5h", 5_400_000_000),
+            ("1h 30m", 5_400_000_000),
+            ("1d", 86_400_000_000),
+        ] {
+            let expected = Ok(Duration::from_micros(micros));
+            assert_eq!(parse_duration(text), expected, "{text}");
+        }
+        for wrong in ["", "-1", "-1s", "1h30", "1,5h", "s", "1KiB", "NaN", "inf"] {
+            assert!(parse_duration(wrong).is_err(), "{wrong}");
+        }
+        let refused = parse_duration("2M").unwrap_err();
+        assert!(refused.contains("2 minutes or 2 months"), "{refused}");
+    }
+
+    #[test]
+    fn sizes() {
+        for (text, bytes) in [("16", 16), ("1KiB", 1024), ("1.1MB", 1_100_000), ("2 kB", 2000)] {
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+        }
+        for wrong in ["", "-1", "0.5", "0.1KiB", "1KiB1B", "1s"] {
+            assert!(parse_size(wrong).is_err(), "{wrong}");
+        }
+        for (text, both) in [("1k", "1KB or 1KiB"), ("1.5M", "1MB or 1MiB"), ("8Mb", "bits")] {
+            let refused = parse_size(text).unwrap_err();
+            assert!(refused.contains(both), "{refused}");
+        }
+    }
+}
