@@ -89,7 +89,7 @@ fn intervals(path: &Path) -> Result<Vec<Sparse>, Error> {
         return Ok(Vec::new());
     }
     let bytes = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
-    let wrong = || Error::new(Kind::Usage, format!("{} is damaged", path.display()));
+    let wrong = || Error::new(Kind::Usage, format!("{} is corrupt", path.display()));
     let mut all = Vec::new();
     for entry in IntervalLogIterator::new(&bytes) {
         if let LogEntry::Interval(interval) = entry.map_err(|_| wrong())? {

@@ -43,7 +43,7 @@ pub struct Target {
     pub topic: String,
     /// The topic is created with so many if it does not exist; of a larger one the first are used.
     pub partitions: i32,
-    /// The copies of a topic that is created; as many as the cluster gives by itself if None.
+    /// The replicas of a topic that is created; as many as the cluster gives by itself if None.
     pub replicas: Option<i16>,
     /// After so long without an answer, the client driver asks again.
     #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
@@ -89,7 +89,7 @@ impl FromStr for Rate {
         let rate: f64 = text
             .replace('_', "")
             .parse()
-            .map_err(|_| "give records a second, or max".to_owned())?;
+            .map_err(|_| "give records per second, or max".to_owned())?;
         if rate > 0.0 && rate <= RATE_MAX {
             Ok(Self::PerSecond(rate))
         } else {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use corelog_cli::{Failure, Format, print, print_json, run_command, table};
-use corelog_node::explain;
+use corelog_node::{Sources, check_start, explain};
 use serde_json::json;
 
 use crate::serve::{Flags, refused};
@@ -19,7 +19,7 @@ pub(crate) struct Config {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say whether a broker would start with a file, and which of its settings have no effect. Reads the
+    /// Say whether a broker would start on this machine with a file, and which of its settings have no effect. Reads the
     /// environment and flags too, as serve does.
     Check(Check),
     /// List every setting with its value and where that comes from.
@@ -42,6 +42,7 @@ struct Explain {
     file: Option<PathBuf>,
     #[command(flatten)]
     flags: Flags,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -50,28 +51,28 @@ impl Config {
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
             match self.command {
-                Command::Check(check) => check.run(),
-                Command::Explain(explain) => explain.run(),
+                Command::Check(check) => check.run().await,
+                Command::Explain(explain) => explain.run().await,
             }
         })
     }
 }
 
 impl Check {
-    fn run(self) -> Result<(), Failure> {
+    async fn run(self) -> Result<(), Failure> {
         let sources = self.flags.sources(self.file.as_deref());
         let command = match &self.file {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let (_, mut lines) = sources.finish(&command).map_err(|wrong| refused(&wrong))?;
+        let mut lines = check(sources, &command).await?;
         lines.push("the settings are good".into());
         print(&(lines.join("\n") + "\n"))
     }
 }
 
 impl Explain {
-    fn run(self) -> Result<(), Failure> {
+    async fn run(self) -> Result<(), Failure> {
         let mut sources = self.flags.sources(self.file.as_deref());
         let rows = explain(&mut sources);
         if self.format == Format::Json {
@@ -81,6 +82,7 @@ impl Explain {
                     "value": row.value,
                     "from": row.from,
                     "without_effect": row.idle,
+                    "note": row.note,
                 })
             });
             print_json(&json!(rows.collect::<Vec<_>>()))?;
@@ -88,7 +90,7 @@ impl Explain {
             let cells = rows.into_iter().map(|row| {
                 let note = row.idle.map(|why| format!("; without effect: {why}"));
                 let from = row.from + &note.unwrap_or_default();
-                vec![row.name, row.value, from]
+                vec![row.name, row.value.or(row.note).unwrap_or_default(), from]
             });
             print(&table(
                 &["SETTING", "VALUE", "FROM"],
@@ -96,7 +98,13 @@ impl Explain {
             ))?;
         }
         // What is wrong is told last: the list says where each value stands.
-        let finished = sources.finish("").map(drop);
-        finished.map_err(|wrong| refused(&wrong))
+        check(sources, "").await.map(drop)
     }
+}
+
+/// The lines that a start would print, or why it would be refused. `explain` is the command that tells more.
+async fn check(sources: Sources, explain: &str) -> Result<Vec<String>, Failure> {
+    let (settings, lines) = sources.finish(explain).map_err(|wrong| refused(&wrong))?;
+    check_start(&settings).await.map_err(|wrong| refused(&wrong))?;
+    Ok(lines)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, print, print_json, run_command};
+use corelog_cli::{Failure, Format, counted, print, print_json, run_command};
 use corelog_log::{Finding, Salvaged};
 use corelog_node::{Remains, log_tools, reclaim, recover};
 use serde_json::json;
@@ -38,6 +38,7 @@ enum Command {
 struct Verify {
     /// The data directory.
     dir: PathBuf,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -52,8 +53,9 @@ struct Dump {
 struct Salvage {
     /// The data directory. Only read.
     dir: PathBuf,
-    /// A folder for the copies: OUT/TOPIC_ID-PARTITION/BASE_OFFSET.log. Must not exist.
+    /// A folder for the salvaged segments: OUT/TOPIC_ID-PARTITION/BASE_OFFSET.log. Must not exist.
     out: PathBuf,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -65,6 +67,7 @@ struct Recover {
     /// All other nodes of the cluster, by their ids. What only they have is lost.
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Option<Vec<i32>>,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -117,7 +120,7 @@ impl Verify {
                 let values: Vec<_> = findings.iter().map(finding_json).collect();
                 print_json(&json!(values))?;
             }
-            Format::Text if findings.is_empty() => print("no damage found\n")?,
+            Format::Text if findings.is_empty() => print("no corruption found\n")?,
             Format::Text => {
                 let lines: Vec<String> = findings.iter().map(finding_line).collect();
                 print(&(lines.join("\n") + "\n"))?;
@@ -126,7 +129,7 @@ impl Verify {
         if findings.is_empty() {
             return Ok(());
         }
-        Err(Failure::refused(format!("{} findings", findings.len())))
+        Err(Failure::refused(counted(findings.len(), "finding")))
     }
 }
 

@@ -1,5 +1,6 @@
 //! `corelog serve`.
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -41,7 +42,7 @@ pub(crate) struct Flags {
     /// The name of this node in --join, if it does not lead to this machine.
     #[arg(long, value_name = "HOST:PORT")]
     advertise_peers: Option<String>,
-    /// Where this node stands: replicas of a partition go to different racks.
+    /// The rack of this node: replicas of a partition go to different racks.
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
     /// Address for Kafka's protocol; or several, as NAME://HOST:PORT,NAME://HOST:PORT.
@@ -55,7 +56,7 @@ pub(crate) struct Flags {
     /// off.
     #[arg(long, value_name = "ADDR")]
     listen_native: Option<String>,
-    /// Host that clients of it are told; needed when listening on every address.
+    /// Host that native clients are told; needed when listening on every address.
     #[arg(long, value_name = "HOST")]
     advertise_native: Option<String>,
     /// Address for /live, /ready and /metrics.
@@ -64,7 +65,7 @@ pub(crate) struct Flags {
     /// CPU numbers such as 0,2-3, or how many cores.
     #[arg(long, value_name = "LIST|N")]
     cores: Option<String>,
-    /// ring or glommio.
+    /// The I/O runtime: ring or glommio.
     #[arg(long)]
     runtime: Option<String>,
     /// This broker's number; kept from the first start on.
@@ -121,6 +122,12 @@ impl Serve {
     }
 }
 
+/// The environment. Any program's variable may hold bytes that are not UTF-8; they become U+FFFD.
+fn variables() -> impl Iterator<Item = (String, String)> {
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
+}
+
 /// A line for each fault.
 pub(crate) fn refused(wrong: &[String]) -> Failure {
     Failure::usage(wrong.join("\ncorelog: "))
@@ -134,10 +141,10 @@ impl Flags {
             sources.file(path);
         }
         match self.kafka_env {
-            true => sources.kafka_variables(std::env::vars()),
-            false => sources.unread_variables(std::env::vars()),
+            true => sources.kafka_variables(variables()),
+            false => sources.unread_variables(variables()),
         }
-        sources.variables(std::env::vars());
+        sources.variables(variables());
         let flags = [
             ("--data", "data", &self.data),
             ("--join", "join", &self.join),

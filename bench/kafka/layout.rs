@@ -58,7 +58,7 @@ impl Layout {
             let index = PartitionIndex(index);
             let known = topic.partitions.get(&index);
             let Some(leader) = known.and_then(|partition| partition.leader) else {
-                let why = format!("partition {index} of '{}' has no leader", target.topic);
+                let why = format!("partition {index} of '{}' is offline", target.topic);
                 return Err(Error::new(Kind::Refused, why));
             };
             leaders.entry(leader).or_default().push(index);

@@ -56,7 +56,7 @@ impl Layout {
             let owner = topic.partitions.iter().find(|p| p.index == span.index);
             let Some(owner) = owner.filter(|partition| partition.leader.is_some()) else {
                 let (index, name) = (span.index, &target.topic);
-                let why = format!("partition {index} of '{name}' has no leader");
+                let why = format!("partition {index} of '{name}' is offline");
                 return Err(Error::new(Kind::Refused, why));
             };
             by_core.entry(owner.core).or_default().push(span);

@@ -1,4 +1,4 @@
-//! Ground floor: identifiers, time, checksums and seeded randomness.
+//! Ground floor: identifiers, time, checksums, seeded randomness, and what people type.
 //!
 //! Everything here is plain data without I/O. Every other room may use it; it uses none.
 
@@ -10,6 +10,8 @@ mod incarnation;
 mod pauses;
 mod random;
 mod slots;
+mod spelling;
+mod text;
 mod time;
 mod units;
 
@@ -26,5 +28,7 @@ pub use incarnation::{succeeds, successor};
 pub use pauses::Pauses;
 pub use random::{Random, entropy};
 pub use slots::{Key, Slot, Slots};
+pub use spelling::nearest;
+pub use text::{BYTE_ORDER_MARK, Decoder, Encoding, SavedText, TextError};
 pub use time::{Monotonic, TimestampMs};
 pub use units::{Ambiguity, Unit};

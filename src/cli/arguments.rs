@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use super::{bench, cluster, completions, consume, group, produce, topic, txn};
+use super::{bench, cluster, common, completions, consume, group, produce, topic, txn};
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
@@ -19,21 +19,26 @@ pub trait Local: Subcommand {
     fn run(self) -> ExitCode;
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 done, 1 refused or damaged, 2 wrong usage or input, \
+const EXIT_CODES: &str = "Exit codes: 0 done, 1 refused or corrupt, 2 wrong usage or input, \
     3 no broker answers, 4 done in part.";
 
 #[derive(Subcommand)]
 enum Command<L: Local> {
     #[command(flatten)]
     Local(L),
+    #[command(alias = "topics")]
     Topic(topic::Topic),
     Produce(produce::Produce),
     Consume(consume::Consume),
+    #[command(aliases = ["groups", "consumer-groups"])]
     Group(group::Group),
+    #[command(alias = "transactions")]
     Txn(txn::Txn),
     Cluster(cluster::Cluster),
     Bench(bench::Bench),
     Completions(completions::Completions),
+    /// Print the version of this program.
+    Version,
 }
 
 /// Runs what the command line says. Bad usage ends the process with code 2.
@@ -54,5 +59,9 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Cluster(cluster) => cluster.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
+        Command::Version => {
+            let version = Arguments::<L>::command().render_version();
+            common::run(async move { common::print(&version) })
+        }
     }
 }

@@ -12,7 +12,8 @@ use corelog_bench::{
 use super::common::{
     EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, print, print_json, run, say, table,
 };
-use super::load::{LoadArgs, duration};
+use super::load::{LoadArgs, brokers};
+use super::quantity::parse_duration;
 
 /// Measure a broker, in an open loop: latencies count from when a request was meant to start.
 #[derive(Args)]
@@ -30,20 +31,21 @@ enum Command {
     Env(Env),
 }
 
-/// Runs at rate after rate, and latency by load. Without --rates: doubled from --from on until the
-/// broker cannot follow, then closer to what it can.
+/// Measure latency at several rates. Without --rates, the rate doubles from --from on until the broker
+/// cannot follow, and then closes in on the highest rate that it can.
 #[derive(Args)]
 struct Sweep {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records a second to begin with.
-    #[arg(long, value_name = "PER_S", default_value_t = 1000.0)]
+    /// Records per second to begin with.
+    #[arg(long, value_name = "PER_S", value_parser = per_second, default_value_t = 1000.0)]
     from: f64,
-    /// Records a second, separated by commas.
+    /// Records per second, separated by commas.
     #[arg(
         long,
         value_name = "PER_S,..",
         value_delimiter = ',',
+        value_parser = per_second,
         conflicts_with = "from"
     )]
     rates: Vec<f64>,
@@ -52,16 +54,18 @@ struct Sweep {
     out: PathBuf,
 }
 
-/// Whether B differs from A, with intervals. Best with five runs or more on each side that took
+/// Say whether B differs from A, with confidence intervals. Best with five runs or more on each side that took
 /// turns. Exits with 1 if a run is not valid.
 #[derive(Args)]
 struct Compare {
     /// The folder of a run, or a folder of such folders.
     a: PathBuf,
+    /// The same for the other side.
     b: PathBuf,
     /// Where compare.json and a report go.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -74,24 +78,25 @@ struct Env {
     dir: PathBuf,
 }
 
-/// What this machine gives at best: write and flush, loopback, and the generator alone. Compare
-/// with it what was measured in the same hour.
+/// Measure the limits of this machine: write and flush, loopback, and the load generator alone. Compare
+/// them only with runs of the same hour.
 #[derive(Args)]
 struct Floor {
     /// A folder on the disk that the broker writes to.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
 
-/// One run at one rate. Leaves result.json, histograms and a report in a folder. Exits with 1 if
+/// Measure one run at one rate. Leaves result.json, histograms and a report in a folder. Exits with 1 if
 /// the run is not valid.
 #[derive(Args)]
 struct Run {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records a second, or max: as many as the broker takes, in a closed loop.
+    /// Records per second, or max: as many as the broker takes, in a closed loop.
     #[arg(long, value_name = "PER_S|max")]
     rate: Rate,
     /// Where the results go.
@@ -102,16 +107,16 @@ struct Run {
     #[arg(long, value_name = "COMMAND")]
     during: Option<String>,
     /// When the command starts, since the measured time began. Without it: in the middle.
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "during")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "during")]
     at: Option<Duration>,
-    /// Runs the command again and again, with so long between the starts.
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "during")]
+    /// Runs the command again and again, with this time between the starts.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "during")]
     every: Option<Duration>,
     /// Brokers of another cluster, which gets the same load in turns with the first. It is A in
     /// what is printed, and the first is B.
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     against: Vec<String>,
-    /// So often both have their turn.
+    /// How many turns each of the two clusters gets.
     #[arg(
         long,
         value_name = "N",
@@ -120,6 +125,14 @@ struct Run {
         requires = "against"
     )]
     rounds: u8,
+}
+
+/// A rate as `run` takes it, but not `max`.
+fn per_second(text: &str) -> Result<f64, String> {
+    match text.parse()? {
+        Rate::PerSecond(rate) => Ok(rate),
+        Rate::Max => Err("a sweep needs numbers: 'bench run --rate max' finds the highest rate".into()),
+    }
 }
 
 impl Bench {
@@ -161,11 +174,12 @@ impl Run {
             at: self.at.or(self.every).unwrap_or(duration / 2),
             every: self.every,
         });
-        let settings = self.load.settings(self.rate, self.out, during);
+        let settings = self.load.settings(self.rate, self.out, during)?;
         if !self.against.is_empty() {
-            let (other, rounds) = (&self.against, usize::from(self.rounds));
+            let other = brokers(self.against, settings.target.driver)?;
+            let rounds = usize::from(self.rounds);
             let compared =
-                corelog_bench::against(&settings, other, rounds, &command(), stop, &mut say);
+                corelog_bench::against(&settings, &other, rounds, &command(), stop, &mut say);
             return tell(&compared.map_err(|error| failure(&error))?, Format::Text);
         }
         let outcome = corelog_bench::run(&settings, &command(), stop, &mut say);
@@ -186,7 +200,7 @@ impl Sweep {
             false => Rates::Listed(self.rates),
         };
         // Each run has its own rate.
-        let settings = self.load.settings(Rate::Max, self.out, None);
+        let settings = self.load.settings(Rate::Max, self.out, None)?;
         let sweep = corelog_bench::sweep(&settings, &rates, &command(), stop, &mut say);
         let sweep = sweep.map_err(|error| failure(&error))?;
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.0}"));

@@ -3,10 +3,12 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_client::{ClusterInfo, ClusterNode, NodeHealth};
+use corelog_base::NodeId;
+use corelog_client::{Client, ClusterHealth, ClusterInfo, ClusterNode, NodeHealth};
 use serde_json::json;
+use tokio::time::timeout;
 
-use super::common::{Common, Failure, print, print_json, run, table};
+use super::common::{Common, Failure, LEADERS_WAIT, print, print_json, run, say, table};
 use super::drain::{Drain, Remove, Undrain};
 use super::health::Health;
 use super::may_stop::MayStop;
@@ -23,14 +25,18 @@ pub(crate) struct Cluster {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show the cluster's id and its brokers; a star marks the controller.
-    #[command(visible_alias = "status")]
+    /// Show the cluster's id and its brokers; a star marks the active controller. A broker is alive, draining,
+    /// drained, fenced, or lost if it can't be reached.
+    #[command(visible_alias = "status", alias = "describe")]
     Info(Info),
     Health(Health),
     MayStop(MayStop),
+    #[command(visible_alias = "reassignments")]
     Moves(Moves),
     Drain(Drain),
+    #[command(visible_alias = "recommission")]
     Undrain(Undrain),
+    #[command(visible_alias = "decommission")]
     Remove(Remove),
     Recover(Recover),
     Upgrade(Upgrade),
@@ -62,7 +68,8 @@ impl Info {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let (info, health) = client.describe_health().await?;
-        let health_of = |id| health.nodes.iter().find(|node| node.node == id);
+        let controller = controller(&client, &info).await;
+        let health_of = |id| health_of(&health, id);
         let id = info.cluster_id.clone().unwrap_or_default();
         if self.common.is_json() {
             let brokers: Vec<_> = info
@@ -80,19 +87,20 @@ impl Info {
                         "cores": health_of(broker.node).and_then(|node| node.cores),
                         "leads": health_of(broker.node).map(|node| node.leads),
                         "copies": health_of(broker.node).map(|node| node.holds),
+                        "state": state(node, &health),
                     })
                 })
                 .collect();
             return print_json(&json!({
                 "cluster_id": id,
-                "controller": info.controller.map(|node| node.0),
+                "controller": controller.map(|node| node.0),
                 "brokers": brokers,
             }));
         }
         let rows = info
             .nodes
             .iter()
-            .map(|node| row(node, &info, health_of(node.broker.node)));
+            .map(|node| row(node, controller, &health));
         let rows: Vec<Vec<String>> = rows.collect();
         let brokers = table(
             &[
@@ -104,18 +112,44 @@ impl Info {
     }
 }
 
+/// The leader of the metadata. Brokers name themselves as the controller, because each forwards changes to that leader.
+async fn controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+    match timeout(LEADERS_WAIT, client.controller_quorum()).await {
+        Ok(Ok(Some(quorum))) => quorum.leader,
+        // With ZooKeeper, brokers name the real one.
+        Ok(Ok(None)) => info.controller,
+        Ok(Err(_)) | Err(_) => {
+            say("corelog: warning: no active controller is known: see 'corelog cluster health'");
+            None
+        }
+    }
+}
+
+fn health_of(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
+    health.nodes.iter().find(|node| node.node == id)
+}
+
+fn state(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
+    let id = node.broker.node;
+    // No node is called active where brokers don't tell.
+    let is_drained = !health.active.is_empty() && !health.active.contains(&id);
+    match health_of(health, id) {
+        Some(known) if !known.is_reachable => "lost",
+        _ if node.fenced => "fenced",
+        Some(known) if is_drained && known.holds == 0 => "drained",
+        Some(_) if is_drained => "draining",
+        _ => "alive",
+    }
+}
+
 /// One broker, as people read it.
-fn row(node: &ClusterNode, info: &ClusterInfo, health: Option<&NodeHealth>) -> Vec<String> {
+fn row(node: &ClusterNode, controller: Option<NodeId>, health: &ClusterHealth) -> Vec<String> {
     let broker = &node.broker;
-    let star = match info.controller == Some(broker.node) {
+    let star = match controller == Some(broker.node) {
         true => "*",
         false => "",
     };
-    let state = match health {
-        Some(health) if !health.is_reachable => "lost",
-        _ if node.fenced => "fenced",
-        _ => "alive",
-    };
+    let (state, health) = (state(node, health), health_of(health, broker.node));
     let count = |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
     vec![
         format!("{}{star}", broker.node.0),

@@ -1,6 +1,6 @@
 //! What every command that speaks to a cluster takes, and how it ends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::pin::{Pin, pin};
@@ -8,7 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use corelog_client::{Client, Error, Kind, Options, TopicFilter, TopicMetadata, TopicPartition};
+use corelog_client::{Client, Error, Kind, Options, TopicFilter, TopicMetadata};
+
+use super::address::{KAFKA_PORT, addresses};
+use super::health::first_named;
+pub(crate) use super::terminal::table;
+use super::terminal::{harmless, visible};
 
 /// The cluster was reached, and refused.
 pub(crate) const EXIT_REFUSED: u8 = 1;
@@ -19,31 +24,36 @@ pub(crate) const EXIT_UNREACHABLE: u8 = 3;
 /// Some of several things were done, others were not.
 pub(crate) const EXIT_PARTIAL: u8 = 4;
 
-/// How long a command waits for partitions that have no leader, before it goes on without them.
+/// How long a command waits for offline partitions, before it goes on without them.
 pub(crate) const LEADERS_WAIT: Duration = Duration::from_secs(3);
+
+/// What the tools of Kafka and Redpanda call `--bootstrap`, beside `--bootstrap-server`.
+pub(crate) const BOOTSTRAP_ALIASES: [&str; 3] = ["brokers", "bootstrap-servers", "broker-list"];
 
 /// How results are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
     /// Tables and lines for people.
     Text,
-    /// JSON: one document, or one a line where there is no end.
+    /// JSON: one document, or one per line for output that has no end.
     Json,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Common {
-    /// Brokers to begin with, as HOST:PORT, separated by commas.
+    /// Bootstrap brokers, as HOST:PORT, separated by commas.
     #[arg(
         short,
         long,
-        alias = "brokers",
+        visible_alias = "bootstrap-server",
+        aliases = BOOTSTRAP_ALIASES,
         env = "CORELOG_BOOTSTRAP",
         default_value = "127.0.0.1:9092",
         value_delimiter = ',',
         value_name = "HOST:PORT"
     )]
     pub bootstrap: Vec<String>,
+    /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     pub format: Format,
 }
@@ -54,7 +64,7 @@ impl Common {
     }
 
     pub(crate) async fn client_with(&self, options: Options) -> Result<Client, Failure> {
-        let addresses: Vec<String> = self.bootstrap.iter().map(|a| with_port(a)).collect();
+        let addresses = addresses(&self.bootstrap, KAFKA_PORT)?;
         let client = Client::connect(&addresses, options).await;
         client.map_err(|error| Failure {
             hint: Some(format!(
@@ -68,23 +78,6 @@ impl Common {
 
     pub(crate) fn is_json(&self) -> bool {
         self.format == Format::Json
-    }
-}
-
-/// As HOST:PORT, however a person or one of Kafka's files writes it.
-fn with_port(address: &str) -> String {
-    let (_, address) = address.split_once("://").unwrap_or(("", address));
-    let address = address.trim().trim_end_matches('/');
-    let bare_v6 = address.matches(':').count() > 1 && !address.contains(']');
-    match address {
-        a if bare_v6 => format!("[{a}]:9092"),
-        a if a
-            .rsplit_once(':')
-            .is_some_and(|(_, p)| p.parse::<u16>().is_ok()) =>
-        {
-            a.to_owned()
-        }
-        a => format!("{a}:9092"),
     }
 }
 
@@ -121,7 +114,7 @@ impl Failure {
         };
         Self {
             code,
-            message: error.to_string(),
+            message: visible(&error.to_string()),
             hint: hint(error),
         }
     }
@@ -145,10 +138,10 @@ impl Failure {
         // Nobody is left to tell if this fails.
         let mut out = io::stderr().lock();
         if !self.message.is_empty() {
-            let _ = writeln!(out, "corelog: {}", self.message);
+            let _ = writeln!(out, "corelog: {}", harmless(&self.message));
         }
         if let Some(hint) = &self.hint {
-            let _ = writeln!(out, "{hint}");
+            let _ = writeln!(out, "{}", harmless(hint));
         }
         ExitCode::from(self.code)
     }
@@ -188,12 +181,12 @@ fn hint(error: &Error) -> Option<String> {
             "'corelog topic describe NAME' shows the first and the next offset of each partition."
         }
         n if n.contains("KAFKA_STORAGE_ERROR") => {
-            "The broker's disk is full, has failed or is damaged there: its log says which. What lies \
-             behind damage can be read with 'corelog consume -o OFFSET'."
+            "The broker's disk is full or has failed, or the log is corrupt there: the broker's log says \
+             which. 'corelog consume -o OFFSET' reads the records after a corrupt range."
         }
         n if n.contains("INVALID_TOPIC") => {
-            "A topic's name has ASCII letters, digits, '.', '_' and '-'. The broker's own topics keep \
-             their records and partitions."
+            "A topic's name has ASCII letters, digits, '.', '_' and '-'. Internal topics can't be \
+             written, trimmed or given more partitions."
         }
         n if n.contains("MESSAGE_TOO_LARGE") => {
             "The topic's setting max.message.bytes bounds a batch: 'corelog topic alter NAME --set \
@@ -225,7 +218,7 @@ fn run_pinned(command: Pin<&mut dyn Future<Output = Result<(), Failure>>>) -> Ex
     }
 }
 
-/// Topics by name. One of their partitions that has no leader holds up no other.
+/// Topics by name. An offline partition holds up no other.
 pub(crate) async fn topics_named(
     client: &Client,
     names: &[String],
@@ -235,34 +228,17 @@ pub(crate) async fn topics_named(
     client.topics_led(filter, LEADERS_WAIT).await
 }
 
-/// Those that have a leader. The others are waited for as long as above, and not once more with each request.
-pub(crate) async fn led(
-    client: &Client,
-    partitions: &BTreeSet<TopicPartition>,
-) -> BTreeSet<TopicPartition> {
-    let names: BTreeSet<&String> = partitions.iter().map(|p| &p.topic).collect();
-    let names: Vec<String> = names.into_iter().cloned().collect();
-    let Ok(topics) = topics_named(client, &names).await else {
-        // One of them may be gone: each is asked for itself.
-        return partitions.clone();
-    };
-    let is_led = |partition: &&TopicPartition| {
-        let topic = topics.get(&partition.topic);
-        let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
-        found.is_some_and(|found| found.leader.is_some())
-    };
-    partitions.iter().filter(is_led).cloned().collect()
-}
-
-/// Says of several things what became of each, and fails if one did. `what` is a verb phrase.
+/// Fails if one of several things has failed, with a line for each. `failed` has their names, and `what` is the
+/// verb phrase that goes before a name.
 pub(crate) fn outcomes(done: usize, failed: &[(String, Error)], what: &str) -> Result<(), Failure> {
     let Some((_, first)) = failed.first() else {
         return Ok(());
     };
-    let lines: Vec<String> = failed
-        .iter()
-        .map(|(name, error)| format!("{what} {name}: {error}"))
-        .collect();
+    let line = |(name, error): &(String, Error)| match error.names(name) {
+        true => visible(&error.to_string()),
+        false => visible(&format!("{what} {name}: {error}")),
+    };
+    let lines: Vec<String> = failed.iter().map(line).collect();
     let failure = Failure::of(first);
     Err(Failure {
         code: if done > 0 { EXIT_PARTIAL } else { failure.code },
@@ -271,40 +247,29 @@ pub(crate) fn outcomes(done: usize, failed: &[(String, Error)], what: &str) -> R
     })
 }
 
-/// Columns as wide as their widest cell, two spaces apart.
-pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |at: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(at)).map(String::len);
-        cells
-            .chain(head.get(at).map(|h| h.len()))
-            .max()
-            .unwrap_or(0)
+/// Fails if a result lacks something, because these partitions are offline. `lack` says what.
+pub(crate) fn despite_offline(lack: &str, offline: &[String]) -> Result<(), Failure> {
+    let verb = match offline.len() {
+        0 => return Ok(()),
+        1 => "is",
+        _ => "are",
     };
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    let line = |cells: Vec<&str>| {
-        let padded: Vec<String> = cells
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell:width$}"))
-            .collect();
-        padded.join("  ").trim_end().to_owned() + "\n"
-    };
-    let mut text = line(head.to_vec());
-    for row in rows {
-        text += &line(row.iter().map(String::as_str).collect());
-    }
-    text
+    Err(Failure {
+        code: EXIT_PARTIAL,
+        message: format!("{lack}: {} {verb} offline", first_named(offline, 0)),
+        hint: Some("'corelog cluster health' says which nodes can't be reached.".to_owned()),
+    })
 }
 
 /// Prints a line for people beside the results. The command goes on if nobody is left to read it.
 pub(crate) fn say(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", visible(line));
 }
 
 /// Prints all of it, or fails as a reader that went away does.
 pub fn print(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    out.write_all(harmless(text).as_bytes())?;
     Ok(out.flush()?)
 }
 

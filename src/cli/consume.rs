@@ -17,37 +17,40 @@ use super::common::{Common, EXIT_PARTIAL, EXIT_REFUSED, Failure, run, say, topic
 use super::json::{COPY_HELP, json_of};
 use super::member::Member;
 use super::output::Output;
-use super::start::{Place, parse_place};
+use super::selection::{Partitions, Topics};
+use super::start::{PLACE_HELP, Place, Range, parse_range};
 use super::stop::Stop;
 use super::template::{HELP, Template, parse_template};
 
 /// Read records, from the start unless told otherwise, until it is stopped.
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n\n{COPY_HELP}"))]
+#[command(after_help = format!("{PLACE_HELP}\n\n{HELP}\n\n{COPY_HELP}"))]
 pub(crate) struct Consume {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
     /// Where to begin: start, end, N, +N after the start, -N before the end, @TIME. FROM:TO also
-    /// says where to end, as in :end or @-1h:end.
-    #[arg(short, long, value_name = "FROM[:TO]", default_value = "start", value_parser = range, allow_hyphen_values = true)]
+    /// says where to end, as in :end, 100:200 or @-2h:@-1h; the record at TO is not read.
+    #[arg(short, long, value_name = "FROM[:TO]", default_value = "start", value_parser = parse_range, allow_hyphen_values = true)]
     offset: Range,
-    /// Read as a member of this group: what it has not read, and committed as it is read. --offset
-    /// says where to begin where the group has read nothing: start or end.
+    /// The same as --offset start, as Kafka's console consumer writes it.
+    #[arg(long, hide = true, conflicts_with = "offset")]
+    from_beginning: bool,
+    /// Read as a member of this consumer group, and commit each record once it is printed. In a partition
+    /// without a committed offset, --offset says where to begin: start or end.
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
     group: Option<String>,
     /// Stop after this many records.
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, alias = "max-messages", value_name = "N")]
     num: Option<u64>,
-    /// Only these partitions; all if none is named.
-    #[arg(short, long, value_delimiter = ',', value_name = "N")]
-    partitions: Vec<i32>,
+    #[command(flatten)]
+    partitions: Partitions,
     /// How a record is printed.
     #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
     f: Template,
-    /// Stop at what is the end now.
+    /// Stop at the end that each partition has when the command starts.
     #[arg(short, long)]
     exit_at_end: bool,
-    /// Records of open and aborted transactions are not shown.
+    /// Leave out the records of open and aborted transactions.
     #[arg(long)]
     read_committed: bool,
     #[command(flatten)]
@@ -71,60 +74,26 @@ enum Handed {
     Stuck,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Range {
-    from: Place,
-    to: Option<Place>,
-}
-
-fn range(text: &str) -> Result<Range, String> {
-    // A time of day has colons too.
-    let split = match text.rsplit_once(':') {
-        Some((from, to)) if parse_place(to).is_ok() => Some((from, to)),
-        _ => None,
-    };
-    let (from, to) = match split {
-        Some((from, to)) if from.is_empty() || parse_place(from).is_ok() => (from, Some(to)),
-        _ => (text, None),
-    };
-    Ok(Range {
-        from: match from {
-            "" => Place::Start,
-            from => parse_place(from)?,
-        },
-        to: to.map(parse_place).transpose()?,
-    })
-}
-
 impl Consume {
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(mut self) -> ExitCode {
+        if self.from_beginning {
+            self.offset.from = Place::Start;
+        }
         run(self.consume())
     }
 
-    /// The partitions to read, and those that nobody leads: they hold up no other.
+    /// The partitions to read, and those that are offline: they hold up no other.
     async fn partitions(
         &self,
         client: &Client,
     ) -> Result<(Vec<TopicPartition>, Vec<TopicPartition>), Failure> {
-        let (mut partitions, mut homeless) = (Vec::new(), Vec::new());
-        for (name, topic) in &topics_named(client, &self.topics).await? {
-            let wanted = topic.partitions.iter();
-            let wanted = wanted.filter(|(index, _)| {
-                self.partitions.is_empty() || self.partitions.contains(&index.0)
-            });
-            for (index, partition) in wanted {
-                match partition.leader {
-                    Some(_) => partitions.push(TopicPartition::new(name, *index)),
-                    None => homeless.push(TopicPartition::new(name, *index)),
-                }
-            }
-        }
-        if partitions.is_empty() && homeless.is_empty() {
-            return Err(Failure::usage(
-                "none of these topics has such a partition; 'corelog topic describe' shows them",
-            ));
-        }
-        Ok((partitions, homeless))
+        let topics = topics_named(client, &self.topics.names()).await?;
+        let is_led = |one: &TopicPartition| {
+            let partition = &topics[&one.topic].partitions[&one.partition];
+            partition.leader.is_some()
+        };
+        let chosen = self.partitions.of_topics(&topics)?;
+        Ok(chosen.into_iter().partition(is_led))
     }
 
     async fn consume(self) -> Result<(), Failure> {
@@ -132,14 +101,14 @@ impl Consume {
         if self.group.is_some() {
             return self.consume_in_group(client).await;
         }
-        let (partitions, homeless) = self.partitions(&client).await?;
-        for partition in &homeless {
+        let (partitions, offline) = self.partitions(&client).await?;
+        for partition in &offline {
             say(&format!(
-                "corelog: {partition} has no leader: it is not read"
+                "corelog: {partition} is offline: it is not read"
             ));
         }
         self.consume_from(&client, &partitions).await?;
-        let code = match (homeless.is_empty(), partitions.is_empty()) {
+        let code = match (offline.is_empty(), partitions.is_empty()) {
             (true, _) => return Ok(()),
             (false, true) => EXIT_REFUSED,
             (false, false) => EXIT_PARTIAL,
@@ -169,15 +138,18 @@ impl Consume {
         let mut ends: Option<BTreeMap<TopicPartition, Offset>> = None;
         if let Some(to) = to {
             let found = to.find(client, partitions, self.isolation()).await?;
-            let known = found.into_iter();
-            ends = Some(known.filter_map(|(p, o)| Some((p, o?))).collect());
+            ends = Some(found.into_iter().map(|to| (to.partition, to.offset)).collect());
         }
         let mut assignments = Vec::new();
-        for (partition, offset) in from {
-            let Some(offset) = offset else { continue };
+        for from in from {
+            let outside = from.outside();
+            let (partition, offset) = (from.partition, from.offset);
             if let Some(ends) = &mut ends
                 && ends.get(&partition).is_none_or(|end| offset >= *end)
             {
+                if let Some(outside) = outside {
+                    say(&format!("corelog: warning: {outside}"));
+                }
                 ends.remove(&partition);
                 continue;
             }
@@ -212,7 +184,7 @@ impl Consume {
             _ => return Err(Failure::usage("a group begins at --offset start or end")),
         };
         let group = self.group.clone().unwrap_or_default();
-        let topics = self.topics.clone();
+        let topics = self.topics.names();
         let options = ConsumerOptions {
             // Retention may have deleted what the group would read next.
             out_of_range,
@@ -244,7 +216,7 @@ impl Consume {
             };
             let wanted = usize::try_from(left).unwrap_or(usize::MAX);
             let mut rest = &records[..records.len().min(wanted)];
-            // What is assigned anew while the output is slow is read again, perhaps by another member.
+            // A partition that is reassigned while the output is slow is read again, perhaps by another member.
             while rest.first().is_some_and(|next| member.has(&next.partition)) {
                 let (piece, later) = rest.split_at(self.put_piece(rest, &output));
                 let handed = hand_over(&mut output, member, stop).await?;

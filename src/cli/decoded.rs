@@ -187,7 +187,7 @@ pub(super) fn is_like_latin1(bytes: &[u8]) -> bool {
 }
 
 fn wrong(why: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the input {why}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("the text {why}"))
 }
 
 #[cfg(test)]

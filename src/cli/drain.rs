@@ -10,14 +10,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::common::{Common, Failure, print, say};
 use super::leaving::{Look, Stage};
-use super::moves::{Progress, named};
+use super::moves::Progress;
+use super::terminal::counted;
 
 /// Between two lines of `--watch`.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Brokers that take longer are said to be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Give a node's partitions to other nodes. It stays a member, and takes partitions again after `undrain`.
+/// Move a node's replicas to other nodes. It stays a member, and gets replicas again after `undrain`.
 #[derive(Args)]
 pub(super) struct Drain {
     #[command(flatten)]
@@ -27,14 +28,14 @@ pub(super) struct Drain {
     watch: bool,
 }
 
-/// Let a node take partitions again that was drained, or shall be removed.
+/// Cancel the drain or the removal of a node, so that it gets replicas again.
 #[derive(Args)]
 pub(super) struct Undrain {
     #[command(flatten)]
     node: Node,
 }
 
-/// Give a node's partitions to other nodes, and let it leave the cluster then. Its process can be stopped once it
+/// Move a node's replicas to other nodes, and then remove it from the cluster. Its process can be stopped once it
 /// has left.
 #[derive(Args)]
 pub(super) struct Remove {
@@ -174,7 +175,7 @@ impl Watch<'_> {
             ),
             Stage::Moves(left) => {
                 self.most = self.most.max(left);
-                let all = named(self.most, "partition");
+                let all = counted(self.most as usize, "partition");
                 (
                     format!("node {node}: {left} of {all} left, {how}; {cancel}"),
                     json!({ "partitions": left, "progress": how }),
@@ -183,7 +184,7 @@ impl Watch<'_> {
             Stage::Waits(left, why) => (
                 format!(
                     "node {node}: {} left; {why}; {cancel}",
-                    named(left, "partition")
+                    counted(left as usize, "partition")
                 ),
                 json!({ "partitions": left, "waits": why }),
             ),
@@ -230,7 +231,7 @@ impl Node {
             0 => "",
             _ => ": 'corelog cluster moves' shows how far it is",
         };
-        let text = format!("node {node} gives {} away{more}", named(holds, "partition"));
+        let text = format!("node {node} gives {} away{more}", counted(holds as usize, "partition"));
         self.say(&text, json!({ "partitions": holds }))
     }
 

@@ -1,23 +1,23 @@
 //! `corelog group`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{Offset, PartitionIndex};
-use corelog_client::{
-    Client, DescribedGroup, Error, Isolation, ListedGroup, OffsetAt, TopicPartition,
-};
+use corelog_base::Offset;
+use corelog_client::{Client, Error, Isolation, ListedGroup, TopicPartition};
 use serde_json::json;
 
 use super::common::{
-    Common, EXIT_PARTIAL, EXIT_REFUSED, Failure, led, outcomes, print, print_json, run, table,
-    topics_named,
+    Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named,
 };
+use super::group_details::{Describe, no_such_group, shown};
 use super::listing::GROUPS;
-use super::start::{Place, parse_place};
+use super::selection::Partitions;
+use super::start::{Located, PLACE_HELP, Place, parse_place};
+use super::terminal::{counted, visible};
 
-/// List, describe, move and delete consumer groups.
+/// List, describe and delete consumer groups, and reset their offsets.
 #[derive(Args)]
 pub(crate) struct Group {
     #[command(subcommand)]
@@ -29,12 +29,14 @@ enum Command {
     /// List groups.
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show a group's members, its offsets and how far behind it is.
+    /// Show a group's members, its committed offsets and its lag.
     #[command(visible_alias = "info")]
     Describe(Describe),
-    /// Move a group's offsets; it must have no members.
+    /// Reset a group's offsets; it must have no members.
+    #[command(alias = "reset-offsets")]
     Seek(Seek),
-    /// Forget some of a group's offsets.
+    /// Delete some of a group's offsets.
+    #[command(alias = "delete-offsets")]
     OffsetDelete(OffsetDelete),
     /// Delete groups without members, with all their offsets.
     #[command(visible_alias = "rm")]
@@ -48,28 +50,21 @@ struct List {
 }
 
 #[derive(Args)]
-struct Describe {
-    #[arg(required = true, value_name = "GROUP")]
-    groups: Vec<String>,
-    #[command(flatten)]
-    common: Common,
-}
-
-#[derive(Args)]
+#[command(after_help = PLACE_HELP)]
 struct Seek {
+    /// The group, by its id.
     #[arg(value_name = "GROUP")]
     group: String,
     /// Where to: start, end, N, +N after the start, -N before the end, @TIME.
     #[arg(long, value_name = "PLACE", value_parser = parse_place, allow_hyphen_values = true)]
     to: Place,
     /// Only these topics; all that the group has offsets of if none is named.
-    #[arg(short, long, value_delimiter = ',', value_name = "TOPIC")]
+    #[arg(short, long, alias = "topic", value_delimiter = ',', value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Only these partitions.
-    #[arg(short, long, value_delimiter = ',', value_name = "N")]
-    partitions: Vec<i32>,
-    /// Only show where to.
-    #[arg(long)]
+    #[command(flatten)]
+    partitions: Partitions,
+    /// Only show the new offsets.
+    #[arg(long, alias = "dry-run")]
     dry: bool,
     #[command(flatten)]
     common: Common,
@@ -77,28 +72,36 @@ struct Seek {
 
 #[derive(Args)]
 struct OffsetDelete {
+    /// The group, by its id.
     #[arg(value_name = "GROUP")]
     group: String,
-    /// The topics whose offsets are forgotten.
+    /// The topics whose offsets are deleted.
     #[arg(
         short,
         long,
+        alias = "topic",
         required = true,
         value_delimiter = ',',
         value_name = "TOPIC"
     )]
     topics: Vec<String>,
-    /// Only these partitions.
-    #[arg(short, long, value_delimiter = ',', value_name = "N")]
-    partitions: Vec<i32>,
+    #[command(flatten)]
+    partitions: Partitions,
+    /// Only show which offsets would be deleted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
     #[command(flatten)]
     common: Common,
 }
 
 #[derive(Args)]
 struct Delete {
+    /// The groups, by their ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
+    /// Only show which groups would be deleted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -152,246 +155,16 @@ impl List {
     }
 }
 
-/// One partition that a group has to do with.
-struct Row {
-    partition: TopicPartition,
-    committed: Option<Offset>,
-    start: Option<Offset>,
-    end: Option<Offset>,
-    member: Option<String>,
-}
-
-impl Row {
-    /// How many offsets the group has not read; all that there are if it has committed nothing.
-    fn lag(&self) -> Option<i64> {
-        let end = self.end?.0;
-        let from = self.committed.or(self.start)?;
-        Some((end - from.0).max(0))
-    }
-}
-
-async fn positions(
-    client: &Client,
-    partitions: &BTreeSet<TopicPartition>,
-    at: OffsetAt,
-) -> BTreeMap<TopicPartition, Offset> {
-    let items = partitions.iter().map(|p| (p.clone(), at)).collect();
-    let found = client.list_offsets(items, Isolation::Uncommitted).await;
-    // Of a topic that is gone, nothing is known.
-    let known = found.into_iter();
-    known
-        .filter_map(|(partition, found)| Some((partition, found.ok()?.offset?)))
-        .collect()
-}
-
-async fn rows(client: &Client, group: &str, described: &DescribedGroup) -> Result<Vec<Row>, Error> {
-    let committed = match described.kind {
-        "share" => client.share_starts(group).await?,
-        _ => client.committed(group).await?,
-    };
-    let mut holders: BTreeMap<TopicPartition, String> = BTreeMap::new();
-    for member in &described.members {
-        let assigned = member.assigned.iter();
-        holders.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
-    }
-    let all: BTreeSet<TopicPartition> = committed.keys().chain(holders.keys()).cloned().collect();
-    let led = led(client, &all).await;
-    let starts = positions(client, &led, OffsetAt::Earliest).await;
-    let ends = positions(client, &led, OffsetAt::Latest).await;
-    let rows = all.into_iter().map(|partition| Row {
-        committed: committed.get(&partition).copied(),
-        start: starts.get(&partition).copied(),
-        end: ends.get(&partition).copied(),
-        member: holders.remove(&partition),
-        partition,
-    });
-    Ok(rows.collect())
-}
-
-fn shown<T: std::fmt::Display>(value: Option<T>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-impl Describe {
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let mut texts = Vec::new();
-        let mut values = Vec::new();
-        let (mut failed, mut missing) = (Vec::new(), Vec::new());
-        for group in &self.groups {
-            let described = client.describe_group(group).await;
-            if described.as_ref().is_ok_and(|found| found.state == "Dead") {
-                missing.push(group.as_str());
-                continue;
-            }
-            let found = match described {
-                Ok(described) => {
-                    let rows = rows(&client, group, &described).await;
-                    rows.map(|rows| (described, rows))
-                }
-                Err(error) => Err(error),
-            };
-            match found {
-                Ok((described, rows)) => {
-                    texts.push(text(group, &described, &rows));
-                    values.push(value(group, &described, &rows));
-                }
-                Err(error) => failed.push((group.clone(), error)),
-            }
-        }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&texts.join("\n"))?,
-        }
-        outcomes(texts.len(), &failed, "describe")?;
-        if missing.is_empty() {
-            return Ok(());
-        }
-        Err(Failure {
-            code: match texts.is_empty() {
-                true => EXIT_REFUSED,
-                false => EXIT_PARTIAL,
-            },
-            message: format!("no such group: {}", missing.join(", ")),
-            hint: Some("'corelog group list' shows the groups.".to_owned()),
-        })
-    }
-}
-
-fn lag(rows: &[Row]) -> i64 {
-    rows.iter().filter_map(Row::lag).sum()
-}
-
-fn text(group: &str, described: &DescribedGroup, rows: &[Row]) -> String {
-    let head = [
-        ("GROUP", group.to_owned()),
-        ("TYPE", described.kind.to_owned()),
-        ("STATE", described.state.clone()),
-        ("PROTOCOL", described.protocol.clone()),
-        ("COORDINATOR", described.coordinator.to_string()),
-        ("MEMBERS", described.members.len().to_string()),
-        ("TOTAL-LAG", lag(rows).to_string()),
-    ];
-    let mut text = String::new();
-    for (name, value) in head {
-        text += &format!("{name:12} {value}\n");
-    }
-    let cells = rows.iter().map(|row| {
-        vec![
-            row.partition.topic.clone(),
-            row.partition.partition.to_string(),
-            shown(row.committed),
-            shown(row.start),
-            shown(row.end),
-            shown(row.lag()),
-            shown(row.member.as_ref()),
-        ]
-    });
-    let cells: Vec<Vec<String>> = cells.collect();
-    if !cells.is_empty() {
-        let head = [
-            "TOPIC",
-            "PARTITION",
-            "COMMITTED",
-            "START",
-            "END",
-            "LAG",
-            "MEMBER",
-        ];
-        text += &format!("\n{}", table(&head, &cells));
-    }
-    let members = described.members.iter().map(|member| {
-        vec![
-            member.id.clone(),
-            shown(member.instance.as_ref()),
-            member.client.clone(),
-            member.host.clone(),
-            member.assigned.len().to_string(),
-        ]
-    });
-    let members: Vec<Vec<String>> = members.collect();
-    if !members.is_empty() {
-        let head = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
-        text += &format!("\n{}", table(&head, &members));
-    }
-    text
-}
-
-fn value(group: &str, described: &DescribedGroup, rows: &[Row]) -> serde_json::Value {
-    let partitions = rows.iter().map(|row| {
-        json!({
-            "topic": row.partition.topic,
-            "partition": row.partition.partition.0,
-            "committed": row.committed.map(|o| o.0),
-            "start": row.start.map(|o| o.0),
-            "end": row.end.map(|o| o.0),
-            "lag": row.lag(),
-            "member": row.member,
-        })
-    });
-    let members = described.members.iter().map(|member| {
-        json!({
-            "id": member.id,
-            "instance": member.instance,
-            "client": member.client,
-            "host": member.host,
-        })
-    });
-    json!({
-        "group": group,
-        "type": described.kind,
-        "state": described.state,
-        "protocol": described.protocol,
-        "coordinator": described.coordinator.0,
-        "total_lag": lag(rows),
-        "partitions": partitions.collect::<Vec<_>>(),
-        "members": members.collect::<Vec<_>>(),
-    })
-}
-
-/// All partitions of topics, or only those that are named.
-async fn partitions_of(
-    client: &Client,
-    topics: &[String],
-    only: &[i32],
-) -> Result<Vec<TopicPartition>, Failure> {
-    let found = topics_named(client, topics).await?;
-    let mut all = Vec::new();
-    for (name, topic) in &found {
-        let indexes = topic.partitions.keys();
-        let wanted = indexes.filter(|index| only.is_empty() || only.contains(&index.0));
-        all.extend(wanted.map(|index: &PartitionIndex| TopicPartition::new(name, *index)));
-    }
-    Ok(all)
-}
-
 impl Seek {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let committed = client.committed(&self.group).await?;
-        let partitions = match self.topics.is_empty() {
-            true => {
-                let known = committed.keys().cloned();
-                let wanted = |p: &TopicPartition| {
-                    self.partitions.is_empty() || self.partitions.contains(&p.partition.0)
-                };
-                known.filter(wanted).collect()
-            }
-            false => partitions_of(&client, &self.topics, &self.partitions).await?,
-        };
-        if partitions.is_empty() {
-            return Err(Failure::usage(format!(
-                "group {} has no offsets there: name topics with --topics",
-                self.group
-            )));
+        let partitions = self.partitions(&client, &committed).await?;
+        let places = self.to.find(&client, &partitions, Isolation::Uncommitted).await?;
+        for outside in places.iter().filter_map(Located::outside) {
+            say(&format!("corelog: warning: {outside}: consumers may go by auto.offset.reset"));
         }
-        let places = self
-            .to
-            .find(&client, &partitions, Isolation::Uncommitted)
-            .await?;
-        let moves = places
-            .into_iter()
-            .filter_map(|(p, offset)| Some((p, offset?)));
+        let moves = places.into_iter().map(|at| (at.partition, at.offset));
         let moves: Vec<(TopicPartition, Offset)> = moves.collect();
         let done = match self.dry {
             true => moves.iter().map(|(p, _)| (p.clone(), Ok(()))).collect(),
@@ -430,17 +203,34 @@ impl Seek {
             true => print_json(&json!(values))?,
             false => print(&table(&["TOPIC", "PARTITION", "BEFORE", "AFTER"], &rows))?,
         }
-        outcomes(rows.len(), &failed, "move")
+        outcomes(rows.len(), &failed, "reset the offset of")
+    }
+
+    async fn partitions(
+        &self,
+        client: &Client,
+        committed: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Vec<TopicPartition>, Failure> {
+        if !self.topics.is_empty() {
+            return self.partitions.of_topics(&topics_named(client, &self.topics).await?);
+        }
+        let lacks = match self.partitions.choose(committed.keys().cloned().collect()) {
+            Ok(chosen) if !chosen.is_empty() => return Ok(chosen),
+            Ok(_) => "no offsets".to_owned(),
+            Err(index) => format!("no offset in a partition {index}"),
+        };
+        let group = visible(&self.group);
+        Err(Failure::usage(format!("group {group} has {lacks}: name topics with --topics")))
     }
 
     fn explain(&self, error: &Error) -> Failure {
         let failure = Failure::of(error);
-        let busy = error.to_string().contains("UNKNOWN_MEMBER_ID");
+        let busy = has_code(error, &["UNKNOWN_MEMBER_ID"]);
         Failure {
             hint: match busy {
                 true => Some(format!(
                     "Group {} has members: stop them first; 'corelog group describe {0}' shows them.",
-                    self.group
+                    visible(&self.group)
                 )),
                 false => failure.hint,
             },
@@ -452,23 +242,27 @@ impl Seek {
 impl OffsetDelete {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let partitions = partitions_of(&client, &self.topics, &self.partitions).await?;
-        let deleted = client.delete_offsets(&self.group, partitions).await?;
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let topics = topics_named(&client, &self.topics).await?;
+        let partitions = self.partitions.of_topics(&topics)?;
+        let committed = client.committed(&self.group).await?;
+        let deleted = match self.dry {
+            true => partitions.into_iter().map(|p| (p, Ok(()))).collect(),
+            false => client.delete_offsets(&self.group, partitions).await?,
+        };
+        let (mut done, mut failed, mut count) = (Vec::new(), Vec::new(), 0);
         for (partition, outcome) in deleted {
+            count += usize::from(outcome.is_ok() && committed.contains_key(&partition));
             match outcome {
                 Ok(()) => done.push(partition.to_string()),
                 Err(error) => failed.push((partition.to_string(), error)),
             }
         }
+        let verb = if self.dry { "Would delete" } else { "Deleted" };
         match self.common.is_json() {
             true => print_json(&json!(done))?,
-            false => print(&format!(
-                "Forgot the offsets of {} partitions\n",
-                done.len()
-            ))?,
+            false => print(&format!("{verb} {}\n", counted(count, "committed offset")))?,
         }
-        outcomes(done.len(), &failed, "forget the offset of")
+        outcomes(done.len(), &failed, "delete the offset of")
     }
 }
 
@@ -476,19 +270,38 @@ impl Delete {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         let (mut done, mut failed) = (Vec::new(), Vec::new());
-        for group in self.groups {
-            match client.delete_group(&group).await {
+        for group in &self.groups {
+            let deleted = match self.dry {
+                true => Ok(check_deletable(&client, group).await?),
+                false => client.delete_group(group).await,
+            };
+            match deleted {
                 Ok(()) => done.push(group),
-                Err(error) => failed.push((group, error)),
+                Err(error) => failed.push((group.clone(), error)),
             }
         }
+        let verb = if self.dry { "Would delete" } else { "Deleted" };
         match self.common.is_json() {
             true => print_json(&json!(done))?,
             false => {
-                let lines = done.iter().map(|group| format!("Deleted {group}\n"));
+                let lines = done.iter().map(|group| format!("{verb} {}\n", visible(group)));
                 print(&lines.collect::<String>())?;
             }
         }
-        outcomes(done.len(), &failed, "delete")
+        outcomes(done.len(), &failed, "delete group")
+    }
+}
+
+/// The protocol has no request that only checks a deletion.
+async fn check_deletable(client: &Client, group: &str) -> Result<(), Failure> {
+    let described = client.describe_group(group).await?;
+    match described.members.len() {
+        _ if described.state == "Dead" => Err(no_such_group(&[group])),
+        0 => Ok(()),
+        count => Err(Failure::refused(format!(
+            "group {} has {}: a group is only deleted without members",
+            visible(group),
+            counted(count, "member")
+        ))),
     }
 }

@@ -1,11 +1,13 @@
 //! Records from standard input, read by a thread of its own: what becomes of the earlier ones is told
 //! while it waits for more.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::thread;
 
+use corelog_base::BYTE_ORDER_MARK;
 use tokio::sync::mpsc::{Receiver, channel};
 
+use super::decoded::{Decoded, Ending, InputEncoding, LATIN_1, is_like_latin1};
 use super::json::{JsonReader, JsonRecord};
 use super::template::{InputRecord, RecordReader};
 
@@ -43,6 +45,13 @@ impl Reader {
         }
     }
 
+    fn ending(&self) -> Ending {
+        match self {
+            Self::Template(reader) if !reader.reads_lines() => Ending::Other,
+            _ => Ending::Line,
+        }
+    }
+
     fn line(&self) -> u64 {
         match self {
             Self::Template(reader) => reader.line(),
@@ -51,16 +60,50 @@ impl Reader {
     }
 }
 
+/// What the lines of the input have been so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Text,
+    /// Later records are not looked at: among many binary ones, some look like Latin-1 by chance.
+    Binary,
+}
+
+impl Content {
+    /// Refuses a line in Latin-1, and takes off the byte order mark that each of several joined files may have.
+    fn check(&mut self, input: &mut Input) -> io::Result<()> {
+        let (Self::Text, Input::Template(record)) = (*self, input) else {
+            return Ok(());
+        };
+        let fields = || record.fields.iter().map(|(_, bytes)| &bytes[..]);
+        if fields().any(|bytes| std::str::from_utf8(bytes).is_err()) {
+            if is_like_latin1(&fields().collect::<Vec<_>>().concat()) {
+                return Err(io::Error::other(LATIN_1));
+            }
+            *self = Self::Binary;
+        } else if let Some((_, first)) = record.fields.first_mut()
+            && first.starts_with(BYTE_ORDER_MARK)
+        {
+            *first = first.slice(BYTE_ORDER_MARK.len()..);
+        }
+        Ok(())
+    }
+}
+
 /// The records that came together. An error is the last of all; it says which line is wrong.
 pub(super) type Group = Result<Vec<Input>, String>;
 
 /// Begins to read. The process may end while the thread waits for input.
-pub(super) fn read(mut reader: Reader) -> Receiver<Group> {
+pub(super) fn read(mut reader: Reader, encoding: InputEncoding) -> Receiver<Group> {
     let (to, groups) = channel(GROUPS_MAX);
     thread::spawn(move || {
-        let mut input = BufReader::with_capacity(BUFFER_BYTES, io::stdin());
+        let decoded = Decoded::new(io::stdin(), encoding, reader.ending());
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, decoded);
+        let mut content = match (encoding, reader.ending()) {
+            (InputEncoding::Binary, _) | (_, Ending::Other) => Content::Binary,
+            _ => Content::Text,
+        };
         loop {
-            let (group, error) = next_group(&mut reader, &mut input);
+            let (group, error) = next_group(&mut reader, &mut input, &mut content);
             let is_over = group.is_empty();
             if !is_over && to.blocking_send(Ok(group)).is_err() {
                 // Nobody wants more.
@@ -81,11 +124,16 @@ pub(super) fn read(mut reader: Reader) -> Receiver<Group> {
 /// What is there, at least one record; none at the end of the input.
 fn next_group(
     reader: &mut Reader,
-    input: &mut BufReader<io::Stdin>,
+    input: &mut BufReader<impl Read>,
+    content: &mut Content,
 ) -> (Vec<Input>, Option<String>) {
     let mut group = Vec::new();
     while group.is_empty() || group.len() < GROUP_RECORDS_MAX && reader.has_next(input.buffer()) {
-        match reader.next(input) {
+        let next = reader.next(input).and_then(|mut next| {
+            next.iter_mut().try_for_each(|record| content.check(record))?;
+            Ok(next)
+        });
+        match next {
             Ok(Some(record)) => group.push(record),
             Ok(None) => break,
             Err(error) => {

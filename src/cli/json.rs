@@ -10,7 +10,7 @@
 use std::io::{self, BufRead, Read};
 
 use bytes::Bytes;
-use corelog_base::{PartitionIndex, TimestampMs};
+use corelog_base::{BYTE_ORDER_MARK, PartitionIndex, TimestampMs};
 use corelog_client::ConsumedRecord;
 use serde_json::{Map, Value, json};
 
@@ -20,8 +20,6 @@ Copy a topic with its partitions, keys, tombstones, headers, timestamps and bina
 
 /// The producer takes a record of 32 MiB at most, and JSON spells a byte with six characters at most.
 const LINE_BYTES_MAX: u64 = 256 << 20;
-/// Editors on Windows put it in front of a file.
-const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 type Object = Map<String, Value>;
 
@@ -141,8 +139,8 @@ fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
 }
 
 fn not_json(text: &[u8], error: &serde_json::Error) -> String {
-    if text.starts_with(b"\xFF\xFE") || text.starts_with(b"\xFE\xFF") || text.starts_with(b"{\0") {
-        return "it is UTF-16, as Windows PowerShell writes files: save it as UTF-8".into();
+    if std::str::from_utf8(text).is_err() {
+        return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1".into();
     }
     // The parser has seen one line only, so its own line number would mislead.
     let why = error.to_string();

@@ -39,8 +39,8 @@ fn files_of_windows_are_read() {
     let found: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
     assert_eq!(found, [(1, "a\r".into()), (3, "b".into())]);
     assert_eq!(read(BYTE_ORDER_MARK), Ok(Vec::new()));
-    let refused = read(b"\xFF\xFE{\0}\0").unwrap_err();
-    assert!(refused.starts_with("1: it is UTF-16"), "{refused}");
+    let refused = read(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
+    assert!(refused.starts_with("1: it is not UTF-8"), "{refused}");
 }
 
 #[test]

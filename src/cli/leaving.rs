@@ -110,15 +110,15 @@ impl Look {
     fn held_up(&self, node: NodeId) -> Option<String> {
         let there = self.health.nodes.iter().filter(|other| other.is_reachable);
         let there: BTreeSet<NodeId> = there.map(|other| other.node).collect();
-        let (mut leaderless, mut everywhere) = (Vec::new(), Vec::new());
+        let (mut offline, mut everywhere) = (Vec::new(), Vec::new());
         for (topic, found) in &self.metadata.topics {
             let held = found.partitions.iter();
             for (index, partition) in held.filter(|(_, p)| p.replicas.contains(&node)) {
                 let name = format!("{topic}-{}", index.0);
-                let copies = partition.replicas.iter();
-                let copies_there = copies.filter(|copy| there.contains(copy)).count();
-                if partition.leader.is_none() || 2 * copies_there <= partition.replicas.len() {
-                    leaderless.push(name);
+                let replicas = partition.replicas.iter();
+                let reachable = replicas.filter(|replica| there.contains(replica)).count();
+                if partition.leader.is_none() || 2 * reachable <= partition.replicas.len() {
+                    offline.push(name);
                 } else if there.iter().all(|other| partition.replicas.contains(other)) {
                     everywhere.push(name);
                 } else {
@@ -127,15 +127,15 @@ impl Look {
             }
         }
         let mut why = Vec::new();
-        if !leaderless.is_empty() {
+        if !offline.is_empty() {
             why.push(format!(
-                "nobody leads {}: start the nodes that can't be reached, or see `corelog cluster recover`",
-                first_named(&leaderless, 0)
+                "offline: {}; start the nodes that can't be reached, or see `corelog cluster recover`",
+                first_named(&offline, 0)
             ));
         }
         if !everywhere.is_empty() {
             why.push(format!(
-                "all other nodes that are there have copies of {}: add a node, or give the topic fewer copies",
+                "all other nodes that can be reached have replicas of {}: add a node, or lower the replication factor",
                 first_named(&everywhere, 0)
             ));
         }

@@ -98,14 +98,14 @@ fn what_holds_a_node_up_is_said() {
     check_waits(
         &full,
         0,
-        "all other nodes that are there have copies of t-0, t-1",
+        "all other nodes that can be reached have replicas of t-0, t-1",
     );
 
-    // The node was stopped, and has the only copy.
+    // The node was stopped, and has the only replica.
     let mut stopped = look(&[2], 2);
     topic(&mut stopped, &[&[2], &[1, 2, 3]]);
-    check_waits(&stopped, 0, "nobody leads t-0: start the nodes");
-    check_waits(&stopped, 0, "have copies of t-1");
+    check_waits(&stopped, 0, "offline: t-0; start the nodes");
+    check_waits(&stopped, 0, "have replicas of t-1");
 }
 
 #[test]

@@ -1,10 +1,22 @@
-//! The command line: one file a subcommand. All speak to a broker as any client does, and so work
-//! with any Kafka cluster. What is done on the node itself, `serve` and `log`, the program brings: so
-//! this room knows no broker, and is built beside it.
+//! The command line, with one file per subcommand. All commands speak to a broker as any client does, so most work
+//! with any Kafka cluster. The binary adds the commands that run on the node itself, such as `serve` and `log`: this
+//! crate never depends on the broker, and is built beside it.
+//!
+//! Each kind of value has one reader: `moment` (points in time), `quantity` (lengths of time, sizes), `start`
+//! (offsets), `selection` (topics, partitions), `address`, and `decoded` (the encoding of input). Output goes through
+//! `terminal`, because names come from clients.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod address;
+mod decoded;
+mod group_details;
+mod moment;
+mod quantity;
+mod selection;
+mod terminal;
+mod topic_trim;
 mod arguments;
 mod bench;
 mod cluster;
@@ -38,4 +50,5 @@ mod txn;
 mod upgrade;
 
 pub use arguments::{Local, run};
-pub use common::{Failure, Format, print, print_json, run as run_command, table};
+pub use common::{Failure, Format, print, print_json, run as run_command};
+pub use terminal::{counted, table};

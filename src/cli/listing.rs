@@ -1,4 +1,4 @@
-//! Lists of groups and of transactions, and whether they are whole.
+//! Lists of groups and of transactions, and whether they are complete.
 //!
 //! A broker lists what is in those partitions of an internal topic that it leads. So while a partition elects, its
 //! groups or transactions are in no broker's list, and no broker says that something is missing.
@@ -9,8 +9,7 @@ use corelog_base::{LeaderEpoch, NodeId};
 use corelog_client::{Client, Error, TopicFilter};
 use tokio::time::{Instant, sleep};
 
-use super::common::{EXIT_PARTIAL, Failure, LEADERS_WAIT};
-use super::health::first_named;
+use super::common::{Failure, LEADERS_WAIT, despite_offline};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -52,18 +51,10 @@ impl Listed {
             }
             // From the first answer on, which may itself have waited for a broker that hangs.
             if Instant::now() > *until.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
-                return Ok((listed, Err(self.missing(&unled))));
+                let lack = format!("{} may be missing", self.what);
+                return Ok((listed, despite_offline(&lack, &unled)));
             }
             sleep(LOOK_EVERY).await;
-        }
-    }
-
-    fn missing(self, unled: &[String]) -> Failure {
-        let (what, unled) = (self.what, first_named(unled, 0));
-        Failure {
-            code: EXIT_PARTIAL,
-            message: format!("{what} may be missing: nobody leads {unled}"),
-            hint: Some("'corelog cluster health' says which nodes can't be reached.".to_owned()),
         }
     }
 

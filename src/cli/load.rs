@@ -9,46 +9,53 @@ use corelog_bench::{
 };
 use corelog_record::Codec;
 
+use super::address::{KAFKA_PORT, NATIVE_PORT, addresses};
+use super::common::{BOOTSTRAP_ALIASES, Failure};
+use super::quantity::{parse_duration, parse_size};
+
 #[derive(Args)]
 pub(crate) struct LoadArgs {
     /// What speaks to the brokers: kafka, or client with --during.
     #[arg(long, value_enum)]
     driver: Option<DriverArg>,
-    /// Brokers to begin with, as HOST:PORT, separated by commas. Without it: CORELOG_BOOTSTRAP or
+    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: CORELOG_BOOTSTRAP or
     /// 127.0.0.1:9092; for the native driver CORELOG_NATIVE_BOOTSTRAP or 127.0.0.1:9192.
-    #[arg(short, long, value_delimiter = ',', value_name = "HOST:PORT")]
+    #[arg(short, long, visible_alias = "bootstrap-server", aliases = BOOTSTRAP_ALIASES, value_delimiter = ',', value_name = "HOST:PORT")]
     bootstrap: Vec<String>,
-    /// Created if it does not exist.
+    /// The topic, which is created if it does not exist.
     #[arg(long)]
     topic: String,
     /// Partitions that are used, and created if need be.
     #[arg(long, value_name = "N", default_value_t = 1)]
     partitions: i32,
-    /// Copies of a topic that is created. Without it: as many as the cluster gives it.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    /// The replication factor of a topic that is created; the cluster's default if not given.
+    #[arg(long, visible_alias = "replication-factor", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// After so long without an answer, the client driver asks again.
-    #[arg(long, value_parser = duration, default_value = "30s")]
+    #[arg(long, value_parser = parse_duration, default_value = "30s")]
     request_timeout: Duration,
-    /// Bytes of a record's value, 16 or more.
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    /// The size of a record's value, such as 100 or 1KiB; 16 bytes or more.
+    #[arg(long, alias = "record-size", value_name = "BYTES", value_parser = parse_size, default_value_t = 1024)]
     size: usize,
-    /// Bytes of a record's key; 0 is no key.
-    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    /// The size of a record's key; 0 is no key.
+    #[arg(long, value_name = "BYTES", value_parser = parse_size, default_value_t = 0)]
     key_bytes: usize,
     /// Records of a batch; a request carries one batch.
     #[arg(long, value_name = "N", default_value_t = 1)]
     batch: usize,
+    /// How batches are compressed.
     #[arg(long, value_parser = codec, default_value = "none", value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Codec,
-    #[arg(long, value_enum, default_value = "all")]
+    /// Which replicas must have a record before it counts as written; -1 is all.
+    #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksArg,
     /// How long is measured, such as 10s, 500ms or 2m.
-    #[arg(long, value_parser = duration, default_value = "10s")]
+    #[arg(long, value_parser = parse_duration, default_value = "10s")]
     pub(crate) duration: Duration,
-    /// What starts in this time before is not measured.
-    #[arg(long, value_parser = duration, default_value = "2s")]
+    /// How long the load runs before the measured time.
+    #[arg(long, value_parser = parse_duration, default_value = "2s")]
     warmup: Duration,
+    /// How the starts of requests are spaced.
     #[arg(long, value_enum, default_value = "uniform")]
     arrivals: ArrivalsArg,
     /// What is measured: both, or produce with the client driver.
@@ -63,7 +70,7 @@ pub(crate) struct LoadArgs {
     /// Connections that consume.
     #[arg(long, value_name = "C", default_value_t = 1)]
     consumers: usize,
-    /// CPUs for the threads of the benchmark, by turns, such as 0,2-3.
+    /// CPUs for the threads of the benchmark, round-robin, such as 0,2-3.
     #[arg(long, value_name = "CPUS", value_parser = cpus)]
     pin: Option<Cpus>,
 }
@@ -124,23 +131,8 @@ fn codec(text: &str) -> Result<Codec, String> {
         .map_err(|_| "give none, gzip, snappy, lz4 or zstd".to_owned())
 }
 
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    const WRONG: &str = "give a time such as 10s, 500ms or 2m";
-    let split = text.find(|c: char| c.is_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let seconds = match unit {
-        "ms" => 1e-3,
-        "s" | "" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(WRONG.to_owned()),
-    };
-    let number: f64 = number.parse().map_err(|_| WRONG.to_owned())?;
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| WRONG.to_owned())
-}
-
 impl LoadArgs {
-    pub(crate) fn settings(self, rate: Rate, out: PathBuf, during: Option<During>) -> Settings {
+    pub(crate) fn settings(self, rate: Rate, out: PathBuf, during: Option<During>) -> Result<Settings, Failure> {
         let by_default = match during {
             Some(_) => DriverArg::Client,
             None => DriverArg::Kafka,
@@ -150,16 +142,8 @@ impl LoadArgs {
             DriverArg::Native => Driver::Native,
             DriverArg::Client => Driver::Client,
         };
-        let (variable, default) = match driver {
-            Driver::Kafka | Driver::Client => ("CORELOG_BOOTSTRAP", "127.0.0.1:9092"),
-            Driver::Native => ("CORELOG_NATIVE_BOOTSTRAP", "127.0.0.1:9192"),
-        };
-        let mut bootstrap = self.bootstrap;
-        if bootstrap.is_empty() {
-            let given = std::env::var(variable).unwrap_or_else(|_| default.to_owned());
-            bootstrap = given.split(',').map(str::to_owned).collect();
-        }
-        Settings {
+        let bootstrap = brokers(self.bootstrap, driver)?;
+        Ok(Settings {
             target: Target {
                 driver,
                 bootstrap,
@@ -201,6 +185,19 @@ impl LoadArgs {
             pin: self.pin.map(|cpus| cpus.0).unwrap_or_default(),
             during,
             out,
-        }
+        })
     }
+}
+
+/// The addresses that were given, or else those of the environment, with the port of the driver's protocol.
+pub(crate) fn brokers(mut given: Vec<String>, driver: Driver) -> Result<Vec<String>, Failure> {
+    let (variable, port) = match driver {
+        Driver::Kafka | Driver::Client => ("CORELOG_BOOTSTRAP", KAFKA_PORT),
+        Driver::Native => ("CORELOG_NATIVE_BOOTSTRAP", NATIVE_PORT),
+    };
+    if given.is_empty() {
+        let list = std::env::var_os(variable).unwrap_or_else(|| "127.0.0.1".into());
+        given = list.to_string_lossy().split(',').map(str::to_owned).collect();
+    }
+    addresses(&given, port)
 }

@@ -5,35 +5,24 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use corelog_base::{NodeId, PartitionIndex};
+use corelog_base::NodeId;
 use corelog_client::{Client, ClusterHealth, Error, PartitionMove, TopicPartition};
 use serde_json::json;
 
-use super::common::{Common, Failure, print, print_json, table};
+use super::common::{Common, Failure, outcomes, print, print_json, table};
+use super::selection::parse_topic_partition;
 
 /// Between the two looks that give a rate.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 
-/// Show the partitions that move to other nodes: why, what each waits for, and how far it is.
+/// Show the partitions that are being reassigned: why, what each waits for, and how far it is.
 #[derive(Args)]
 pub(super) struct Moves {
-    /// Let a partition stay where it was before it began to move; may be repeated.
-    #[arg(long, value_name = "TOPIC:PARTITION", value_parser = parse_partition)]
+    /// Cancel the reassignment of a partition, such as orders-3 or orders:3; may be repeated.
+    #[arg(long, value_name = "TOPIC:PARTITION", value_delimiter = ',', value_parser = parse_topic_partition)]
     cancel: Vec<TopicPartition>,
     #[command(flatten)]
     common: Common,
-}
-
-fn parse_partition(text: &str) -> Result<TopicPartition, String> {
-    let parts = text.rsplit_once(':');
-    let parsed = parts.and_then(|(topic, index)| Some((topic, index.parse::<u32>().ok()?)));
-    let index = parsed.and_then(|(_, index)| i32::try_from(index).ok());
-    match (parsed, index) {
-        (Some((topic, _)), Some(index)) if !topic.is_empty() => {
-            Ok(TopicPartition::new(topic, PartitionIndex(index)))
-        }
-        _ => Err("is a topic and a partition, such as orders:3".into()),
-    }
 }
 
 /// Bytes of each replica that is known.
@@ -42,14 +31,8 @@ type Sizes = BTreeMap<(NodeId, TopicPartition), u64>;
 impl Moves {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        for partition in &self.cancel {
-            client.cancel_move(partition).await?;
-            if !self.common.is_json() {
-                print(&format!("{partition} stays where it was\n"))?;
-            }
-        }
         if !self.cancel.is_empty() {
-            return Ok(());
+            return self.cancel(&client).await;
         }
         let moves = client.moves().await?;
         let mut rows = Vec::new();
@@ -60,11 +43,15 @@ impl Moves {
             let now = sizes(&client).await?;
             let health = client.health().await?;
             for one in &moves {
-                let pace = Pace {
+                let estimate = Estimate {
                     left: left(one, &now),
                     per_second: copied(one, &now).saturating_sub(copied(one, &before)),
                 };
-                let state = waits_for(one, &health).unwrap_or_else(|| pace.to_string());
+                let is_measured = now.keys().any(|(_, partition)| *partition == one.partition);
+                let state = waits_for(one, &health).unwrap_or_else(|| match is_measured {
+                    true => estimate.to_string(),
+                    false => "no node tells its size".to_owned(),
+                });
                 let why = one.reason.clone().unwrap_or_default();
                 values.push(json!({
                     "topic": one.partition.topic,
@@ -72,8 +59,8 @@ impl Moves {
                     "to": one.adding.iter().map(|node| node.0).collect::<Vec<_>>(),
                     "from": one.removing.iter().map(|node| node.0).collect::<Vec<_>>(),
                     "reason": why,
-                    "bytes_left": pace.left,
-                    "bytes_per_second": pace.per_second,
+                    "bytes_left": is_measured.then_some(estimate.left),
+                    "bytes_per_second": estimate.per_second,
                     "state": state,
                 }));
                 let name = format!("{}:{}", one.partition.topic, one.partition.partition.0);
@@ -94,6 +81,30 @@ impl Moves {
                 &rows,
             )),
         }
+    }
+
+    async fn cancel(&self, client: &Client) -> Result<(), Failure> {
+        let (mut lines, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        for partition in &self.cancel {
+            let status = match client.cancel_move(partition).await {
+                Ok(()) => {
+                    lines.push(format!("{partition} stays where it was\n"));
+                    "OK".to_owned()
+                }
+                Err(error) => {
+                    let status = error.to_string();
+                    failed.push((partition.to_string(), error));
+                    status
+                }
+            };
+            let (topic, index) = (&partition.topic, partition.partition.0);
+            values.push(json!({"topic": topic, "partition": index, "status": status}));
+        }
+        match self.common.is_json() {
+            true => print_json(&json!(values))?,
+            false => print(&lines.concat())?,
+        }
+        outcomes(lines.len(), &failed, "cancel the reassignment of")
     }
 }
 
@@ -161,12 +172,12 @@ fn left(one: &PartitionMove, sizes: &Sizes) -> u64 {
 
 /// How far something is, and how fast it goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Pace {
+pub(super) struct Estimate {
     left: u64,
     per_second: u64,
 }
 
-impl fmt::Display for Pace {
+impl fmt::Display for Estimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         match (self.left, self.per_second) {
@@ -187,7 +198,7 @@ impl fmt::Display for Pace {
     }
 }
 
-/// The pace of one node's partitions, from look to look.
+/// The progress of one node's partitions, from look to look.
 #[derive(Default)]
 pub(super) struct Progress(Option<(Instant, u64)>);
 
@@ -197,7 +208,7 @@ impl Progress {
         &mut self,
         client: &Client,
         node: Option<NodeId>,
-    ) -> Result<Pace, Error> {
+    ) -> Result<Estimate, Error> {
         let sizes = sizes(client).await?;
         let moves = client.moves().await?;
         let held = sizes.iter().filter(|((at, _), _)| Some(*at) == node);
@@ -209,43 +220,20 @@ impl Progress {
             let milliseconds = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
             before.saturating_sub(left).saturating_mul(1000) / milliseconds.max(1)
         });
-        Ok(Pace { left, per_second })
-    }
-}
-
-/// `1 partition`, `2 partitions`.
-pub(super) fn named(count: u32, one: &str) -> String {
-    match count {
-        1 => format!("1 {one}"),
-        count => format!("{count} {one}s"),
+        Ok(Estimate { left, per_second })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use corelog_base::PartitionIndex;
+
     use super::*;
 
     #[test]
-    fn partitions_as_people_write_them() {
-        let found = parse_partition("a:b:3").unwrap();
-        assert_eq!((found.topic.as_str(), found.partition.0), ("a:b", 3));
-        for wrong in [
-            "",
-            "orders",
-            "orders:",
-            ":3",
-            "orders:-1",
-            "orders:x",
-            "o:4294967295",
-        ] {
-            assert!(parse_partition(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn a_pace_says_when_it_is_done() {
+    fn an_estimate_says_when_it_is_done() {
         let check = |left, per_second, expected| {
-            assert_eq!(Pace { left, per_second }.to_string(), expected);
+            assert_eq!(Estimate { left, per_second }.to_string(), expected);
         };
         check(0, 9, "nearly done");
         check(5 << 20, 0, "5 MiB to copy");

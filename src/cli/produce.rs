@@ -12,6 +12,10 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::common::{Common, Failure, run, say};
+use super::decoded::InputEncoding;
+use super::selection::parse_index;
+use super::moment::parse_time;
+use super::start::now;
 use super::input::{Input, Reader, read};
 use super::json::{COPY_HELP, JsonReader, JsonRecord, is_printed_record};
 use super::patience::Patience;
@@ -29,32 +33,40 @@ const TOO_FEW_PARTITIONS: &str = "Give the topic as many partitions as the origi
 const JSON_AS_VALUES: &str = "corelog: warning: the input looks like the output of 'consume --format \
     json', and each line is stored as a value. To copy the records themselves, add -f json.";
 
-/// Write records from standard input, one a line, and print where each went.
+/// Write records from standard input, one per line, and print where each went.
 #[derive(Args)]
 #[command(after_help = format!("{HELP}\n\n{COPY_HELP}"))]
 pub(crate) struct Produce {
     /// Where records go whose topic the format does not give. With -f json, where all records go.
     topic: Option<String>,
+    /// As Kafka's console producer names the topic.
+    #[arg(long = "topic", value_name = "TOPIC", hide = true, conflicts_with = "topic")]
+    flagged: Option<String>,
     /// The key of every record; the format may give each its own.
     #[arg(short, long)]
     key: Option<String>,
     /// A header of every record, as KEY:VALUE or KEY=VALUE; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "KEY:VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// The partition; by the key, or by turns, if not given. With -f json, the one that each line names.
-    #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
-    partition: Option<i32>,
-    /// Place records by the key, or by turns, whatever partition the input names: for a copy to a topic
+    /// The partition; by the key, or round-robin, if not given. With -f json, the one that each line names.
+    #[arg(short, long, value_parser = parse_index)]
+    partition: Option<PartitionIndex>,
+    /// Place records by the key, or round-robin, whatever partition the input names: for copying to a topic
     /// with another number of partitions.
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
-    /// How records stand in the input: a format, or json for what 'consume --format json' prints. Where
-    /// they have several fields, empty lines are passed over, and one that lacks a field ends the command.
+    /// The form of records in the input: a format, or json for what 'consume --format json' prints. Where
+    /// they have several fields, empty lines are skipped, and one that lacks a field ends the command.
     #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = input_format)]
     f: InputFormat,
-    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    /// How the input was saved. Lines may end with CRLF, and a byte order mark is not stored.
+    #[arg(long, value_enum, default_value = "auto", ignore_case = true)]
+    encoding: InputEncoding,
+    /// How batches are compressed.
+    #[arg(short = 'z', long, alias = "compression-codec", value_enum, default_value = "none")]
     compression: Compression,
-    #[arg(long, value_enum, default_value = "all")]
+    /// Which replicas must have a record before it counts as written; -1 is all.
+    #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksArg,
     /// Records with an empty value become tombstones: their value is null.
     #[arg(short = 'Z', long)]
@@ -105,7 +117,8 @@ fn header(text: &str) -> Result<(String, String), String> {
 }
 
 impl Produce {
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(mut self) -> ExitCode {
+        self.topic = self.topic.or(self.flagged.take());
         run(self.produce())
     }
 
@@ -137,7 +150,7 @@ impl Produce {
         };
         let client = self.common.client().await?;
         let producer = Producer::new(&client, self.options())?;
-        let mut input = read(reader);
+        let mut input = read(reader, self.encoding);
         let mut flying = Flying::default();
         let mut tally = Tally::new(self.quiet);
         let mut reads = true;
@@ -248,7 +261,7 @@ impl Produce {
     fn of_flags(&self) -> NewRecord {
         NewRecord {
             topic: self.topic.clone().unwrap_or_default(),
-            partition: self.partition.map(PartitionIndex),
+            partition: self.partition,
             key: self.key.clone().map(Bytes::from),
             headers: self
                 .headers
@@ -274,26 +287,17 @@ impl Produce {
     }
 
     fn of_fields(&self, fields: Vec<(Field, Bytes)>, line: u64) -> Result<NewRecord, Failure> {
-        let number = |bytes: &Bytes, what: &str| {
-            let text = std::str::from_utf8(bytes).unwrap_or_default();
-            let parsed = text.trim().parse::<i64>();
-            parsed.map_err(|_| {
-                Failure::usage(format!("line {line} of the input: '{text}' is no {what}"))
-            })
-        };
+        let wrong = |why| Failure::usage(format!("line {line} of the input: {why}"));
         let mut record = self.of_flags();
         for (field, bytes) in fields {
             match field {
                 Field::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
                 Field::Key => record.key = Some(bytes),
                 Field::Value => record.value = Some(bytes),
-                Field::Timestamp => {
-                    record.timestamp = Some(TimestampMs(number(&bytes, "timestamp")?));
-                }
+                Field::Timestamp => record.timestamp = Some(timestamp(&bytes).map_err(wrong)?),
                 Field::Partition => {
-                    let index = i32::try_from(number(&bytes, "partition")?);
-                    let index = index.map_err(|_| Failure::usage("a partition is too large"))?;
-                    record.partition = Some(PartitionIndex(index));
+                    let index = parse_index(&String::from_utf8_lossy(&bytes));
+                    record.partition = Some(index.map_err(wrong)?);
                 }
                 _ => record.headers.extend(headers(&bytes)),
             }
@@ -321,6 +325,13 @@ impl Produce {
         let offset = offset.map_or("unknown".to_owned(), |o| o.to_string());
         format!("Produced to partition {partition} at offset {offset} with timestamp {timestamp}.")
     }
+}
+
+/// A number is always milliseconds here, as `consume` prints it; -1 stands for none.
+fn timestamp(bytes: &[u8]) -> Result<TimestampMs, String> {
+    let text = String::from_utf8_lossy(bytes);
+    let millis = text.trim().parse().map(TimestampMs);
+    millis.or_else(|_| parse_time(&text, now()))
 }
 
 /// k=v,k=v.

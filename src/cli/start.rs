@@ -217,7 +217,7 @@ impl Located {
 
 #[cfg(test)]
 mod tests {
-    use super::Place::*;
+    use super::Place::{AfterStart, BeforeEnd, End, Offset, Start, Time};
     use super::*;
 
     /// 2026-12-24T12:00:00Z.

@@ -229,6 +229,12 @@ impl RecordReader {
         self.fields.last().map_or(&[], |(_, end)| end)
     }
 
+    /// Whether a record ends with a line, and the format says nothing of `\r` itself.
+    pub(crate) fn reads_lines(&self) -> bool {
+        let mut texts = self.fields.iter().map(|(_, end)| end).chain([&self.lead]);
+        self.end().ends_with(b"\n") && texts.all(|text| !text.contains(&b'\r'))
+    }
+
     /// Whether these bytes seem to have a whole record: to read it, nobody has to wait.
     pub(crate) fn has_next(&self, bytes: &[u8]) -> bool {
         self.end().last().is_some_and(|last| bytes.contains(last))
@@ -284,10 +290,6 @@ impl RecordReader {
                     "there is no '{end}' behind its field {}",
                     at + 1
                 )));
-            }
-            // As Windows ends lines.
-            if is_line && at + 1 == self.fields.len() && bytes.ends_with(b"\r") {
-                bytes.pop();
             }
             found.push((*field, Bytes::from(bytes)));
             self.lines += breaks;
@@ -365,7 +367,7 @@ mod tests {
             [["k", "v: w"], ["x", "y"]]
         );
         assert_eq!(
-            read("%k:%v\\n", "a:b\r\n \r\nc:d\r\n").unwrap(),
+            read("%k:%v\\n", "a:b\n \nc:d\n").unwrap(),
             [["a", "b"], ["c", "d"]]
         );
         assert_eq!(read("<%v>", "<a><b>").unwrap(), [["a"], ["b"]]);

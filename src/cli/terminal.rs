@@ -38,7 +38,7 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
 }
 
 /// `1 partition`, `2 partitions`.
-pub(crate) fn counted(count: usize, one: &str) -> String {
+pub fn counted(count: usize, one: &str) -> String {
     match count {
         1 => format!("1 {one}"),
         count => format!("{count} {one}s"),

@@ -3,15 +3,17 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{PartitionIndex, Unit};
+use corelog_base::{Unit, nearest};
 use corelog_client::{
-    ConfigChange, ConfigResource, Error, Isolation, NewTopic, TopicFilter, TopicMetadata,
-    TopicPartition,
+    Client, ConfigChange, ConfigResource, Error, NewTopic, TopicFilter, TopicMetadata,
 };
 use serde_json::json;
 
-use super::common::{Common, Failure, outcomes, print, print_json, run, say, table, topics_named};
-use super::start::{Place, parse_place};
+use super::common::{Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named};
+use super::quantity::with_unit;
+use super::selection::Topics;
+use super::terminal::{counted, visible};
+use super::topic_trim::Trim;
 use super::topic_details::describe;
 
 /// Create, list, describe, change, trim and delete topics.
@@ -46,19 +48,19 @@ enum Command {
 
 #[derive(Args)]
 struct Create {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
     /// Number of partitions; the broker's default if not given.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of replicas; the broker's default if not given.
-    #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
+    /// Replication factor; the broker's default if not given.
+    #[arg(short, long, visible_alias = "replication-factor", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// A setting, such as retention.ms=7d; may be repeated.
-    #[arg(short = 'c', long = "topic-config", value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(short = 'c', long = "topic-config", alias = "config", value_name = "KEY=VALUE", value_parser = setting)]
     configs: Vec<Setting>,
     /// Only check that the topics could be created.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "dry-run")]
     dry: bool,
     /// Do not fail if a topic exists.
     #[arg(long)]
@@ -81,21 +83,21 @@ struct List {
 
 #[derive(Args)]
 struct Describe {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
     #[command(flatten)]
     common: Common,
 }
 
 #[derive(Args)]
 struct Alter {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
     /// Give a setting a value; may be repeated.
-    #[arg(short, long, visible_short_alias = 'c', value_name = "KEY=VALUE", value_parser = setting)]
+    #[arg(short, long, visible_short_alias = 'c', aliases = ["config", "add-config"], value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<Setting>,
     /// Put a setting back to its default; may be repeated.
-    #[arg(short, long, value_name = "KEY")]
+    #[arg(short, long, alias = "delete-config", value_name = "KEY")]
     delete: Vec<String>,
     /// Add to a setting that is a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
@@ -103,46 +105,44 @@ struct Alter {
     /// Take from a setting that is a list.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     subtract: Vec<Setting>,
-    /// Give each partition this many replicas. Brokers copy records in the background: 'corelog cluster moves'
+    /// Give each partition this many replicas. New replicas catch up in the background: 'corelog cluster moves'
     /// shows how far they are.
-    #[arg(short, long, alias = "replication", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(short, long, visible_alias = "replication-factor", alias = "replication", value_parser = clap::value_parser!(u16).range(1..))]
     replicas: Option<u16>,
     /// Only check that the change could be made.
-    #[arg(long, conflicts_with = "replicas")]
+    #[arg(long, alias = "dry-run", conflicts_with = "replicas")]
     dry: bool,
+    /// Change cleanup.policy of an internal topic too.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     common: Common,
 }
 
 #[derive(Args)]
 struct AddPartitions {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
     /// How many to add.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     num: i32,
-    #[command(flatten)]
-    common: Common,
-}
-
-#[derive(Args)]
-struct Trim {
-    #[arg(value_name = "TOPIC")]
-    topic: String,
-    /// The first offset to keep: N, end, or @TIME for the first record at or after a time.
-    #[arg(short, long, value_parser = parse_place, allow_hyphen_values = true)]
-    offset: Place,
-    /// Only these partitions; all if none is named.
-    #[arg(short, long, value_delimiter = ',', value_name = "N")]
-    partitions: Vec<i32>,
+    /// Only check that the partitions could be added.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
     #[command(flatten)]
     common: Common,
 }
 
 #[derive(Args)]
 struct Delete {
-    #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    #[command(flatten)]
+    topics: Topics,
+    /// Only show which topics would be deleted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
+    /// Delete internal topics too, such as __consumer_offsets with the offsets of all groups.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -161,11 +161,10 @@ fn setting(text: &str) -> Result<Setting, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
     let key = key.trim();
     let unit = Unit::of_setting(key);
-    if let Some(both) = unit.and_then(|unit| unit.ambiguity(value)) {
-        return Err(format!("{} {both}", value.trim()));
-    }
-    let converted = unit.and_then(|unit| unit.convert(value));
-    let reading = unit.and_then(|unit| unit.reading(value));
+    let converted = unit.map_or(Ok(None), |unit| with_unit(unit, value))?;
+    let reading = unit.zip(converted).map(|(unit, number)| {
+        unit.reading(value).unwrap_or_else(|| number.to_string())
+    });
     Ok(Setting {
         key: key.to_owned(),
         value: converted.map_or(value.to_owned(), |number| number.to_string()),
@@ -199,33 +198,78 @@ impl Topic {
     }
 }
 
-/// One outcome a topic, printed as it is asked for.
+/// What was done to a topic: a line for people, and the details for programs.
+struct Done {
+    line: String,
+    result: serde_json::Value,
+}
+
+impl Done {
+    fn new(verb: &str, name: &str, result: serde_json::Value) -> Self {
+        let line = format!("{verb} topic {name}");
+        Self { line, result }
+    }
+}
+
+/// One outcome per topic. `what` goes before the name of a topic that has failed.
 fn report(
     common: &Common,
-    results: Vec<(String, Result<serde_json::Value, Error>)>,
-    (verb, done): (&str, &str),
+    results: Vec<(String, Result<Done, Error>)>,
+    what: &str,
 ) -> Result<(), Failure> {
-    let mut failed = Vec::new();
-    let (mut lines, mut values) = (String::new(), Vec::new());
-    let mut good = 0;
+    let (mut lines, mut values, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (name, result) in results {
         match result {
-            Ok(more) => {
-                good += 1;
-                lines += &format!("{done} topic {name}\n");
-                values.push(json!({"topic": name, "status": "OK", "result": more}));
+            Ok(Done { line, result }) => {
+                lines.push(visible(&line) + "\n");
+                values.push(json!({"topic": name, "status": "OK", "result": result}));
             }
             Err(error) => {
                 values.push(json!({"topic": name, "status": error.to_string()}));
-                failed.push((format!("topic {name}"), error));
+                failed.push((name, error));
             }
         }
     }
     match common.is_json() {
         true => print_json(&json!(values))?,
-        false => print(&lines)?,
+        false => print(&lines.concat())?,
     }
-    outcomes(good, &failed, verb)
+    outcomes(lines.len(), &failed, what)
+}
+
+/// Refuses if one of these topics is internal. `harm` says what the command would do to it.
+async fn spare_internal(client: &Client, names: &[String], harm: &str) -> Result<(), Failure> {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let found = client.metadata(TopicFilter::Named(&names)).await?.topics;
+    let is_internal = |topic: &TopicMetadata| topic.internal && topic.error.is_none();
+    match found.iter().find(|(_, topic)| is_internal(topic)) {
+        None => Ok(()),
+        Some((name, _)) => Err(Failure {
+            hint: Some("Nothing was changed. Add --force if you mean it.".to_owned()),
+            ..Failure::refused(format!(
+                "{name} is an internal topic: {harm} the state of groups or transactions"
+            ))
+        }),
+    }
+}
+
+/// The line about a topic that was there before. It may differ from what was asked for.
+async fn existing(client: &Client, name: &str) -> Done {
+    let found = topics_named(client, &[name.to_owned()]).await;
+    let topic = found.ok().and_then(|found| found.into_values().next());
+    let shape = topic.map_or_else(String::new, |topic| {
+        let partitions = counted(topic.partitions.len(), "partition");
+        format!(" with {partitions} and replication factor {}", replicas(&topic))
+    });
+    Done {
+        line: format!("Topic {name} already exists{shape}: nothing was changed"),
+        result: json!({"existed": true}),
+    }
+}
+
+fn replicas(topic: &TopicMetadata) -> usize {
+    let counts = topic.partitions.values().map(|p| p.replicas.len());
+    counts.max().unwrap_or(0)
 }
 
 impl Create {
@@ -234,6 +278,7 @@ impl Create {
         let client = self.common.client().await?;
         let topics: Vec<NewTopic> = self
             .topics
+            .names()
             .iter()
             .map(|name| NewTopic {
                 name: name.clone(),
@@ -243,27 +288,26 @@ impl Create {
             })
             .collect();
         let created = client.create_topics(&topics, self.dry).await?;
-        let exists = |error: &Error| {
-            let code = error.code().map(|c| c.to_string());
-            self.if_not_exists && code.is_some_and(|c| c.contains("TOPIC_ALREADY_EXISTS"))
-        };
-        let results = created
-            .into_iter()
-            .map(|(name, result)| {
-                let result = match result {
-                    Ok(topic) => Ok(json!({
+        let verb = if self.dry { "Could create" } else { "Created" };
+        let mut results = Vec::new();
+        for (name, result) in created {
+            let result = match result {
+                Ok(topic) => {
+                    let result = json!({
                         "id": topic.id.to_string(),
                         "partitions": topic.partitions,
                         "replicas": topic.replicas,
-                    })),
-                    Err(error) if exists(&error) => Ok(json!({"existed": true})),
-                    Err(error) => Err(error),
-                };
-                (name, result)
-            })
-            .collect();
-        let done = if self.dry { "Could create" } else { "Created" };
-        report(&self.common, results, ("create", done))
+                    });
+                    Ok(Done::new(verb, &name, result))
+                }
+                Err(error) if self.if_not_exists && has_code(&error, &["TOPIC_ALREADY_EXISTS"]) => {
+                    Ok(existing(&client, &name).await)
+                }
+                Err(error) => Err(error),
+            };
+            results.push((name, result));
+        }
+        report(&self.common, results, "create topic")
     }
 }
 
@@ -278,10 +322,6 @@ impl List {
         let shown = found
             .iter()
             .filter(|(_, topic)| self.internal || !topic.internal || !all);
-        let replicas = |topic: &TopicMetadata| {
-            let counts = topic.partitions.values().map(|p| p.replicas.len());
-            counts.max().unwrap_or(0)
-        };
         if self.common.is_json() {
             let values: Vec<_> = shown
                 .map(|(name, topic)| {
@@ -309,13 +349,14 @@ impl List {
 impl Describe {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        describe(&client, &self.common, &self.topics).await
+        describe(&client, &self.common, &self.topics.names()).await
     }
 }
 
 impl Alter {
     async fn run(self) -> Result<(), Failure> {
         say_understood(&self.set);
+        let names = self.topics.names();
         let all = |settings: &[Setting], make: fn(String, String) -> ConfigChange| {
             pairs(settings).map(|(k, v)| make(k, v)).collect::<Vec<_>>()
         };
@@ -329,8 +370,15 @@ impl Alter {
             ));
         }
         let client = self.common.client().await?;
+        self.check_deleted(&client, &names).await?;
+        let lists = [&self.set, &self.append, &self.subtract].into_iter().flatten();
+        let mut keys = lists.map(|setting| &setting.key).chain(&self.delete);
+        if !self.force && keys.any(|key| key == "cleanup.policy") {
+            spare_internal(&client, &names, "another cleanup.policy may delete").await?;
+        }
+        let verb = if self.dry { "Could alter" } else { "Altered" };
         let mut results = Vec::new();
-        for name in &self.topics {
+        for name in &names {
             let resource = ConfigResource::Topic(name.clone());
             let mut altered = Ok(());
             if !changes.is_empty() {
@@ -339,88 +387,75 @@ impl Alter {
             if let (Ok(()), Some(replicas)) = (&altered, self.replicas) {
                 altered = client.set_replicas(name, replicas).await;
             }
-            results.push((name.clone(), altered.map(|()| json!({}))));
+            let done = altered.map(|()| Done::new(verb, name, json!({})));
+            results.push((name.clone(), done));
         }
-        let done = if self.dry { "Could alter" } else { "Altered" };
-        report(&self.common, results, ("alter", done))
+        report(&self.common, results, "alter topic")
+    }
+
+    /// Brokers accept the deletion of any key, as Kafka does. So a misspelt one would pass for a change.
+    async fn check_deleted(&self, client: &Client, names: &[String]) -> Result<(), Failure> {
+        if self.delete.is_empty() {
+            return Ok(());
+        }
+        let mut known = Vec::new();
+        for name in names {
+            // The change itself tells what is wrong with a topic.
+            let configs = client.describe_configs(&ConfigResource::Topic(name.clone())).await;
+            known.extend(configs.into_iter().flatten().map(|config| config.name));
+        }
+        let is_unknown = |key: &&String| !known.is_empty() && !known.contains(key);
+        let Some(key) = self.delete.iter().find(is_unknown) else {
+            return Ok(());
+        };
+        let hint = match nearest(key, known.iter().map(String::as_str)) {
+            Some(near) => format!("did you mean {near}?"),
+            None => "'corelog topic describe NAME' lists them".to_owned(),
+        };
+        Err(Failure::usage(format!("{key} is not a setting of topics: {hint}")))
     }
 }
 
 impl AddPartitions {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
-        let topics = topics_named(&client, &self.topics).await?;
+        let topics = topics_named(&client, &self.topics.names()).await?;
+        let verb = match self.dry {
+            true => "Could add partitions to",
+            false => "Added partitions to",
+        };
         let mut results = Vec::new();
         for (name, topic) in &topics {
             let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             let count = now.saturating_add(self.num);
-            let grown = client.create_partitions(name, count).await;
-            results.push((name.clone(), grown.map(|()| json!({"partitions": count}))));
+            let grown = client.create_partitions(name, count, self.dry).await;
+            let done = grown.map(|()| Done::new(verb, name, json!({"partitions": count})));
+            results.push((name.clone(), done));
         }
-        report(
-            &self.common,
-            results,
-            ("add partitions to", "Added partitions to"),
-        )
-    }
-}
-
-impl Trim {
-    async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let topics = topics_named(&client, std::slice::from_ref(&self.topic)).await?;
-        let all = topics.values().flat_map(|t| t.partitions.keys().copied());
-        let wanted = |index: &PartitionIndex| {
-            self.partitions.is_empty() || self.partitions.contains(&index.0)
-        };
-        let partitions: Vec<TopicPartition> = all
-            .filter(wanted)
-            .map(|index| TopicPartition::new(&self.topic, index))
-            .collect();
-        if partitions.is_empty() {
-            return Err(Failure::usage(format!(
-                "topic {} has none of these partitions",
-                self.topic
-            )));
-        }
-        let places = self
-            .offset
-            .find(&client, &partitions, Isolation::Uncommitted)
-            .await?;
-        let mut failed = Vec::new();
-        let (mut rows, mut values) = (Vec::new(), Vec::new());
-        for (partition, result) in client.delete_records(places).await {
-            let index = partition.partition.0;
-            match result {
-                Ok(cut) => {
-                    rows.push(vec![
-                        self.topic.clone(),
-                        index.to_string(),
-                        cut.start.0.to_string(),
-                    ]);
-                    values.push(json!({"partition": index, "log_start_offset": cut.start.0}));
-                }
-                Err(error) => {
-                    values.push(json!({"partition": index, "error": error.to_string()}));
-                    failed.push((partition.to_string(), error));
-                }
-            }
-        }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&table(&["TOPIC", "PARTITION", "LOG-START-OFFSET"], &rows))?,
-        }
-        outcomes(rows.len(), &failed, "trim")
+        report(&self.common, results, "add partitions to topic")
     }
 }
 
 impl Delete {
     async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
-        let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
-        let deleted = client.delete_topics(&names).await?;
-        let results = deleted.into_iter();
-        let results = results.map(|(name, r)| (name, r.map(|()| json!({}))));
-        report(&self.common, results.collect(), ("delete", "Deleted"))
+        let (client, names) = (self.common.client().await?, self.topics.names());
+        if !self.force {
+            spare_internal(&client, &names, "deleting it deletes").await?;
+        }
+        let (verb, mut outcomes) = (if self.dry { "Would delete" } else { "Deleted" }, Vec::new());
+        if self.dry {
+            for name in names {
+                let found = topics_named(&client, std::slice::from_ref(&name)).await;
+                outcomes.push((name, found.map(drop)));
+            }
+        } else {
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            outcomes = client.delete_topics(&names).await?;
+        }
+        let results = outcomes.into_iter().map(|(name, outcome)| {
+            let done = outcome.map(|()| Done::new(verb, &name, json!({})));
+            (name, done)
+        });
+        report(&self.common, results.collect(), "delete topic")
     }
 }

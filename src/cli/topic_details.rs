@@ -31,14 +31,14 @@ pub(super) async fn describe(
         match look(client, name).await {
             Ok(found) if common.is_json() => values.push(value(name, &found)),
             Ok(found) => texts.push(text(name, &found)),
-            Err(error) => failed.push((format!("topic {name}"), error)),
+            Err(error) => failed.push((name.clone(), error)),
         }
     }
     match common.is_json() {
         true => print_json(&json!(values))?,
         false => print(&texts.join("\n"))?,
     }
-    outcomes(values.len() + texts.len(), &failed, "describe")
+    outcomes(values.len() + texts.len(), &failed, "describe topic")
 }
 
 async fn look(client: &Client, name: &str) -> Result<Details, Error> {
@@ -60,7 +60,7 @@ async fn offsets(
     topic: &TopicMetadata,
     at: OffsetAt,
 ) -> Result<Offsets, Error> {
-    // Nobody can say it of a partition without a leader.
+    // An offline partition has nobody to ask.
     let led = topic.partitions.iter().filter(|(_, p)| p.leader.is_some());
     let items = led.map(|(index, _)| (TopicPartition::new(name, *index), at));
     let asked = client.list_offsets(items.collect(), Isolation::Uncommitted);

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{Offset, ProducerId};
+use corelog_base::{Offset, PartitionIndex, ProducerId};
 use corelog_client::{
     Client, DescribedTransaction, Error, ListedTransaction, PartitionProducer, TopicFilter,
     TopicPartition,
 };
 use serde_json::json;
 
-use super::common::{Common, Failure, LEADERS_WAIT, outcomes, print, print_json, run, say, table};
+use super::common::{Common, EXIT_REFUSED, Failure, LEADERS_WAIT, despite_offline, outcomes, print, print_json, run, table};
+use super::selection::parse_index;
+use super::start::parse_offset;
+use super::terminal::{fields, visible};
 use super::listing::TRANSACTIONS;
 
 /// List, describe and abort transactions.
@@ -57,6 +60,7 @@ struct List {
 
 #[derive(Args)]
 struct Describe {
+    /// Transactional ids.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
     #[command(flatten)]
@@ -71,14 +75,18 @@ struct Abort {
     /// In place of ids: the topic of a transaction that hangs, with --partition and --start.
     #[arg(short, long, value_name = "TOPIC", requires_all = ["partition", "start"], conflicts_with = "ids")]
     topic: Option<String>,
-    #[arg(short, long, value_name = "N", requires = "topic")]
-    partition: Option<i32>,
+    /// The partition in which it hangs.
+    #[arg(short, long, value_name = "N", value_parser = parse_index, requires = "topic")]
+    partition: Option<PartitionIndex>,
     /// The offset at which it begins, as 'txn list --hanging' shows it.
-    #[arg(long, value_name = "OFFSET", requires = "topic")]
+    #[arg(long, alias = "start-offset", value_name = "OFFSET", value_parser = parse_offset, requires = "topic")]
     start: Option<i64>,
     /// Everything that 'txn list --hanging' shows.
     #[arg(long, conflicts_with_all = ["ids", "topic"])]
     hanging: bool,
+    /// Only show what would be aborted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -96,8 +104,11 @@ impl Txn {
 /// A transaction that is open in a partition.
 type Open = (TopicPartition, Offset, PartitionProducer);
 
+/// Open transactions, and a failure if offline partitions may have more.
+type Found = (Vec<Open>, Result<(), Failure>);
+
 /// What is open in partitions, by their leaders' word.
-async fn open(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failure> {
+async fn open(client: &Client, topics: &[String]) -> Result<Found, Failure> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let filter = match names.is_empty() {
         true => TopicFilter::All,
@@ -105,15 +116,13 @@ async fn open(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failure> 
     };
     let topics = client.topics_led(filter, LEADERS_WAIT).await?;
     let (mut open, mut failed) = (Vec::new(), Vec::new());
-    let mut partitions = Vec::new();
+    let (mut partitions, mut offline) = (Vec::new(), Vec::new());
     for (name, topic) in &topics {
         for (index, found) in &topic.partitions {
             let partition = TopicPartition::new(name, *index);
             match found.leader {
                 Some(_) => partitions.push(partition),
-                None => say(&format!(
-                    "{partition} has no leader: what is open there is not known"
-                )),
+                None => offline.push(format!("{name}-{index}")),
             }
         }
     }
@@ -127,13 +136,13 @@ async fn open(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failure> 
         }
     }
     outcomes(open.len(), &failed, "ask")?;
-    Ok(open)
+    Ok((open, despite_offline("transactions may be missing", &offline)))
 }
 
 /// Those of which no coordinator knows that they are open in that partition.
-async fn hanging(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failure> {
+async fn hanging(client: &Client, topics: &[String]) -> Result<Found, Failure> {
     // The partitions first: what is opened afterwards is not taken for hanging.
-    let open = open(client, topics).await?;
+    let (open, complete) = open(client, topics).await?;
     let producers: BTreeSet<ProducerId> = open.iter().map(|(_, _, p)| p.producer).collect();
     let mut known: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
     let list = async || client.list_transactions(&[]).await;
@@ -157,7 +166,7 @@ async fn hanging(client: &Client, topics: &[String]) -> Result<Vec<Open>, Failur
             hanging.push(found);
         }
     }
-    Ok(hanging)
+    Ok((hanging, complete))
 }
 
 async fn still_open(client: &Client, (partition, from, of): &Open) -> Result<bool, Error> {
@@ -174,8 +183,8 @@ impl List {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         if self.hanging {
-            let found = hanging(&client, &self.topics).await?;
-            return self.print_hanging(&found);
+            let (found, complete) = hanging(&client, &self.topics).await?;
+            return self.print_hanging(&found).and(complete);
         }
         let list = async || client.list_transactions(&self.states).await;
         let (listed, whole) = TRANSACTIONS.ask(&client, list).await?;
@@ -271,10 +280,7 @@ fn text(id: &str, described: &DescribedTransaction) -> String {
         ("STARTED-MS", started.to_string()),
         ("COORDINATOR", described.coordinator.to_string()),
     ];
-    let mut text = String::new();
-    for (name, value) in head {
-        text += &format!("{name:12} {value}\n");
-    }
+    let mut text = fields(&head);
     let rows = described.partitions.iter();
     let rows = rows.map(|p| vec![p.topic.clone(), p.partition.to_string()]);
     let rows: Vec<Vec<String>> = rows.collect();
@@ -308,54 +314,73 @@ impl Abort {
     async fn run(self) -> Result<(), Failure> {
         let client = self.common.client().await?;
         if self.hanging {
-            let found = hanging(&client, &[]).await?;
-            return abort_all(&client, &found).await;
+            let (found, complete) = hanging(&client, &[]).await?;
+            return self.abort_all(&client, &found).await.and(complete);
         }
-        if let (Some(topic), Some(partition), Some(start)) =
-            (&self.topic, self.partition, self.start)
-        {
-            let found = open(&client, std::slice::from_ref(topic)).await?;
-            let wanted = |(p, from, _): &Open| p.partition.0 == partition && from.0 == start;
-            let found: Vec<Open> = found.into_iter().filter(wanted).collect();
-            if found.is_empty() {
-                return Err(Failure {
-                    code: super::common::EXIT_REFUSED,
-                    message: format!(
-                        "no transaction begins at offset {start} of '{topic}' partition {partition}"
-                    ),
-                    hint: Some("See 'corelog txn list --hanging'.".to_owned()),
-                });
-            }
-            return abort_all(&client, &found).await;
+        let (Some(topic), Some(partition), Some(start)) = (&self.topic, self.partition, self.start)
+        else {
+            return self.abort_ids(&client).await;
+        };
+        let (mut found, complete) = open(&client, std::slice::from_ref(topic)).await?;
+        found.retain(|(p, from, _)| p.partition == partition && from.0 == start);
+        if found.is_empty() {
+            complete.map_err(|offline| Failure { code: EXIT_REFUSED, ..offline })?;
+            return Err(Failure {
+                hint: Some("See 'corelog txn list --hanging'.".to_owned()),
+                ..Failure::refused(format!(
+                    "no transaction begins at offset {start} of '{topic}' partition {partition}"
+                ))
+            });
         }
-        let mut done = 0;
-        let mut failed = Vec::new();
+        self.abort_all(&client, &found).await
+    }
+
+    async fn abort_ids(&self, client: &Client) -> Result<(), Failure> {
+        let (mut done, mut failed) = (Vec::new(), Vec::new());
         for id in &self.ids {
-            // Taking over makes an id: only one that is there is to be ended.
-            let aborted = match client.describe_transaction(id).await {
-                Ok(_) => client.fence_transactional_id(id).await,
-                Err(error) => Err(error),
-            };
-            match aborted {
-                Ok(()) => done += 1,
+            // Fencing would create an id that is not there.
+            let mut described = client.describe_transaction(id).await;
+            if described.is_ok() && !self.dry {
+                described = client.fence_transactional_id(id).await.and(described);
+            }
+            match described {
+                Ok(described) => done.push((id, described.state)),
                 Err(error) => failed.push((id.clone(), error)),
             }
         }
-        outcomes(done, &failed, "abort")
-    }
-}
-
-async fn abort_all(client: &Client, found: &[Open]) -> Result<(), Failure> {
-    let mut done = 0;
-    let mut failed = Vec::new();
-    for (partition, from, producer) in found {
-        match client.abort_in_partition(partition, *producer).await {
-            Ok(()) => {
-                done += 1;
-                print(&format!("aborted at offset {from} of {partition}\n"))?;
-            }
-            Err(error) => failed.push((partition.to_string(), error)),
+        let verb = if self.dry { "would fence" } else { "fenced" };
+        let lines = done.iter().map(|(id, state)| {
+            format!("{verb} the producer of {} in state {state}\n", visible(id))
+        });
+        let values = done.iter().map(|(id, state)| json!({"id": id, "state": state}));
+        match self.common.is_json() {
+            true => print_json(&values.collect())?,
+            false => print(&lines.collect::<String>())?,
         }
+        outcomes(done.len(), &failed, "abort")
     }
-    outcomes(done, &failed, "abort in")
+
+    async fn abort_all(&self, client: &Client, found: &[Open]) -> Result<(), Failure> {
+        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        for (partition, from, producer) in found {
+            let aborted = match self.dry {
+                true => Ok(()),
+                false => client.abort_in_partition(partition, *producer).await,
+            };
+            match aborted {
+                Ok(()) => done.push((partition, from)),
+                Err(error) => failed.push((partition.to_string(), error)),
+            }
+        }
+        let verb = if self.dry { "would abort" } else { "aborted" };
+        let lines = done.iter().map(|(at, from)| format!("{verb} at offset {from} of {at}\n"));
+        let values = done.iter().map(|(at, from)| {
+            json!({"topic": at.topic, "partition": at.partition.0, "start": from.0})
+        });
+        match self.common.is_json() {
+            true => print_json(&values.collect())?,
+            false => print(&lines.collect::<String>())?,
+        }
+        outcomes(done.len(), &failed, "abort in")
+    }
 }

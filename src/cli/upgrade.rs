@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use clap::{Args, Subcommand};
 use corelog_base::NodeId;
-use corelog_client::{Client, Feature, TopicFilter};
+use corelog_client::{Client, Feature};
 use serde_json::json;
 
 use super::common::{Common, Failure, print, print_json, table};
@@ -12,7 +12,7 @@ use super::common::{Common, Failure, print, print_json, table};
 /// The feature whose level says what the nodes of a cluster may do together.
 const LEVEL: &str = "corelog.version";
 
-/// Show which version of corelog each node runs, and what keeps the cluster from using what is new.
+/// Show which version of corelog each node runs, and whether the next feature level can be finalized.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Upgrade {
@@ -24,7 +24,7 @@ pub(super) struct Upgrade {
 
 #[derive(Subcommand)]
 enum Step {
-    /// Let the cluster use what is new. From then on, no node can go back to the version before.
+    /// Finalize the highest feature level that all nodes know. From then on, no node can be downgraded.
     Finalize {
         #[command(flatten)]
         common: Common,
@@ -59,12 +59,14 @@ impl Upgrade {
 
 async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
     let mut nodes = Vec::new();
-    for node in client
-        .metadata(TopicFilter::None)
-        .await?
-        .brokers
-        .into_keys()
-    {
+    // The metadata leaves out the nodes that are down, and those are what an upgrade waits for.
+    for known in client.health().await?.nodes {
+        let node = known.node;
+        if !known.is_reachable {
+            let (program, level) = (None, None);
+            nodes.push(Known { node, program, level });
+            continue;
+        }
         let program = client.program_version(node).await;
         let program = program.map(|version| version.unwrap_or_else(|| "older".to_owned()));
         nodes.push(Known {
@@ -79,7 +81,7 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
     let newest = known.max_by_key(|(_, level)| *level.known.end());
     let Some((asks, level)) = newest else {
         return Err(Failure::refused(
-            "no broker of this cluster knows levels that can be finalized",
+            "no broker of this cluster has a feature level that can be finalized",
         ));
     };
     let levels = Levels {
@@ -137,7 +139,7 @@ async fn finalize(common: &Common) -> Result<(), Failure> {
     if common.is_json() {
         return print_json(&json!({ "level": levels.next }));
     }
-    print(&format!("the cluster has level {}\n", levels.next))
+    print(&format!("the cluster has feature level {}\n", levels.next))
 }
 
 impl Levels {
@@ -145,13 +147,13 @@ impl Levels {
         let Self { reached, next, .. } = self;
         match forbids {
             _ if reached == next => {
-                format!("the cluster has level {reached}, the highest that its nodes know")
+                format!("the cluster has feature level {reached}, the highest that its nodes know")
             }
             Some(why) => format!(
-                "the cluster has level {reached}, and can't have level {next} yet:\n  {why}"
+                "the cluster has feature level {reached}, and can't have feature level {next} yet:\n  {why}"
             ),
             None => format!(
-                "the cluster has level {reached}, and all nodes know level {next}. Each node can still go back to the \
+                "the cluster has feature level {reached}, and all nodes know feature level {next}. Each node can still go back to the \
                  version before, until you run 'corelog cluster upgrade finalize'"
             ),
         }

@@ -29,6 +29,14 @@ pub struct ClusterNode {
     pub fenced: bool,
 }
 
+/// The nodes that replicate the cluster's metadata and elect its leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ControllerQuorum {
+    /// The active controller.
+    pub leader: Option<NodeId>,
+    pub voters: Vec<NodeId>,
+}
+
 impl Client {
     /// Who the cluster is. Brokers before 2.8 are asked by their metadata.
     ///
@@ -56,11 +64,20 @@ impl Client {
         }
     }
 
-    /// The nodes that decide about the cluster's metadata. Nobody where brokers don't know the question.
+    /// The voters of the controller quorum. Empty where brokers don't know the question.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, or nobody leads the metadata.
+    /// If the cluster cannot be asked, or has no active controller.
     pub async fn metadata_voters(&self) -> Result<Vec<NodeId>, Error> {
+        let quorum = self.controller_quorum().await?;
+        Ok(quorum.map(|quorum| quorum.voters).unwrap_or_default())
+    }
+
+    /// None where brokers don't know the question.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or has no active controller.
+    pub async fn controller_quorum(&self) -> Result<Option<ControllerQuorum>, Error> {
         let asked = DescribeQuorumTopic {
             topic_name: METADATA,
             partitions: vec![DescribeQuorumPartition::default()].into(),
@@ -71,10 +88,10 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let asked = self.call_any(&request).await;
-            match asked.and_then(|reply| voters(&reply)) {
-                Err(error) if error.kind == Kind::Unsupported => return Ok(Vec::new()),
+            match asked.and_then(|reply| quorum(&reply)) {
+                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
                 Err(error) => self.recover(&mut backoff, error).await?,
-                voters => return voters,
+                quorum => return quorum,
             }
         }
     }
@@ -160,15 +177,18 @@ impl Client {
     }
 }
 
-fn voters(reply: &Reply) -> Result<Vec<NodeId>, Error> {
+fn quorum(reply: &Reply) -> Result<Option<ControllerQuorum>, Error> {
     let response: DescribeQuorumResponse<'_> = reply.read()?;
-    let what = || "ask who decides about the metadata".to_owned();
+    let what = || "describe the controller quorum".to_owned();
     check(response.error_code, response.error_message, what)?;
     let topic = response.topics.first();
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
     check(partition.error_code, partition.error_message, what)?;
     let voters = partition.current_voters.iter();
-    Ok(voters.map(|voter| NodeId(voter.replica_id)).collect())
+    Ok(Some(ControllerQuorum {
+        leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
+        voters: voters.map(|voter| NodeId(voter.replica_id)).collect(),
+    }))
 }

@@ -85,6 +85,13 @@ impl Error {
         }
     }
 
+    /// Whether it says itself what it is about, so that a caller need not say it again. `name` is that of a topic, a
+    /// group or a transaction, or a partition as it is displayed.
+    pub fn names(&self, name: &str) -> bool {
+        let is_partition = name.contains('\'') && self.context.contains(name);
+        is_partition || self.context.contains(&format!("'{name}'"))
+    }
+
     /// The broker's code, if it was the broker that refused.
     pub fn code(&self) -> Option<ErrorCode> {
         match self.kind {

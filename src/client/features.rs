@@ -84,7 +84,7 @@ impl Client {
         };
         let reply = self.call_node(node, ANY_VERSION, &request, wait).await?;
         let response: UpdateFeaturesResponse<'_> = reply.read()?;
-        let what = || format!("finalize level {level} of {name}");
+        let what = || format!("finalize feature level {level} of {name}");
         check(response.error_code, response.error_message, what)?;
         for result in response.results.iter() {
             check(result.error_code, result.error_message, what)?;

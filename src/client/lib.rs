@@ -46,7 +46,7 @@ mod versions;
 
 pub use assignment::{Assignment, ConsumerOptions, OutOfRange, Start};
 pub use client::Client;
-pub use cluster::{ClusterInfo, ClusterNode};
+pub use cluster::{ClusterInfo, ClusterNode, ControllerQuorum};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource};
 pub use connection::{AnyRequest, Connection};
 pub use consumer::Consumer;

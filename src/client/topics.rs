@@ -135,11 +135,11 @@ impl Client {
         explained
     }
 
-    /// Grows a topic to `count` partitions in all.
+    /// Grows a topic to `count` partitions in all, or only checks that it could grow.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
-    pub async fn create_partitions(&self, topic: &str, count: i32) -> Result<(), Error> {
+    pub async fn create_partitions(&self, topic: &str, count: i32, validate_only: bool) -> Result<(), Error> {
         let grown = CreatePartitionsTopic {
             name: topic,
             count,
@@ -148,7 +148,7 @@ impl Client {
         let request = CreatePartitionsRequest {
             topics: vec![grown].into(),
             timeout_ms: milliseconds(self.options().request_timeout),
-            validate_only: false,
+            validate_only,
         };
         let mut backoff = Backoff::new(self);
         loop {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use corelog_rt::RuntimeKind;
 
 use crate::config::Settings;
+use crate::config::broker_configs::creates_topics;
+use crate::config::listeners::HostPort;
 use crate::cores::plan::Plan;
 use crate::host::peer_address::PeerAddress;
 
@@ -66,10 +68,21 @@ pub(crate) fn print_banner(
     )?;
     writeln!(out, "  durability  {}", durability(settings))?;
     if let Some(first) = plan.listeners.first() {
-        let told = format!("{}:{}", first.host, first.port);
-        writeln!(out, "Try: echo hello | corelog produce greetings -b {told}")?;
+        let told = HostPort::of(first.host.clone(), first.port);
+        let create = match creates_topics_now(settings) {
+            true => String::new(),
+            false => format!("corelog topic create greetings --if-not-exists -b {told} && "),
+        };
+        writeln!(out, "Try: {create}echo hello | corelog produce greetings -b {told}")?;
     }
     out.flush()
+}
+
+/// Whether `produce` finds its topic without help.
+fn creates_topics_now(settings: &Settings) -> bool {
+    let given = settings.broker.get("auto.create.topics.enable");
+    let is_on = given.map(|value| value.trim().eq_ignore_ascii_case("true"));
+    is_on.unwrap_or_else(|| creates_topics(settings))
 }
 
 /// What a flush is worth here.

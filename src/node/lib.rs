@@ -18,6 +18,7 @@ mod end;
 mod host;
 mod membership;
 mod offline;
+mod preflight;
 mod server;
 
 pub use config::{
@@ -28,4 +29,5 @@ pub use end::End;
 pub use membership::reclamation::reclaim;
 pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};
+pub use preflight::check_start;
 pub use server::serve;

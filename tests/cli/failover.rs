@@ -202,7 +202,7 @@ fn a_list_of_groups_says_when_some_may_be_missing() {
     let groups = make_groups(&nodes[0].kafka());
     check_each_lists(&nodes, &groups);
     kill_a_coordinator(&mut nodes);
-    let missing = "groups may be missing: nobody leads __consumer_offsets-";
+    let missing = "groups may be missing: __consumer_offsets-";
     let (code, out, error) = until_it(&nodes[0].kafka(), &LIST, |(code, _, error)| {
         *code == 0 || error.contains(missing)
     });

@@ -2,6 +2,7 @@
 
 mod bench;
 mod copy;
+mod encodings;
 mod failover;
 mod files;
 mod founding;
@@ -14,6 +15,7 @@ mod lost_state;
 mod members;
 mod moving;
 mod nearest;
+mod preflight;
 mod produce;
 mod recover;
 mod rejoin;
@@ -22,7 +24,9 @@ mod service;
 mod settings;
 mod shares;
 mod throttled;
+mod typed;
 mod unheard;
+mod unknown;
 mod units;
 mod until;
 mod upgrade;
@@ -119,6 +123,10 @@ fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Child {
 }
 
 fn run(address: &str, arguments: &[&str], input: &str) -> Ended {
+    run_with_bytes(address, arguments, input.as_bytes())
+}
+
+fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
     // What waits for something that doesn't come fails this test, and holds up no other.
     let mut process = Command::new("timeout")
         .args(["300", BINARY])
@@ -133,7 +141,7 @@ fn run(address: &str, arguments: &[&str], input: &str) -> Ended {
     // Beside the output: a command that says something of each line stops reading when nobody listens.
     let ended = std::thread::scope(|scope| {
         // A command that fails at once reads nothing.
-        scope.spawn(move || drop(stdin.write_all(input.as_bytes())));
+        scope.spawn(move || drop(stdin.write_all(input)));
         process.wait_with_output().unwrap()
     });
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -373,7 +381,7 @@ fn verify_names_damage_in_a_stopped_node() {
     assert_eq!(broker.run(&verify, "").0, 2, "in use");
     assert!(broker.stop());
     let (code, out, _) = broker.run(&verify, "");
-    assert_eq!((code, out.as_str()), (0, "no damage found\n"));
+    assert_eq!((code, out.as_str()), (0, "no corruption found\n"));
     let folder = broker.dir.path().join("topics");
     let topic = fs::read_dir(folder)
         .unwrap()

@@ -115,14 +115,7 @@ fn compose_files_start_or_say_why_not() {
             start(&["--kafka-env"], &variables);
         }
         let (_, out, _) = corelog(&["config", "check"], &variables);
-        let has_listener = variables
-            .iter()
-            .any(|(name, _)| name.ends_with("LISTENERS"));
-        assert_eq!(
-            out.contains("start with --kafka-env"),
-            has_listener,
-            "{out}"
-        );
+        assert!(out.contains("start with --kafka-env"), "{out}");
     }
 }
 

@@ -60,6 +60,9 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     nodes[2].kill();
     let away = format!("node {} can't be reached", nodes[2].identity().1);
     until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
+    let listed = json(&first, &SHOW)["nodes"].clone();
+    let versions = listed.as_array().unwrap().iter().map(|node| node["version"].is_null());
+    assert_eq!(versions.collect::<Vec<_>>(), [false, false, true], "{listed}");
     let (code, _, error) = until_it(&first, &FINALIZE, |(code, _, error)| {
         *code == 0 || error.contains(&away)
     });
@@ -69,7 +72,7 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     check_level(&nodes, &LEVEL_BEFORE.into());
 
     let said = until(&first, &FINALIZE);
-    assert_eq!(said, format!("the cluster has level {next}\n"));
+    assert_eq!(said, format!("the cluster has feature level {next}\n"));
     check_level(&nodes, &next);
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter_mut().for_each(|node| node.join(&join));

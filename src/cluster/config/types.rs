@@ -1,6 +1,7 @@
 //! The shape of a configuration's definition, and the check of a value.
 
 use corelog_base::Unit;
+pub use corelog_base::nearest;
 
 use crate::ShareStart;
 
@@ -188,32 +189,6 @@ pub(crate) fn elements(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())
-}
-
-/// The name that was probably meant: the one with the fewest edits, if they are few.
-pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    known
-        .map(|candidate| (distance(name, candidate), candidate))
-        .min()
-        .filter(|(edits, candidate)| *edits <= candidate.len() / 3)
-        .map(|(_, candidate)| candidate)
-}
-
-/// Levenshtein's. Bounded by what both names are cut to.
-fn distance(a: &str, b: &str) -> usize {
-    const LENGTH_MAX: usize = 64;
-    let b: Vec<char> = b.chars().take(LENGTH_MAX).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().take(LENGTH_MAX).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let change = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

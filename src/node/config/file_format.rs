@@ -1,8 +1,13 @@
 //! Whether a file is TOML, or has Kafka's format: its text says so, not its name.
 
+use std::path::Path;
+
 use super::kafka::is_kafkas;
-use super::properties::properties;
+use super::properties::{Property, properties};
 use super::sources::Pair;
+
+const DATA: &str = "data";
+const CORES: &str = "cores";
 
 /// What a file says, in either format.
 #[derive(Debug)]
@@ -10,31 +15,81 @@ pub(super) enum File {
     /// Names with their sections: `kafka.listen`, `broker.num.partitions`.
     Toml(Vec<Pair>),
     /// Kafka's names. corelog's own may stand among them.
-    Kafka(Vec<Pair>),
+    Kafka {
+        pairs: Vec<Pair>,
+        /// Warnings about values that may not be read as they were meant.
+        doubts: Vec<String>,
+    },
 }
 
 /// Reads a text. It is Kafka's if it has no section and a name that Kafka knows, bare as Kafka writes it;
-/// TOML has Kafka's names in the section `broker`.
+/// TOML has Kafka's names in the section `broker`. A file that is both has the values that TOML gives them, without
+/// quotes, brackets and comments.
 ///
 /// # Errors
 /// It is neither; what is wrong with it as TOML.
 pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
     let has_section = text.lines().any(|line| line.trim_start().starts_with('['));
     let entries = properties(text);
-    if !has_section && entries.iter().any(|entry| is_kafkas(&entry.name)) {
-        let pairs = entries.into_iter().map(|entry| Pair {
-            from: format!("{path}, line {}", entry.line),
-            name: entry.name,
-            value: entry.value,
-        });
-        return Ok(File::Kafka(pairs.collect()));
+    let toml = text.parse::<toml::Table>().map(|table| {
+        let mut pairs = Vec::new();
+        flatten("", &table, path, &mut pairs);
+        pairs
+    });
+    if has_section || !entries.iter().any(|entry| is_kafkas(&entry.name)) {
+        let wrong = |error| format!("{path}, {}", wrong_toml(text, &error));
+        return toml.map(File::Toml).map_err(wrong);
     }
-    let table: toml::Table = text
-        .parse()
-        .map_err(|e: toml::de::Error| format!("{path}, {}", wrong_toml(text, &e)))?;
-    let mut pairs = Vec::new();
-    flatten("", &table, path, &mut pairs);
-    Ok(File::Toml(pairs))
+    let mut doubts = Vec::new();
+    let as_property = |entry: &Property| Pair {
+        from: format!("{path}, line {}", entry.line),
+        name: entry.name.clone(),
+        value: entry.value.clone(),
+    };
+    let Ok(mut pairs) = toml else {
+        let pairs: Vec<Pair> = entries.iter().map(as_property).collect();
+        doubts.extend(pairs.iter().filter_map(comment_in_value));
+        return Ok(File::Kafka { pairs, doubts });
+    };
+    for pair in &mut pairs {
+        let Some(property) = entries.iter().find(|e| e.name == pair.name).map(as_property) else {
+            continue;
+        };
+        if pair.name == DATA && pair.value != property.value && has_broker(&property.value) {
+            doubts.push(format!(
+                "warning: {}: this broker's data is in a folder whose name has the quotes and the comment \
+                 of this line, and stays in use. Stop the broker, and move that folder to {}",
+                property.from, pair.value
+            ));
+            *pair = property;
+        } else if is_number_as_written(&property.value) {
+            *pair = property;
+        } else {
+            pair.from = property.from;
+        }
+    }
+    Ok(File::Kafka { pairs, doubts })
+}
+
+/// Whether the folder is a broker's. Releases before 0.2.0 read a file that is both as properties, and so took the
+/// quotes and the comment for a part of the path.
+fn has_broker(folder: &str) -> bool {
+    Path::new(folder).join("node.json").exists()
+}
+
+/// TOML would make `1.1` of a rack that is called `1.10`.
+fn is_number_as_written(value: &str) -> bool {
+    value.starts_with(|c: char| c.is_ascii_digit()) && !value.contains(['#', '_'])
+}
+
+/// The value is not shown: it may be a secret.
+fn comment_in_value(Pair { name, value, from }: &Pair) -> Option<String> {
+    (value.contains(" #") || value.contains("\t#")).then(|| {
+        format!(
+            "warning: {from}: the value of {name} includes the # and all after it, as in Kafka. Give a \
+             comment a line of its own"
+        )
+    })
 }
 
 /// The line itself is not shown: it may hold a secret, under any name.
@@ -62,8 +117,13 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
             }
             toml::Value::String(text) => text.clone(),
             toml::Value::Array(items) => {
-                let items = items.iter().map(|item| item.to_string().replace('"', ""));
-                items.collect::<Vec<_>>().join(",")
+                let text = |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
+                let list = items.iter().map(text).collect::<Vec<_>>().join(",");
+                // A list names CPUs, and a number without a comma would count them.
+                match name == CORES && items.len() == 1 {
+                    true => list + ",",
+                    false => list,
+                }
             }
             other => other.to_string(),
         };
@@ -82,7 +142,7 @@ mod tests {
     fn check(text: &str, kafka: bool, expected: &[(&str, &str)]) {
         let (found, pairs) = match read(text, "f").unwrap() {
             File::Toml(pairs) => (false, pairs),
-            File::Kafka(pairs) => (true, pairs),
+            File::Kafka { pairs, .. } => (true, pairs),
         };
         let pairs: Vec<_> = pairs
             .iter()
@@ -110,6 +170,30 @@ mod tests {
     fn a_blank_that_looks_like_another_is_named() {
         let refused = read("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
         assert!(refused.contains("non-breaking space"), "{refused}");
+    }
+
+    #[test]
+    fn toml_with_a_key_of_kafka_has_the_values_of_toml() {
+        let text = "data = \"/srv\"  # fast\ncores = [3]\nnum.partitions = 1_000 # many\nrack = 1.10\n";
+        let expected = [
+            ("cores", "3,"),
+            ("data", "/srv"),
+            ("num.partitions", "1000"),
+            ("rack", "1.10"),
+        ];
+        check(text, true, &expected);
+    }
+
+    #[test]
+    fn a_value_that_keeps_its_comment_is_warned_of() {
+        let check = |text: &str, value: &str, says: &str| {
+            let File::Kafka { pairs, doubts } = read(text, "f").unwrap() else {
+                panic!("{text} is Kafka's");
+            };
+            assert_eq!(pairs[0].value, value);
+            assert!(doubts.len() == 1 && doubts[0].contains(says), "{doubts:?}");
+        };
+        check("log.dirs=/srv # fast", "/srv # fast", "f, line 1: the value of log.dirs");
     }
 
     #[test]

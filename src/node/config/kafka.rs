@@ -151,7 +151,7 @@ pub(super) fn client_listeners(
     };
     let (listen, advertise) = (of(LISTEN)?, of(ADVERTISE)?);
     for place in &advertise {
-        let told = place.clone().for_clients();
+        let told = place.clone().or_host_name().for_clients();
         told.map_err(|why| (ADVERTISE, format!("{place} {why}")))?;
     }
     if listen.is_empty() {

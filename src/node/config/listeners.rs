@@ -71,7 +71,7 @@ impl HostPort {
     /// `0.0.0.0` leads each client to its own machine, which is enough for those beside the broker.
     ///
     /// # Errors
-    /// As [`HostPort::listeners`]; a host or a port is missing.
+    /// As [`HostPort::listeners`]; a port is missing.
     pub(crate) fn advertised(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
             let (name, address) = part.split_at(part.find("://").map_or(0, |at| at + 3));
@@ -85,9 +85,19 @@ impl HostPort {
         let places = Self::listeners(&parts.collect::<Vec<_>>().join(","))?;
         let of_clients = |place: Self| match place.is_anywhere() && place.port > 0 {
             true => Ok(place),
-            false => place.for_clients(),
+            false => place.or_host_name().for_clients(),
         };
         places.into_iter().map(of_clients).collect()
+    }
+
+    /// As in Kafka, an advertised address without a host has the name of this machine. It stays without one if the
+    /// kernel doesn't tell.
+    pub(crate) fn or_host_name(mut self) -> Self {
+        if self.host.is_empty() {
+            let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+            self.host = name.unwrap_or_default().trim().to_lowercase();
+        }
+        self
     }
 
     /// Whether it is written as the address that stands for every one.

@@ -14,7 +14,6 @@ mod properties;
 mod quorum;
 pub(crate) mod settings;
 mod sources;
-mod text;
 mod values;
 
 pub use explanation::{Explained, explain};

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use corelog_base::Unit;
+use corelog_base::{SavedText, Unit};
 use corelog_cluster::broker_definitions;
 
 use super::file_format::{File, read};
 use super::kafka::{self, Meaning, client_listeners, is_kafkas, setting_of};
 use super::kafka_keys::rule;
 use super::quorum::{self, Directory};
-use super::text::text;
 use crate::config::Settings;
 use crate::config::peer_name::first_address;
 use crate::config::settings::{CoreChoice, SECRET};
@@ -57,6 +56,8 @@ pub struct Sources {
     kafka: BTreeMap<String, String>,
     idle: BTreeMap<String, Idle>,
     wrong: Vec<String>,
+    /// Warnings about how the file was read.
+    doubts: Vec<String>,
     /// Variables that Kafka's images would read, and corelog does not.
     unread: Vec<String>,
     /// `kafka.listen` follows from `advertised.listeners`.
@@ -70,10 +71,17 @@ impl Sources {
     pub fn file(&mut self, path: &Path) {
         let shown = path.display().to_string();
         let bytes = std::fs::read(path).map_err(|e| format!("read {shown}: {e}"));
-        let text = bytes.and_then(|bytes| text(&bytes).map_err(|why| format!("{shown} {why}")));
-        match text.and_then(|text| read(&text, &shown)) {
+        let decode = |bytes: Vec<u8>| SavedText::decode(&bytes).map_err(|why| format!("{shown} {why}"));
+        let file = bytes.and_then(decode).and_then(|saved| {
+            self.doubts.extend(guessed_lines(&saved, &shown));
+            read(&saved.text, &shown)
+        });
+        match file {
             Ok(File::Toml(pairs)) => self.take(pairs, true),
-            Ok(File::Kafka(pairs)) => self.take_kafkas(pairs),
+            Ok(File::Kafka { pairs, doubts }) => {
+                self.doubts.extend(doubts);
+                self.take_kafkas(pairs);
+            }
             Err(why) => self.wrong.push(why),
         }
     }
@@ -99,7 +107,8 @@ impl Sources {
             let from = format!("environment variable {variable}");
             Some(Pair { name, value, from })
         });
-        self.take(pairs.collect(), true);
+        let pairs = self.readable(pairs);
+        self.take(pairs, true);
     }
 
     /// Variables as Kafka's images read them, such as `KAFKA_LOG_DIRS`.
@@ -109,21 +118,26 @@ impl Sources {
             let from = format!("environment variable {variable}");
             Some(Pair { name, value, from })
         });
-        self.translate(pairs.collect(), false);
+        let pairs = self.readable(pairs);
+        self.translate(pairs, false);
+    }
+
+    /// Refuses variables that were not UTF-8. The caller has put U+FFFD in the place of such bytes, so that they do
+    /// no harm in the variables of other programs.
+    fn readable(&mut self, pairs: impl Iterator<Item = Pair>) -> Vec<Pair> {
+        let (broken, readable): (Vec<_>, _) =
+            pairs.partition(|pair| pair.value.contains(char::REPLACEMENT_CHARACTER));
+        let wrong = broken.iter().map(|pair| format!("{} is not UTF-8", pair.from));
+        self.wrong.extend(wrong);
+        readable
     }
 
     /// Notes variables that somebody means for a broker, and that are not read.
     pub fn unread_variables(&mut self, variables: impl Iterator<Item = (String, String)>) {
+        // Others, such as KAFKA_BOOTSTRAP_SERVERS, are of a client that runs beside the broker.
+        let is_brokers = |name: &String| setting_of(name).is_some_and(|name| is_kafkas(&name));
         let names = variables.map(|(variable, _)| variable);
-        let settings: Vec<String> = names.filter(|v| setting_of(v).is_some()).collect();
-        let is_listener = |name: &String| {
-            let name = setting_of(name);
-            matches!(name.as_deref(), Some("listeners" | "advertised.listeners"))
-        };
-        // Others may be of a client that runs beside the broker.
-        if settings.iter().any(is_listener) {
-            self.unread = settings;
-        }
+        self.unread = names.filter(is_brokers).collect();
     }
 
     /// What a flag says.
@@ -151,7 +165,10 @@ impl Sources {
 
     /// Kafka's names, in Kafka's own format: unknown ones are left out, as Kafka does.
     fn take_kafkas(&mut self, pairs: Vec<Pair>) {
-        let is_own = |pair: &Pair| Settings::has(&pair.name) && !is_kafkas(&pair.name);
+        let is_own = |Pair { name, .. }: &Pair| {
+            let is_in_section = name.strip_prefix(BROKER).is_some_and(is_kafkas);
+            (Settings::has(name) || is_in_section) && !is_kafkas(name)
+        };
         let (own, kafkas) = pairs.into_iter().partition(is_own);
         self.translate(kafkas, false);
         self.take(own, true);
@@ -378,6 +395,7 @@ impl Sources {
                  CORELOG_BROKER__NUM_PARTITIONS"
             ));
         }
+        lines.extend(self.doubts);
         lines.extend(settings.doubts());
         lines.extend(ambiguities);
         lines.extend(of_cluster);
@@ -388,6 +406,17 @@ impl Sources {
     pub(super) fn idle(&self) -> impl Iterator<Item = &Idle> {
         self.idle.values()
     }
+}
+
+/// A warning for each line with a setting whose encoding was guessed. A comment means nothing in any encoding.
+fn guessed_lines(saved: &SavedText, path: &str) -> Vec<String> {
+    let lines = (1..).zip(saved.text.lines());
+    let guessed = lines.filter(|(number, line)| {
+        let setting = line.split(" #").next().unwrap_or(line).trim_start();
+        saved.latin1_lines.contains(number) && !setting.starts_with(['#', '!']) && !setting.is_ascii()
+    });
+    let warning = |(number, _)| format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1");
+    guessed.map(warning).collect()
 }
 
 /// How many cores a start on this machine takes.

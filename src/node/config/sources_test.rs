@@ -83,7 +83,7 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
     let mut sources = sources("", &variables, &["insecure=true", "cores=2"]);
     let rows = crate::config::explain(&mut sources);
     let join = rows.iter().find(|row| row.name == "join").unwrap();
-    assert_eq!(join.value, "a:9093,b:9093");
+    assert_eq!(join.value.as_deref(), Some("a:9093,b:9093"));
     assert!(join.from.ends_with("QUORUM_VOTERS"), "{join:?}");
     assert!(rows.iter().all(|row| row.idle.is_none()), "{rows:?}");
     let (settings, _) = sources.finish("explain").unwrap();
@@ -139,9 +139,9 @@ fn what_may_be_a_secret_is_never_shown() {
         "broker.cluster.secrt",
         "broker.confluent.license",
     ] {
-        assert_eq!(named(name).value, "hidden", "{name}");
+        assert_eq!(named(name).value.as_deref(), Some("hidden"), "{name}");
     }
-    assert_eq!(named("broker.num.io.threads").value, "8");
+    assert_eq!(named("broker.num.io.threads").value.as_deref(), Some("8"));
     assert!(!format!("{all:?}").contains("visible"), "{all:?}");
     let (_, lines) = sources.finish("explain").unwrap();
     assert!(!lines.concat().contains("visible"), "{lines:?}");
@@ -245,7 +245,19 @@ fn variables_that_are_not_read_are_told() {
         lines[0].contains("1 more") && lines[0].contains("--kafka-env"),
         "{lines:?}"
     );
-    assert!(unread(&["KAFKA_NUM_PARTITIONS"]).is_empty());
+    let lines = unread(&["KAFKA_LOG_RETENTION_HOURS"]);
+    assert!(lines[0].contains("HOURS is not read"), "{lines:?}");
+    assert!(unread(&["KAFKA_BOOTSTRAP_SERVERS", "KAFKA_TOPIC"]).is_empty());
+}
+
+#[test]
+fn an_advertised_listener_without_a_host_is_this_machine() {
+    let text = "listeners=PLAINTEXT://127.0.0.1:9\nadvertised.listeners=PLAINTEXT://:9092\n";
+    let (settings, _) = sources(text, &[], &[]).finish("explain").unwrap();
+    let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let listener = &settings.listeners().unwrap()[0];
+    assert_eq!(listener.host, name.trim().to_lowercase());
+    assert_eq!(listener.port, 9092);
 }
 
 #[test]

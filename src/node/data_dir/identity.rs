@@ -102,14 +102,7 @@ pub(crate) fn read_state(dir: &Path, wanted: Option<NodeId>) -> Result<DirState,
             return Ok(DirState::Blank(member));
         }
     };
-    if wanted.is_some_and(|wanted| wanted != identity.node) {
-        let wanted = wanted.unwrap_or_default();
-        return Err(format!(
-            "{shown} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
-             in a new --data DIR",
-            identity.node
-        ));
-    }
+    check_id(dir, wanted)?;
     let member = match member {
         Some(member) if version == VERSION => member,
         None if version == VERSION => return Err(restore(&about, "is gone")),
@@ -121,6 +114,22 @@ pub(crate) fn read_state(dir: &Path, wanted: Option<NodeId>) -> Result<DirState,
         }
     };
     Ok(DirState::Member(identity, member))
+}
+
+/// Changes nothing in the directory.
+///
+/// # Errors
+/// It belongs to another node than the `wanted` one.
+pub(crate) fn check_id(dir: &Path, wanted: Option<NodeId>) -> Result<(), String> {
+    match (load(dir), wanted) {
+        (Ok(Some((_, identity))), Some(wanted)) if wanted != identity.node => Err(format!(
+            "{} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
+             in a new --data DIR",
+            dir.join(NAME).display(),
+            identity.node
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// What to do about a file that a start cannot do without. The copy of a member has forgotten votes.

@@ -1,0 +1,56 @@
+//! `corelog config check`: the refusals of a start that can be foreseen on this machine.
+//!
+//! It writes nothing, takes no port and asks no other node, so it can run beside a broker.
+
+use std::path::Path;
+
+use crate::config::Settings;
+use crate::data_dir::foreign::check_owner;
+use crate::data_dir::identity::check_id;
+use crate::data_dir::member::Member;
+use crate::host::checks::{check_ports, place_cores};
+use crate::host::peer_address::{Match, find_among};
+
+/// Whether `serve` would get past its own checks with these settings.
+///
+/// # Errors
+/// All that it would refuse, one by one.
+pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
+    let data = &settings.data;
+    let mut checked = vec![check_folder(data), check_owner(data), check_id(data, settings.node_id)];
+    let allowed = corelog_rt::allowed_cpus();
+    let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
+    let cores = cpus.as_ref().map_or(1, Vec::len);
+    checked.push(cpus.map(drop));
+    checked.push(check_addresses(settings.clone(), u16::try_from(cores).unwrap_or(u16::MAX)).await);
+    let wrong: Vec<String> = checked.into_iter().filter_map(Result::err).collect();
+    match wrong.is_empty() {
+        true => Ok(()),
+        false => Err(wrong),
+    }
+}
+
+/// A start makes the folders that are missing, but not within a file.
+fn check_folder(data: &Path) -> Result<(), String> {
+    match data.ancestors().find(|path| path.exists()) {
+        Some(path) if !path.is_dir() => Err(format!(
+            "data is {}, and {} is not a folder",
+            data.display(),
+            path.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+async fn check_addresses(mut settings: Settings, cores: u16) -> Result<(), String> {
+    let member = Member::load(&settings.data)?;
+    let (join, mut peers) = (settings.join.clone(), settings.peers_listen);
+    // A member knows its own name, and doesn't look for it in `join`.
+    if !join.is_empty()
+        && member.is_none_or(|member| member.voters.is_empty())
+        && let Match::Here(own) = find_among(&mut settings, &join).await?
+    {
+        peers = Some(own.listen);
+    }
+    check_ports(&settings, peers, cores)
+}
