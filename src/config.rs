@@ -105,6 +105,8 @@ impl Explain {
 /// The lines that a start would print, or why it would be refused. `explain` is the command that tells more.
 async fn check(sources: Sources, explain: &str) -> Result<Vec<String>, Failure> {
     let (settings, lines) = sources.finish(explain).map_err(|wrong| refused(&wrong))?;
-    check_start(&settings).await.map_err(|wrong| refused(&wrong))?;
+    check_start(&settings)
+        .await
+        .map_err(|wrong| refused(&wrong))?;
     Ok(lines)
 }

@@ -30,14 +30,14 @@ fn distance(a: &str, b: &str) -> usize {
 mod tests {
     use super::*;
 
-#[test]
-fn the_name_that_was_meant() {
-    let known = ["retention.ms", "retention.bytes", "segment.ms"];
-    let meant = |name| nearest(name, known.into_iter());
-    assert_eq!(meant("retention.m"), Some("retention.ms"));
-    assert_eq!(meant("retention_bytes"), Some("retention.bytes"));
-    assert_eq!(meant("cleanup"), None);
-    assert_eq!(meant(&"x".repeat(10_000)), None);
-    assert_eq!((distance("", "abc"), distance("kitten", "sitting")), (3, 3));
-}
+    #[test]
+    fn the_name_that_was_meant() {
+        let known = ["retention.ms", "retention.bytes", "segment.ms"];
+        let meant = |name| nearest(name, known.into_iter());
+        assert_eq!(meant("retention.m"), Some("retention.ms"));
+        assert_eq!(meant("retention_bytes"), Some("retention.bytes"));
+        assert_eq!(meant("cleanup"), None);
+        assert_eq!(meant(&"x".repeat(10_000)), None);
+        assert_eq!((distance("", "abc"), distance("kitten", "sitting")), (3, 3));
+    }
 }

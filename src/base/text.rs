@@ -67,7 +67,12 @@ impl Encoding {
 
     /// Whether more bytes must be read before [`Encoding::of_mark`] can tell.
     pub fn is_part_of_mark(start: &[u8]) -> bool {
-        let marks: [&[u8]; 4] = [BYTE_ORDER_MARK, b"\xFF\xFE\0\0", b"\xFE\xFF", b"\0\0\xFE\xFF"];
+        let marks: [&[u8]; 4] = [
+            BYTE_ORDER_MARK,
+            b"\xFF\xFE\0\0",
+            b"\xFE\xFF",
+            b"\0\0\xFE\xFF",
+        ];
         let is_part = |mark: &&[u8]| mark.len() > start.len() && mark.starts_with(start);
         marks.iter().any(is_part)
     }
@@ -147,7 +152,12 @@ impl SavedText {
     /// # Errors
     /// UTF-32, broken UTF-16, or no text at all.
     pub fn decode(bytes: &[u8]) -> Result<Self, TextError> {
-        let unmarked = || (Encoding::of_unmarked_utf16(bytes).unwrap_or(Encoding::Utf8), 0);
+        let unmarked = || {
+            (
+                Encoding::of_unmarked_utf16(bytes).unwrap_or(Encoding::Utf8),
+                0,
+            )
+        };
         let (encoding, mark_bytes) = Encoding::of_mark(bytes)?.unwrap_or_else(unmarked);
         let (mut decoder, mut decoded) = (Decoder::new(encoding), Vec::new());
         decoder.push(&bytes[mark_bytes..], &mut decoded)?;
@@ -155,10 +165,9 @@ impl SavedText {
         if decoded.contains(&0) {
             return Err(TextError::Binary);
         }
-        let lines = decoded.split(|byte| *byte == b'\n').flat_map(|line| {
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
-            line.split(|byte| *byte == b'\r')
-        });
+        let mut last = 0;
+        decoded.retain(|byte| (std::mem::replace(&mut last, *byte), *byte) != (b'\r', b'\n'));
+        let lines = decoded.split(|byte| matches!(byte, b'\n' | b'\r'));
         let mut latin1_lines = Vec::new();
         let lines = (1..).zip(lines).map(|(number, line)| {
             // Each of several files that were joined may have its mark.

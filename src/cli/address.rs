@@ -67,7 +67,15 @@ mod tests {
         ] {
             assert_eq!(address(text, KAFKA_PORT).as_deref(), Ok(expected));
         }
-        for wrong in ["a:", "a:0", "a:99999", "a:x", "a:1 b:2", "a:1;b:2", "SSL://a:1"] {
+        for wrong in [
+            "a:",
+            "a:0",
+            "a:99999",
+            "a:x",
+            "a:1 b:2",
+            "a:1;b:2",
+            "SSL://a:1",
+        ] {
             assert!(address(wrong, KAFKA_PORT).is_err(), "{wrong}");
         }
     }

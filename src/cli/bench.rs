@@ -131,7 +131,9 @@ struct Run {
 fn per_second(text: &str) -> Result<f64, String> {
     match text.parse()? {
         Rate::PerSecond(rate) => Ok(rate),
-        Rate::Max => Err("a sweep needs numbers: 'bench run --rate max' finds the highest rate".into()),
+        Rate::Max => {
+            Err("a sweep needs numbers: 'bench run --rate max' finds the highest rate".into())
+        }
     }
 }
 

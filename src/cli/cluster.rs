@@ -97,10 +97,7 @@ impl Info {
                 "brokers": brokers,
             }));
         }
-        let rows = info
-            .nodes
-            .iter()
-            .map(|node| row(node, controller, &health));
+        let rows = info.nodes.iter().map(|node| row(node, controller, &health));
         let rows: Vec<Vec<String>> = rows.collect();
         let brokers = table(
             &[

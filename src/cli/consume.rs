@@ -103,9 +103,7 @@ impl Consume {
         }
         let (partitions, offline) = self.partitions(&client).await?;
         for partition in &offline {
-            say(&format!(
-                "corelog: {partition} is offline: it is not read"
-            ));
+            say(&format!("corelog: {partition} is offline: it is not read"));
         }
         self.consume_from(&client, &partitions).await?;
         let code = match (offline.is_empty(), partitions.is_empty()) {
@@ -138,7 +136,12 @@ impl Consume {
         let mut ends: Option<BTreeMap<TopicPartition, Offset>> = None;
         if let Some(to) = to {
             let found = to.find(client, partitions, self.isolation()).await?;
-            ends = Some(found.into_iter().map(|to| (to.partition, to.offset)).collect());
+            ends = Some(
+                found
+                    .into_iter()
+                    .map(|to| (to.partition, to.offset))
+                    .collect(),
+            );
         }
         let mut assignments = Vec::new();
         for from in from {

@@ -99,7 +99,11 @@ impl<R: Read> Decoded<R> {
         if (encoding, mark_bytes, self.ending) == (Encoding::Utf8, 0, Ending::Line)
             && let Some(guess) = Encoding::of_unmarked_utf16(&start)
         {
-            let order = if guess == Encoding::Utf16Le { "le" } else { "be" };
+            let order = if guess == Encoding::Utf16Le {
+                "le"
+            } else {
+                "be"
+            };
             return Err(wrong(format!(
                 "looks like UTF-16 without a byte order mark: add --encoding utf-16{order} to convert \
                  it, or --encoding binary to store the bytes as they are"
@@ -125,7 +129,9 @@ impl<R: Read> Decoded<R> {
         self.ready = io::Cursor::new(text);
         decoded.map_err(wrong)?;
         match self.is_over && self.line_ends.are_returns() {
-            true => Err(wrong(r"ends its lines with CR alone: end the format with \r, as in -f '%v\r'")),
+            true => Err(wrong(
+                r"ends its lines with CR alone: end the format with \r, as in -f '%v\r'",
+            )),
             false => Ok(()),
         }
     }
@@ -223,7 +229,11 @@ mod tests {
         for (bytes, asked) in cases {
             let expected = Ok("ü\ra\nb\n".into());
             assert_eq!(read(bytes, asked, Ending::Line), expected, "{bytes:?}");
-            assert_eq!(read(Slow(bytes), asked, Ending::Line), expected, "{bytes:?}");
+            assert_eq!(
+                read(Slow(bytes), asked, Ending::Line),
+                expected,
+                "{bytes:?}"
+            );
             assert_eq!(read(bytes, Binary, Ending::Line), Ok(bytes.into()));
         }
     }

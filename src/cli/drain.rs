@@ -231,7 +231,10 @@ impl Node {
             0 => "",
             _ => ": 'corelog cluster moves' shows how far it is",
         };
-        let text = format!("node {node} gives {} away{more}", counted(holds as usize, "partition"));
+        let text = format!(
+            "node {node} gives {} away{more}",
+            counted(holds as usize, "partition")
+        );
         self.say(&text, json!({ "partitions": holds }))
     }
 

@@ -59,7 +59,13 @@ struct Seek {
     #[arg(long, value_name = "PLACE", value_parser = parse_place, allow_hyphen_values = true)]
     to: Place,
     /// Only these topics; all that the group has offsets of if none is named.
-    #[arg(short, long, alias = "topic", value_delimiter = ',', value_name = "TOPIC")]
+    #[arg(
+        short,
+        long,
+        alias = "topic",
+        value_delimiter = ',',
+        value_name = "TOPIC"
+    )]
     topics: Vec<String>,
     #[command(flatten)]
     partitions: Partitions,
@@ -160,9 +166,14 @@ impl Seek {
         let client = self.common.client().await?;
         let committed = client.committed(&self.group).await?;
         let partitions = self.partitions(&client, &committed).await?;
-        let places = self.to.find(&client, &partitions, Isolation::Uncommitted).await?;
+        let places = self
+            .to
+            .find(&client, &partitions, Isolation::Uncommitted)
+            .await?;
         for outside in places.iter().filter_map(Located::outside) {
-            say(&format!("corelog: warning: {outside}: consumers may go by auto.offset.reset"));
+            say(&format!(
+                "corelog: warning: {outside}: consumers may go by auto.offset.reset"
+            ));
         }
         let moves = places.into_iter().map(|at| (at.partition, at.offset));
         let moves: Vec<(TopicPartition, Offset)> = moves.collect();
@@ -212,7 +223,9 @@ impl Seek {
         committed: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<Vec<TopicPartition>, Failure> {
         if !self.topics.is_empty() {
-            return self.partitions.of_topics(&topics_named(client, &self.topics).await?);
+            return self
+                .partitions
+                .of_topics(&topics_named(client, &self.topics).await?);
         }
         let lacks = match self.partitions.choose(committed.keys().cloned().collect()) {
             Ok(chosen) if !chosen.is_empty() => return Ok(chosen),
@@ -220,7 +233,9 @@ impl Seek {
             Err(index) => format!("no offset in a partition {index}"),
         };
         let group = visible(&self.group);
-        Err(Failure::usage(format!("group {group} has {lacks}: name topics with --topics")))
+        Err(Failure::usage(format!(
+            "group {group} has {lacks}: name topics with --topics"
+        )))
     }
 
     fn explain(&self, error: &Error) -> Failure {
@@ -284,7 +299,9 @@ impl Delete {
         match self.common.is_json() {
             true => print_json(&json!(done))?,
             false => {
-                let lines = done.iter().map(|group| format!("{verb} {}\n", visible(group)));
+                let lines = done
+                    .iter()
+                    .map(|group| format!("{verb} {}\n", visible(group)));
                 print(&lines.collect::<String>())?;
             }
         }

@@ -8,8 +8,8 @@ use corelog_client::{Client, DescribedGroup, Error, Isolation, OffsetAt, TopicPa
 use serde_json::json;
 
 use super::common::{
-    Common, EXIT_PARTIAL, Failure, despite_offline, has_code, outcomes, print, print_json, say, table,
-    topics_named,
+    Common, EXIT_PARTIAL, Failure, despite_offline, has_code, outcomes, print, print_json, say,
+    table, topics_named,
 };
 use super::terminal::{fields, visible};
 

@@ -130,7 +130,8 @@ fn next_group(
     let mut group = Vec::new();
     while group.is_empty() || group.len() < GROUP_RECORDS_MAX && reader.has_next(input.buffer()) {
         let next = reader.next(input).and_then(|mut next| {
-            next.iter_mut().try_for_each(|record| content.check(record))?;
+            next.iter_mut()
+                .try_for_each(|record| content.check(record))?;
             Ok(next)
         });
         match next {

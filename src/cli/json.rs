@@ -140,7 +140,8 @@ fn parse(text: &[u8], line: u64) -> Result<JsonRecord, String> {
 
 fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     if std::str::from_utf8(text).is_err() {
-        return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1".into();
+        return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1"
+            .into();
     }
     // The parser has seen one line only, so its own line number would mislead.
     let why = error.to_string();

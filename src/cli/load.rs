@@ -132,7 +132,12 @@ fn codec(text: &str) -> Result<Codec, String> {
 }
 
 impl LoadArgs {
-    pub(crate) fn settings(self, rate: Rate, out: PathBuf, during: Option<During>) -> Result<Settings, Failure> {
+    pub(crate) fn settings(
+        self,
+        rate: Rate,
+        out: PathBuf,
+        during: Option<During>,
+    ) -> Result<Settings, Failure> {
         let by_default = match during {
             Some(_) => DriverArg::Client,
             None => DriverArg::Kafka,
@@ -197,7 +202,11 @@ pub(crate) fn brokers(mut given: Vec<String>, driver: Driver) -> Result<Vec<Stri
     };
     if given.is_empty() {
         let list = std::env::var_os(variable).unwrap_or_else(|| "127.0.0.1".into());
-        given = list.to_string_lossy().split(',').map(str::to_owned).collect();
+        given = list
+            .to_string_lossy()
+            .split(',')
+            .map(str::to_owned)
+            .collect();
     }
     addresses(&given, port)
 }

@@ -116,8 +116,12 @@ fn day_and_month(text: &str) -> Option<String> {
     let mut readings: Vec<String> = readings.collect();
     readings.dedup();
     match &readings[..] {
-        [only] => Some(format!("a date begins with its year: write {only} for {date}")),
-        [one, other] => Some(format!("{date} can mean {one} or {other}: write one of these")),
+        [only] => Some(format!(
+            "a date begins with its year: write {only} for {date}"
+        )),
+        [one, other] => Some(format!(
+            "{date} can mean {one} or {other}: write one of these"
+        )),
         _ => None,
     }
 }

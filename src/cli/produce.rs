@@ -13,12 +13,12 @@ use tokio::time::sleep;
 
 use super::common::{Common, Failure, run, say};
 use super::decoded::InputEncoding;
-use super::selection::parse_index;
-use super::moment::parse_time;
-use super::start::now;
 use super::input::{Input, Reader, read};
 use super::json::{COPY_HELP, JsonReader, JsonRecord, is_printed_record};
+use super::moment::parse_time;
 use super::patience::Patience;
+use super::selection::parse_index;
+use super::start::now;
 use super::tally::{Flying, Tally};
 use super::template::{Field, HELP, InputRecord, Template, parse_template};
 use super::timestamps::TimestampCheck;
@@ -40,7 +40,12 @@ pub(crate) struct Produce {
     /// Where records go whose topic the format does not give. With -f json, where all records go.
     topic: Option<String>,
     /// As Kafka's console producer names the topic.
-    #[arg(long = "topic", value_name = "TOPIC", hide = true, conflicts_with = "topic")]
+    #[arg(
+        long = "topic",
+        value_name = "TOPIC",
+        hide = true,
+        conflicts_with = "topic"
+    )]
     flagged: Option<String>,
     /// The key of every record; the format may give each its own.
     #[arg(short, long)]
@@ -63,7 +68,13 @@ pub(crate) struct Produce {
     #[arg(long, value_enum, default_value = "auto", ignore_case = true)]
     encoding: InputEncoding,
     /// How batches are compressed.
-    #[arg(short = 'z', long, alias = "compression-codec", value_enum, default_value = "none")]
+    #[arg(
+        short = 'z',
+        long,
+        alias = "compression-codec",
+        value_enum,
+        default_value = "none"
+    )]
     compression: Compression,
     /// Which replicas must have a record before it counts as written; -1 is all.
     #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]

@@ -97,13 +97,22 @@ mod tests {
 
     #[test]
     fn sizes() {
-        for (text, bytes) in [("16", 16), ("1KiB", 1024), ("1.1MB", 1_100_000), ("2 kB", 2000)] {
+        for (text, bytes) in [
+            ("16", 16),
+            ("1KiB", 1024),
+            ("1.1MB", 1_100_000),
+            ("2 kB", 2000),
+        ] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
         for wrong in ["", "-1", "0.5", "0.1KiB", "1KiB1B", "1s"] {
             assert!(parse_size(wrong).is_err(), "{wrong}");
         }
-        for (text, both) in [("1k", "1KB or 1KiB"), ("1.5M", "1MB or 1MiB"), ("8Mb", "bits")] {
+        for (text, both) in [
+            ("1k", "1KB or 1KiB"),
+            ("1.5M", "1MB or 1MiB"),
+            ("8Mb", "bits"),
+        ] {
             let refused = parse_size(text).unwrap_err();
             assert!(refused.contains(both), "{refused}");
         }

@@ -56,16 +56,20 @@ impl Partitions {
             indexes.map(move |index| TopicPartition::new(name, *index))
         });
         let chosen = self.choose(all.collect()).map_err(|missing| {
-            let counts = topics.iter().map(|(name, topic)| match topic.partitions.len() {
-                0 | 1 => format!("topic {name} has only partition 0"),
-                count => format!("topic {name} has partitions 0 to {}", count - 1),
-            });
+            let counts = topics
+                .iter()
+                .map(|(name, topic)| match topic.partitions.len() {
+                    0 | 1 => format!("topic {name} has only partition 0"),
+                    count => format!("topic {name} has partitions 0 to {}", count - 1),
+                });
             let counts = counts.collect::<Vec<_>>().join(", ");
             Failure::usage(format!("there is no partition {missing}: {counts}"))
         })?;
         for name in topics.keys() {
             if chosen.iter().all(|partition| partition.topic != *name) {
-                say(&format!("corelog: warning: topic {name} has none of these partitions"));
+                say(&format!(
+                    "corelog: warning: topic {name} has none of these partitions"
+                ));
             }
         }
         Ok(chosen)
@@ -121,7 +125,12 @@ mod tests {
 
     #[test]
     fn a_partition_of_a_topic() {
-        for (text, topic) in [("a:3", "a"), ("a-3", "a"), ("a-1:3", "a-1"), ("a-1-3", "a-1")] {
+        for (text, topic) in [
+            ("a:3", "a"),
+            ("a-3", "a"),
+            ("a-1:3", "a-1"),
+            ("a-1-3", "a-1"),
+        ] {
             let expected = TopicPartition::new(topic, PartitionIndex(3));
             assert_eq!(parse_topic_partition(text), Ok(expected));
         }

@@ -210,7 +210,9 @@ impl Located {
             end,
         } = self;
         (offset < start || offset > end).then(|| {
-            format!("offset {offset} is outside {partition}, which starts at {start} and ends at {end}")
+            format!(
+                "offset {offset} is outside {partition}, which starts at {start} and ends at {end}"
+            )
         })
     }
 }
@@ -246,7 +248,11 @@ mod tests {
             ("@2026-12-24T12:00Z:30", at(0), Some(Offset(30))),
             ("@2026-12-24T12:00:500", at(0), Some(Offset(500))),
             ("5:@2026-12-24T12:00:30", Offset(5), Some(at(30))),
-            ("@2026-12-24T12:00:@2026-12-24T12:01:05", at(0), Some(at(65))),
+            (
+                "@2026-12-24T12:00:@2026-12-24T12:01:05",
+                at(0),
+                Some(at(65)),
+            ),
             ("@2026-12-24:2026-12-25", at(-43_200), Some(at(43_200))),
             (":@now", Start, Some(at(0))),
         ] {

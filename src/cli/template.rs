@@ -277,7 +277,7 @@ impl RecordReader {
             let ends = [end.as_slice(), all];
             let ends = if is_last { &ends[..1] } else { &ends[..] };
             let is_line = all == b"\n";
-            let (mut bytes, ended) = read_to(input, ends)?;
+            let (bytes, ended) = read_to(input, ends)?;
             let breaks = line_ends(&bytes) + ended.map_or(0, |which| line_ends(ends[which]));
             if ended != Some(0) && at + 1 < self.fields.len() {
                 let is_blank = bytes.is_empty() || is_line && bytes.trim_ascii().is_empty();

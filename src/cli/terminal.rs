@@ -10,13 +10,17 @@ pub(crate) fn visible(text: &str) -> String {
 /// Whole output, with its own line ends and tabs. JSON stays the same JSON, because it has such characters only in
 /// strings and spells them alike.
 pub(crate) fn harmless(text: &str) -> String {
-    spelt_out(text, |c| c.is_control() && c != '\n' && c != '\t' || is_layout(c))
+    spelt_out(text, |c| {
+        c.is_control() && c != '\n' && c != '\t' || is_layout(c)
+    })
 }
 
 /// Columns as wide as their widest cell, two spaces apart. A row is always one line.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<String> = head.iter().map(|cell| visible(cell)).collect();
-    let rows = rows.iter().map(|row| row.iter().map(|c| visible(c)).collect());
+    let rows = rows
+        .iter()
+        .map(|row| row.iter().map(|c| visible(c)).collect());
     let lines: Vec<Vec<String>> = [head].into_iter().chain(rows).collect();
     let width = |at: usize| {
         let cells = lines.iter().filter_map(|line| line.get(at));
@@ -71,7 +75,8 @@ mod tests {
     #[test]
     fn a_cell_stays_in_its_line_and_column() {
         let rows = ["a\nb", "\x1b[31m", "grün", "\u{202e}"].map(|c| vec![c.into(), "x".into()]);
-        let expected = "A           B\na\\nb        x\n\\u001b[31m  x\ngrün        x\n\\u202e      x\n";
+        let expected =
+            "A           B\na\\nb        x\n\\u001b[31m  x\ngrün        x\n\\u202e      x\n";
         assert_eq!(table(&["A", "B"], &rows), expected);
     }
 

@@ -9,12 +9,14 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named};
+use super::common::{
+    Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named,
+};
 use super::quantity::with_unit;
 use super::selection::Topics;
 use super::terminal::{counted, visible};
-use super::topic_trim::Trim;
 use super::topic_details::describe;
+use super::topic_trim::Trim;
 
 /// Create, list, describe, change, trim and delete topics.
 #[derive(Args)]
@@ -162,9 +164,9 @@ fn setting(text: &str) -> Result<Setting, String> {
     let key = key.trim();
     let unit = Unit::of_setting(key);
     let converted = unit.map_or(Ok(None), |unit| with_unit(unit, value))?;
-    let reading = unit.zip(converted).map(|(unit, number)| {
-        unit.reading(value).unwrap_or_else(|| number.to_string())
-    });
+    let reading = unit
+        .zip(converted)
+        .map(|(unit, number)| unit.reading(value).unwrap_or_else(|| number.to_string()));
     Ok(Setting {
         key: key.to_owned(),
         value: converted.map_or(value.to_owned(), |number| number.to_string()),
@@ -259,7 +261,10 @@ async fn existing(client: &Client, name: &str) -> Done {
     let topic = found.ok().and_then(|found| found.into_values().next());
     let shape = topic.map_or_else(String::new, |topic| {
         let partitions = counted(topic.partitions.len(), "partition");
-        format!(" with {partitions} and replication factor {}", replicas(&topic))
+        format!(
+            " with {partitions} and replication factor {}",
+            replicas(&topic)
+        )
     });
     Done {
         line: format!("Topic {name} already exists{shape}: nothing was changed"),
@@ -371,7 +376,9 @@ impl Alter {
         }
         let client = self.common.client().await?;
         self.check_deleted(&client, &names).await?;
-        let lists = [&self.set, &self.append, &self.subtract].into_iter().flatten();
+        let lists = [&self.set, &self.append, &self.subtract]
+            .into_iter()
+            .flatten();
         let mut keys = lists.map(|setting| &setting.key).chain(&self.delete);
         if !self.force && keys.any(|key| key == "cleanup.policy") {
             spare_internal(&client, &names, "another cleanup.policy may delete").await?;
@@ -401,7 +408,9 @@ impl Alter {
         let mut known = Vec::new();
         for name in names {
             // The change itself tells what is wrong with a topic.
-            let configs = client.describe_configs(&ConfigResource::Topic(name.clone())).await;
+            let configs = client
+                .describe_configs(&ConfigResource::Topic(name.clone()))
+                .await;
             known.extend(configs.into_iter().flatten().map(|config| config.name));
         }
         let is_unknown = |key: &&String| !known.is_empty() && !known.contains(key);
@@ -412,7 +421,9 @@ impl Alter {
             Some(near) => format!("did you mean {near}?"),
             None => "'corelog topic describe NAME' lists them".to_owned(),
         };
-        Err(Failure::usage(format!("{key} is not a setting of topics: {hint}")))
+        Err(Failure::usage(format!(
+            "{key} is not a setting of topics: {hint}"
+        )))
     }
 }
 
@@ -442,7 +453,10 @@ impl Delete {
         if !self.force {
             spare_internal(&client, &names, "deleting it deletes").await?;
         }
-        let (verb, mut outcomes) = (if self.dry { "Would delete" } else { "Deleted" }, Vec::new());
+        let (verb, mut outcomes) = (
+            if self.dry { "Would delete" } else { "Deleted" },
+            Vec::new(),
+        );
         if self.dry {
             for name in names {
                 let found = topics_named(&client, std::slice::from_ref(&name)).await;

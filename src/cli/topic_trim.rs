@@ -34,7 +34,9 @@ impl Trim {
         let client = self.common.client().await?;
         let topics = topics_named(&client, std::slice::from_ref(&self.topic)).await?;
         let partitions = self.partitions.of_topics(&topics)?;
-        let places = self.offset.find(&client, &partitions, Isolation::Uncommitted);
+        let places = self
+            .offset
+            .find(&client, &partitions, Isolation::Uncommitted);
         let starts = match self.dry {
             true => foresee(places.await?)?,
             false => trim(&client, places.await?).await,
@@ -44,7 +46,11 @@ impl Trim {
             let index = partition.partition.0;
             match start {
                 Ok(start) => {
-                    rows.push(vec![self.topic.clone(), index.to_string(), start.to_string()]);
+                    rows.push(vec![
+                        self.topic.clone(),
+                        index.to_string(),
+                        start.to_string(),
+                    ]);
                     values.push(json!({"partition": index, "log_start_offset": start}));
                 }
                 Err(error) => {

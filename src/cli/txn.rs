@@ -11,11 +11,14 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{Common, EXIT_REFUSED, Failure, LEADERS_WAIT, despite_offline, outcomes, print, print_json, run, table};
+use super::common::{
+    Common, EXIT_REFUSED, Failure, LEADERS_WAIT, despite_offline, outcomes, print, print_json, run,
+    table,
+};
+use super::listing::TRANSACTIONS;
 use super::selection::parse_index;
 use super::start::parse_offset;
 use super::terminal::{fields, visible};
-use super::listing::TRANSACTIONS;
 
 /// List, describe and abort transactions.
 #[derive(Args)]
@@ -136,7 +139,10 @@ async fn open(client: &Client, topics: &[String]) -> Result<Found, Failure> {
         }
     }
     outcomes(open.len(), &failed, "ask")?;
-    Ok((open, despite_offline("transactions may be missing", &offline)))
+    Ok((
+        open,
+        despite_offline("transactions may be missing", &offline),
+    ))
 }
 
 /// Those of which no coordinator knows that they are open in that partition.
@@ -324,7 +330,10 @@ impl Abort {
         let (mut found, complete) = open(&client, std::slice::from_ref(topic)).await?;
         found.retain(|(p, from, _)| p.partition == partition && from.0 == start);
         if found.is_empty() {
-            complete.map_err(|offline| Failure { code: EXIT_REFUSED, ..offline })?;
+            complete.map_err(|offline| Failure {
+                code: EXIT_REFUSED,
+                ..offline
+            })?;
             return Err(Failure {
                 hint: Some("See 'corelog txn list --hanging'.".to_owned()),
                 ..Failure::refused(format!(
@@ -352,7 +361,9 @@ impl Abort {
         let lines = done.iter().map(|(id, state)| {
             format!("{verb} the producer of {} in state {state}\n", visible(id))
         });
-        let values = done.iter().map(|(id, state)| json!({"id": id, "state": state}));
+        let values = done
+            .iter()
+            .map(|(id, state)| json!({"id": id, "state": state}));
         match self.common.is_json() {
             true => print_json(&values.collect())?,
             false => print(&lines.collect::<String>())?,
@@ -373,10 +384,12 @@ impl Abort {
             }
         }
         let verb = if self.dry { "would abort" } else { "aborted" };
-        let lines = done.iter().map(|(at, from)| format!("{verb} at offset {from} of {at}\n"));
-        let values = done.iter().map(|(at, from)| {
-            json!({"topic": at.topic, "partition": at.partition.0, "start": from.0})
-        });
+        let lines = done
+            .iter()
+            .map(|(at, from)| format!("{verb} at offset {from} of {at}\n"));
+        let values = done.iter().map(
+            |(at, from)| json!({"topic": at.topic, "partition": at.partition.0, "start": from.0}),
+        );
         match self.common.is_json() {
             true => print_json(&values.collect())?,
             false => print(&lines.collect::<String>())?,

@@ -64,7 +64,11 @@ async fn ask(client: &Client) -> Result<(Vec<Known>, Levels), Failure> {
         let node = known.node;
         if !known.is_reachable {
             let (program, level) = (None, None);
-            nodes.push(Known { node, program, level });
+            nodes.push(Known {
+                node,
+                program,
+                level,
+            });
             continue;
         }
         let program = client.program_version(node).await;

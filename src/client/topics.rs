@@ -139,7 +139,12 @@ impl Client {
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses.
-    pub async fn create_partitions(&self, topic: &str, count: i32, validate_only: bool) -> Result<(), Error> {
+    pub async fn create_partitions(
+        &self,
+        topic: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), Error> {
         let grown = CreatePartitionsTopic {
             name: topic,
             count,

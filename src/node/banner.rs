@@ -73,7 +73,10 @@ pub(crate) fn print_banner(
             true => String::new(),
             false => format!("corelog topic create greetings --if-not-exists -b {told} && "),
         };
-        writeln!(out, "Try: {create}echo hello | corelog produce greetings -b {told}")?;
+        writeln!(
+            out,
+            "Try: {create}echo hello | corelog produce greetings -b {told}"
+        )?;
     }
     out.flush()
 }

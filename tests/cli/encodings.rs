@@ -32,13 +32,17 @@ fn a_file_of_settings_is_read_the_same() {
             let (code, out, error) = run("", &["config", "explain", file, "--format", "json"], "");
             assert_eq!(code, 0, "{encoding}: {error}");
             let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
-            let value = |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
+            let value =
+                |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
             let values = [value("rack"), value("broker.num.partitions")];
             assert_eq!(values, ["Köln", "3"], "{encoding}: {text}");
         }
         // Latin-1 is a guess, which matters for the value and not for the comment.
         let (_, out, _) = run("", &["config", "check", file], "");
-        assert!(out.contains("line 1 is not UTF-8") && !out.contains("line 2 is"), "{out}");
+        assert!(
+            out.contains("line 1 is not UTF-8") && !out.contains("line 2 is"),
+            "{out}"
+        );
     }
 }
 

@@ -26,8 +26,8 @@ mod shares;
 mod throttled;
 mod typed;
 mod unheard;
-mod unknown;
 mod units;
+mod unknown;
 mod until;
 mod upgrade;
 

@@ -14,7 +14,9 @@ fn nodes_and_lag_are_shown_as_they_are() {
     // Whichever node is asked, the star is at the same one.
     let deadline = Instant::now() + super::until::WAIT_MAX;
     loop {
-        let told = nodes.iter().map(|node| json(&node.kafka(), &INFO)["controller"].as_i64());
+        let told = nodes
+            .iter()
+            .map(|node| json(&node.kafka(), &INFO)["controller"].as_i64());
         let told: Vec<_> = told.collect();
         if told[0].is_some() && told.iter().all(|one| *one == told[0]) {
             break;
@@ -22,13 +24,18 @@ fn nodes_and_lag_are_shown_as_they_are() {
         assert!(Instant::now() < deadline, "{told:?}");
     }
     until(&brokers, &["cluster", "drain", "1"]);
-    until_json(&brokers, &INFO, |info| info["brokers"][0]["state"] == "drained");
+    until_json(&brokers, &INFO, |info| {
+        info["brokers"][0]["state"] == "drained"
+    });
     assert_eq!(until(&brokers, &INFO).matches("alive").count(), 2);
     until(&brokers, &["cluster", "undrain", "1"]);
 
     until(&brokers, &["topic", "create", "t", "-r", "1"]);
     assert_eq!(run(&brokers, &["produce", "t"], "a\nb\n").0, 0);
-    until(&brokers, &["group", "seek", "g", "-t", "t", "--to", "start"]);
+    until(
+        &brokers,
+        &["group", "seek", "g", "-t", "t", "--to", "start"],
+    );
     until_healthy(&brokers);
     let describe = ["group", "describe", "g", "--format", "json"];
     assert_eq!(json(&brokers, &describe[..3])[0]["total_lag"], 2);
@@ -36,10 +43,18 @@ fn nodes_and_lag_are_shown_as_they_are() {
     let at = nodes.iter().position(|node| leader == node.identity().1);
     nodes.remove(at.unwrap()).kill();
     let left = nodes[0].kafka();
-    until_json(&left, &["topic", "describe", "t"], |found| found[0]["partitions"][0]["leader"].is_null());
+    until_json(&left, &["topic", "describe", "t"], |found| {
+        found[0]["partitions"][0]["leader"].is_null()
+    });
     let (code, out, error) = until_it(&left, &describe, |(_, out, _)| out.contains("total_lag"));
-    assert!(code == 4 && error.contains("the lag is unknown: t-0 is offline"), "{error}");
+    assert!(
+        code == 4 && error.contains("the lag is unknown: t-0 is offline"),
+        "{error}"
+    );
     assert!(out.contains("\"total_lag\": null"), "{out}");
     let (code, _, error) = run(&left, &["txn", "list", "--hanging"], "");
-    assert!(code == 4 && error.contains("transactions may be missing"), "{error}");
+    assert!(
+        code == 4 && error.contains("transactions may be missing"),
+        "{error}"
+    );
 }

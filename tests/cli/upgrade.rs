@@ -61,8 +61,16 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let away = format!("node {} can't be reached", nodes[2].identity().1);
     until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
     let listed = json(&first, &SHOW)["nodes"].clone();
-    let versions = listed.as_array().unwrap().iter().map(|node| node["version"].is_null());
-    assert_eq!(versions.collect::<Vec<_>>(), [false, false, true], "{listed}");
+    let versions = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|node| node["version"].is_null());
+    assert_eq!(
+        versions.collect::<Vec<_>>(),
+        [false, false, true],
+        "{listed}"
+    );
     let (code, _, error) = until_it(&first, &FINALIZE, |(code, _, error)| {
         *code == 0 || error.contains(&away)
     });

@@ -6,11 +6,11 @@ use corelog_base::NodeId;
 use corelog_cluster::{DescribedConfig, Image, Local, Node, Record, broker_definitions};
 
 use super::sources::{BROKER, Sources};
-use crate::config::{KEYS, Key, Settings};
+use crate::config::broker_configs::creates_topics;
 use crate::config::listeners::HostPort;
 use crate::config::settings::SECRET;
+use crate::config::{KEYS, Key, Settings};
 use crate::data_dir::member::Member;
-use crate::config::broker_configs::creates_topics;
 
 /// One line of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +56,9 @@ pub fn explain(sources: &mut Sources) -> Vec<Explained> {
             "auto.create.topics.enable" => creates_topics(&sources.settings).to_string(),
             name => {
                 let found = defaults.iter().find(|config| config.name == name);
-                found.and_then(|config| config.value.clone()).unwrap_or_default()
+                found
+                    .and_then(|config| config.value.clone())
+                    .unwrap_or_default()
             }
         };
         row(format!("{BROKER}{}", definition.name), Some(default), None)
@@ -76,7 +78,11 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
     // A node of a cluster finds its id and its addresses when it starts.
     let is_alone = settings.names().is_empty();
     let is_placed = is_alone || !settings.kafka_listen.is_empty();
-    let native = settings.native_listen().ok().flatten().filter(|_| is_placed);
+    let native = settings
+        .native_listen()
+        .ok()
+        .flatten()
+        .filter(|_| is_placed);
     match key.name {
         "cores" | "join" | "peers.listen" | "peers.advertise" | "rack" | SECRET => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),

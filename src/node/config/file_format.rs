@@ -52,7 +52,11 @@ pub(super) fn read(text: &str, path: &str) -> Result<File, String> {
         return Ok(File::Kafka { pairs, doubts });
     };
     for pair in &mut pairs {
-        let Some(property) = entries.iter().find(|e| e.name == pair.name).map(as_property) else {
+        let Some(property) = entries
+            .iter()
+            .find(|e| e.name == pair.name)
+            .map(as_property)
+        else {
             continue;
         };
         if pair.name == DATA && pair.value != property.value && has_broker(&property.value) {
@@ -117,7 +121,8 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
             }
             toml::Value::String(text) => text.clone(),
             toml::Value::Array(items) => {
-                let text = |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
+                let text =
+                    |item: &toml::Value| item.as_str().map_or(item.to_string(), str::to_owned);
                 let list = items.iter().map(text).collect::<Vec<_>>().join(",");
                 // A list names CPUs, and a number without a comma would count them.
                 match name == CORES && items.len() == 1 {
@@ -174,7 +179,8 @@ mod tests {
 
     #[test]
     fn toml_with_a_key_of_kafka_has_the_values_of_toml() {
-        let text = "data = \"/srv\"  # fast\ncores = [3]\nnum.partitions = 1_000 # many\nrack = 1.10\n";
+        let text =
+            "data = \"/srv\"  # fast\ncores = [3]\nnum.partitions = 1_000 # many\nrack = 1.10\n";
         let expected = [
             ("cores", "3,"),
             ("data", "/srv"),
@@ -193,7 +199,11 @@ mod tests {
             assert_eq!(pairs[0].value, value);
             assert!(doubts.len() == 1 && doubts[0].contains(says), "{doubts:?}");
         };
-        check("log.dirs=/srv # fast", "/srv # fast", "f, line 1: the value of log.dirs");
+        check(
+            "log.dirs=/srv # fast",
+            "/srv # fast",
+            "f, line 1: the value of log.dirs",
+        );
     }
 
     #[test]

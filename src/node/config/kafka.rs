@@ -150,8 +150,9 @@ pub(super) fn client_listeners(
         Ok(kept)
     };
     let (listen, advertise) = (of(LISTEN)?, of(ADVERTISE)?);
+    let advertise: Vec<HostPort> = advertise.into_iter().map(HostPort::or_host_name).collect();
     for place in &advertise {
-        let told = place.clone().or_host_name().for_clients();
+        let told = place.clone().for_clients();
         told.map_err(|why| (ADVERTISE, format!("{place} {why}")))?;
     }
     if listen.is_empty() {

@@ -71,7 +71,7 @@ impl HostPort {
     /// `0.0.0.0` leads each client to its own machine, which is enough for those beside the broker.
     ///
     /// # Errors
-    /// As [`HostPort::listeners`]; a port is missing.
+    /// As [`HostPort::listeners`]; a host or a port is missing.
     pub(crate) fn advertised(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
             let (name, address) = part.split_at(part.find("://").map_or(0, |at| at + 3));
@@ -85,7 +85,7 @@ impl HostPort {
         let places = Self::listeners(&parts.collect::<Vec<_>>().join(","))?;
         let of_clients = |place: Self| match place.is_anywhere() && place.port > 0 {
             true => Ok(place),
-            false => place.or_host_name().for_clients(),
+            false => place.for_clients(),
         };
         places.into_iter().map(of_clients).collect()
     }

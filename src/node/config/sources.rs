@@ -71,7 +71,8 @@ impl Sources {
     pub fn file(&mut self, path: &Path) {
         let shown = path.display().to_string();
         let bytes = std::fs::read(path).map_err(|e| format!("read {shown}: {e}"));
-        let decode = |bytes: Vec<u8>| SavedText::decode(&bytes).map_err(|why| format!("{shown} {why}"));
+        let decode =
+            |bytes: Vec<u8>| SavedText::decode(&bytes).map_err(|why| format!("{shown} {why}"));
         let file = bytes.and_then(decode).and_then(|saved| {
             self.doubts.extend(guessed_lines(&saved, &shown));
             read(&saved.text, &shown)
@@ -127,7 +128,9 @@ impl Sources {
     fn readable(&mut self, pairs: impl Iterator<Item = Pair>) -> Vec<Pair> {
         let (broken, readable): (Vec<_>, _) =
             pairs.partition(|pair| pair.value.contains(char::REPLACEMENT_CHARACTER));
-        let wrong = broken.iter().map(|pair| format!("{} is not UTF-8", pair.from));
+        let wrong = broken
+            .iter()
+            .map(|pair| format!("{} is not UTF-8", pair.from));
         self.wrong.extend(wrong);
         readable
     }
@@ -413,9 +416,13 @@ fn guessed_lines(saved: &SavedText, path: &str) -> Vec<String> {
     let lines = (1..).zip(saved.text.lines());
     let guessed = lines.filter(|(number, line)| {
         let setting = line.split(" #").next().unwrap_or(line).trim_start();
-        saved.latin1_lines.contains(number) && !setting.starts_with(['#', '!']) && !setting.is_ascii()
+        saved.latin1_lines.contains(number)
+            && !setting.starts_with(['#', '!'])
+            && !setting.is_ascii()
     });
-    let warning = |(number, _)| format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1");
+    let warning = |(number, _)| {
+        format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1")
+    };
     guessed.map(warning).collect()
 }
 
