@@ -123,19 +123,48 @@ pub(crate) fn is_lost(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error().is_some_and(is_known)
 }
 
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoSuchGroup => "no such group on this core",
+            Self::GroupExists => "the group exists already",
+            Self::OutOfRange => "out of the log's range",
+            Self::Damaged => "corrupt data",
+            Self::Fenced => "the log is fenced after a failed write",
+            Self::DiskFull => "the disk is full",
+            Self::Overloaded => "too many records wait for the disk",
+            Self::TooLarge => "the entry is larger than a journal frame",
+            Self::Closed => "the log is closing",
+            Self::Io => "I/O error",
+        })
+    }
+}
+
+/// Includes the system's error, because log lines and the fence keep only this text.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {:?}", self.context, self.kind)?;
+        f.write_str(self.context)?;
+        if let Some(path) = &self.path {
+            write!(f, " {}", path.display())?;
+        }
         if let Some(group) = self.group {
             write!(f, ", group {group}")?;
         }
         if let Some(range) = &self.range {
             write!(f, ", offsets {}..{}", range.start, range.end)?;
         }
-        if let Some(path) = &self.path {
-            write!(f, ", {}", path.display())?;
+        let Some(source) = &self.source else {
+            return write!(f, ": {}", self.kind);
+        };
+        write!(f, ": {source}")?;
+        match source.kind() {
+            io::ErrorKind::PermissionDenied => {
+                f.write_str("; the user that runs corelog must own all files of the data directory")
+            }
+            io::ErrorKind::NotFound => Ok(()),
+            _ if is_lost(source) => f.write_str("; check the disk, and replace it if this repeats"),
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -148,6 +177,20 @@ impl std::error::Error for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_has_the_cause() {
+        let check = |code, expected: &str| {
+            let source = io::Error::from_raw_os_error(code);
+            let text = Error::io("open file", Path::new("/d/f"), source).to_string();
+            assert_eq!(text, format!("open file /d/f: {expected}"));
+        };
+        check(13, "Permission denied (os error 13); the user that runs corelog must own all files of the data directory");
+        check(5, "Input/output error (os error 5); check the disk, and replace it if this repeats");
+        check(28, "No space left on device (os error 28)");
+        let corrupt = Error::corrupt("read", GroupId(7), Offset(1)..Offset(3));
+        assert!(corrupt.to_string().ends_with("offsets 1..3: corrupt data"));
+    }
 
     #[test]
     fn a_bad_sector_is_told_apart_from_what_passes() {

@@ -86,6 +86,13 @@ fn aligned(direct: u32, block: u32) -> io::Result<u32> {
     }
 }
 
+/// The physical block of the disk under `path`, in bytes, if writes are not padded to it. Such a disk rewrites
+/// neighbouring bytes with each write.
+pub fn oversized_physical_block(path: &Path) -> Option<u32> {
+    let block = physical_block(fs::metadata(path).ok()?.dev())?;
+    (block > PHYSICAL_BLOCK_MAX).then_some(block)
+}
+
 /// None where the file system has no block device of its own (overlay, tmpfs, network).
 fn physical_block(device: u64) -> Option<u32> {
     let node = PathBuf::from(format!(
@@ -181,7 +188,8 @@ mod tests {
         check(512, 512, Some(4096));
         check(512, 16 << 10, Some(16 << 10));
         check(512, 64 << 10, Some(4096));
-        check(512, 1 << 20, Some(4096));
+        check(512, 128 << 10, Some(4096));
+check(512, 1 << 20, Some(4096));
         check(512, 3 << 12, Some(4096));
         check(16 << 10, 4096, Some(16 << 10));
         check(64 << 10, 0, Some(64 << 10));

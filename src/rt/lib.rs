@@ -32,7 +32,7 @@ mod sys;
 
 pub use allocator::keep_freed_memory;
 pub use buffer::AlignedBuf;
-pub use cold::{space, unshare};
+pub use cold::{oversized_physical_block, space, unshare};
 pub use cores::{CommitMode, CorePlan, Cores, Heartbeats, Options};
 pub use cpus::{allowed_cpus, cpus_in_time};
 pub use local::{

@@ -116,9 +116,12 @@ pub(crate) fn unshare(dir: &Path, journals: &[JournalId]) {
         // The scan says what is missing.
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let path = entry.path();
-            if let Err(error) = corelog_rt::unshare(&path) {
+            // Any other error says nothing of shared blocks. The log meets it when it opens the file, and reports it.
+            if let Err(error) = corelog_rt::unshare(&path)
+                && corelog_log::is_full(&error)
+            {
                 let path = path.display();
-                tracing::warn!("{path}: it shares its blocks with a copy, and keeps them: {error}");
+                tracing::warn!("{path}: this file keeps sharing its blocks with another file: {error}");
             }
         }
     }

@@ -38,6 +38,15 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
     let dir = &settings.data;
     fs::create_dir_all(dir).map_err(|e| format!("make the folder {}: {e}", dir.display()))?;
     probe_direct_io(dir).map_err(|missing| missing.to_string())?;
+    if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
+        tracing::warn!(
+            "{}: the disk has physical blocks of {} KiB, and corelog writes smaller ones. If the disk can tear a \
+             block when power fails, acknowledged records are lost with it: use a disk with power-loss protection, \
+             or a replication factor of 3",
+            dir.display(),
+            bytes >> 10
+        );
+    }
     Ok(descriptors)
 }
 
