@@ -116,12 +116,12 @@ impl Bench {
             before = (entry.index, entry.term);
             m.entries.push(entry);
         }
-        let mut message = PeerMessage::new(GROUP, m);
-        message.held = LogIndex(self.number(last));
+        let mut words = [self.number(last), 0, 0];
         if self.random.chance(200) {
-            message.forgot = self.number(1);
-            message.recall = LogIndex(self.number(last));
+            words[1] = self.number(1);
+            words[2] = self.number(last);
         }
+        let message = PeerMessage::new(GROUP, m).with_words(words);
         let bytes = Bytes::from(message.encode().concat());
         let node = NodeId(1 + self.random.below(5) as i32);
         let message = PeerMessage::decode(bytes).ok()?;

@@ -16,9 +16,10 @@ use crate::contradiction::Contradiction;
 use crate::durability::Durable;
 use crate::election::Election;
 use crate::lost_state::LostState;
-use crate::members::{Members, Status};
+use crate::members::Members;
 use crate::message::PeerMessage;
-use crate::quiesce::{Quiescence, asks_to_quiesce};
+use crate::piggyback::{FromMember, Piggyback, Status};
+use crate::quiesce::Quiescence;
 use crate::reconfiguration::Wish;
 use crate::store::{Store, context};
 use crate::validation::Verdict;
@@ -299,14 +300,14 @@ impl Engine {
                 self.unquiesce(now, out);
             }
             MsgHeartbeat => {
-                let is_late = term < self.node.raft.term;
+                let (is_late, leader) = (term < self.node.raft.term, message.of_leader());
                 if !is_late {
-                    self.members.held = message.held;
+                    self.members.held = leader.held;
                 }
-                let is_asked = asks_to_quiesce(&message.raft);
+
                 self.see(message.raft);
                 if !is_late {
-                    self.quiesce_if_asked(now, is_asked, out);
+                    self.quiesce_if_asked(now, leader.asks_to_quiesce, out);
                 }
                 self.discard_if_held(out);
                 self.answer_heartbeats(out);
@@ -394,16 +395,6 @@ impl Engine {
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>, out: &mut Vec<Out>) {
-        let leads = self.leads();
-        let says = Status {
-            is_short: self.members.is_short,
-            accepts_snapshot: self.lost_state.begins.is_none(),
-            needs_snapshot: self.lost_state.forgot == Forgot::Everything,
-            is_damaged: self.members.is_damaged,
-            is_quiesced: self.is_quiesced(),
-            // One that has given up has a disk that has failed, or is about to stop.
-            is_stuck: self.members.is_stuck || self.election.has_given_up(),
-        };
         for mut message in messages {
             let log = &self.node.raft.raft_log;
             let known = |index| log.term(index).unwrap_or(0);
@@ -415,7 +406,6 @@ impl Engine {
                         message.commit = 0;
                     }
                     message.context = self.round_to_tell();
-                    message.reject_hint = self.quiesce_hint();
                 }
                 MessageType::MsgHeartbeatResponse => message.index = log.last_index(),
                 MessageType::MsgAppendResponse if !message.reject => {
@@ -429,21 +419,47 @@ impl Engine {
                 }
                 _ => {}
             }
-            let (last, held) = (LogIndex(log.last_index()), self.members.held);
-            let Some(to) = self.members.member(message.to) else {
+            let Some(to) = self.members.member(message.to).map(|to| to.node) else {
                 continue;
             };
-            let to = to.node;
-            let mut sent = PeerMessage::new(self.group, message);
-            if leads && let Some(peer) = self.members.get_mut(sent.raft.to) {
-                peer.told = peer.told.max(sent.raft.commit);
-                sent.held = held;
-                peer.lost_state.tell(&mut sent, last);
-            } else {
-                sent.held = says.held();
-                self.lost_state.tell(&mut sent);
+            let mut message = PeerMessage::new(self.group, message);
+            self.add_piggyback(&mut message);
+            out.push(Out::Send { to, message });
+        }
+    }
+
+    /// A leader's message that leaves after its sender has stepped down says nothing beside Raft.
+    fn add_piggyback(&mut self, message: &mut PeerMessage) {
+        let raft = &message.raft;
+        match &mut message.piggyback {
+            Piggyback::Member(member) => {
+                let (status, loss) = (self.status(), self.lost_state.loss());
+                *member = FromMember { status, loss };
             }
-            out.push(Out::Send { to, message: sent });
+            Piggyback::Leader(leader) if self.leads() => {
+                let is_heartbeat = raft.get_msg_type() == MessageType::MsgHeartbeat;
+                leader.asks_to_quiesce = is_heartbeat && self.asks_to_quiesce();
+                leader.held = self.members.held;
+                let last = LogIndex(self.node.raft.raft_log.last_index());
+                if let Some(peer) = self.members.get_mut(raft.to) {
+                    peer.told = peer.told.max(raft.commit);
+                    peer.lost_state.tell(leader, last);
+                }
+            }
+            Piggyback::Leader(_) => {}
+        }
+    }
+
+    fn status(&self) -> Status {
+        Status {
+            is_short: self.members.is_short,
+            accepts_snapshot: self.lost_state.begins.is_none(),
+            needs_snapshot: self.lost_state.forgot == Forgot::Everything,
+            is_damaged: self.members.is_damaged,
+            is_quiesced: self.is_quiesced(),
+            // A replica that has given up has a disk that has failed, or is about to stop.
+            is_stuck: self.members.is_stuck || self.election.has_given_up(),
+            unknown: 0,
         }
     }
 }

@@ -45,6 +45,7 @@ mod message;
 mod message_test;
 #[cfg(test)]
 mod peers_test;
+mod piggyback;
 #[cfg(feature = "planted")]
 pub mod planted;
 mod quiesce;

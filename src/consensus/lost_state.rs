@@ -39,12 +39,10 @@ use raft::prelude::{Message, MessageType};
 
 use crate::api::{Forgot, Out};
 use crate::engine::Engine;
-use crate::members::{Peer, Status};
+use crate::members::Peer;
 use crate::message::PeerMessage;
+use crate::piggyback::{FromLeader, FromMember, Loss, STATE_LOST};
 use crate::snapshot::Discard;
-
-/// In the place of a life's number: votes may be lost too. The number is in *recall* then.
-const VOTES: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(crate) struct LostState {
@@ -65,7 +63,7 @@ pub(crate) struct LostState {
 #[derive(Default)]
 struct Ballot {
     election: (u64, StateRole),
-    granted: Vec<PeerMessage>,
+    granted: Vec<(Message, Loss)>,
 }
 
 impl LostState {
@@ -73,7 +71,7 @@ impl LostState {
     pub(crate) fn new(forgot: Forgot, life: u64) -> Self {
         let life = match forgot {
             Forgot::Nothing => 0,
-            _ => life.clamp(1, VOTES - 1),
+            _ => life.clamp(1, STATE_LOST - 1),
         };
         Self {
             forgot,
@@ -82,26 +80,29 @@ impl LostState {
         }
     }
 
-    /// Says it in all that goes to others.
-    pub(crate) fn tell(&self, message: &mut PeerMessage) {
-        (message.forgot, message.recall) = match self.forgot {
-            Forgot::Nothing | Forgot::Records => (self.life, LogIndex(0)),
-            Forgot::Votes | Forgot::Everything => (VOTES, LogIndex(self.life)),
-        };
+    /// What it says of itself in its answers and requests for votes.
+    pub(crate) fn loss(&self) -> Loss {
+        let life = self.life;
+        match self.forgot {
+            Forgot::Nothing => Loss::Nothing,
+            Forgot::Records => Loss::Records { life },
+            Forgot::Votes | Forgot::Everything => Loss::State { life },
+        }
     }
 
     /// What a follower that has lost records may take of a leader's message. From one that
     /// does not know of it, no more than that it leads.
     pub(crate) fn restrain(&mut self, message: &mut PeerMessage) {
+        let leader = message.of_leader();
         let raft = &mut message.raft;
         let kind = raft.get_msg_type();
         let is_whole = self.forgot == Forgot::Nothing;
         if is_whole || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
-        if message.forgot == self.life && self.forgot != Forgot::Everything {
+        if leader.known_life == self.life && self.forgot != Forgot::Everything {
             if self.goal.is_none_or(|(term, _)| term != raft.term) {
-                self.goal = Some((raft.term, message.recall));
+                self.goal = Some((raft.term, leader.recover_upto));
             }
             return;
         }
@@ -134,7 +135,7 @@ impl LostState {
 /// What a leader knows of a member's memory.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PeerLoss {
-    /// The number of the member's life; 0 if it has lost nothing, `VOTES` if it is too old to say.
+    /// The number of the member's life; 0 if it has lost nothing, `STATE_LOST` if it is too old to say.
     life: u64,
     /// It may have lost votes: the last heartbeat that was sent before this was known.
     doubted: Option<u64>,
@@ -149,18 +150,18 @@ impl PeerLoss {
 
     /// It can recover.
     pub(crate) fn may_recover(&self) -> bool {
-        self.life != VOTES
+        self.life != STATE_LOST
     }
 
     /// Its leader tells it that it knows.
-    pub(crate) fn tell(&self, message: &mut PeerMessage, last: LogIndex) {
+    pub(crate) fn tell(&self, leader: &mut FromLeader, last: LogIndex) {
         if !self.is_intact() {
-            message.forgot = if self.doubted.is_some() {
-                VOTES
+            leader.known_life = if self.doubted.is_some() {
+                STATE_LOST
             } else {
                 self.life
             };
-            message.recall = last;
+            leader.recover_upto = last;
         }
     }
 }
@@ -178,7 +179,10 @@ impl Engine {
     pub(crate) fn is_shortened(&self) -> bool {
         let ballot = &self.lost_state.ballot;
         let is_of_now = ballot.election == (self.node.raft.term, StateRole::Candidate);
-        let lost = ballot.granted.iter().filter(|vote| vote.forgot != 0);
+        let lost = ballot
+            .granted
+            .iter()
+            .filter(|(_, loss)| *loss != Loss::Nothing);
         let others = if is_of_now { lost.count() } else { 0 };
         let lost = others + usize::from(self.lost_state.forgot != Forgot::Nothing);
         let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
@@ -201,15 +205,19 @@ impl Engine {
         let Some(peer) = self.members.get_mut(from) else {
             return false;
         };
-        peer.status = Status::of(message.held);
+        let Some(FromMember { status, loss }) = message.of_member() else {
+            return false;
+        };
+        peer.status = status;
         let is_stuck = peer.status.is_stuck;
         if let Some(answered) = round_of(&message.raft.context) {
             peer.lost_state.answered = answered;
         }
-        let (life, lost_votes) = match message.forgot {
-            VOTES if message.recall == LogIndex(0) => (VOTES, true),
-            VOTES => (message.recall.0, true),
-            life => (life, false),
+        let (life, lost_votes) = match loss {
+            Loss::Nothing => (0, false),
+            Loss::Records { life } => (life, false),
+            Loss::State { life: 0 } => (STATE_LOST, true),
+            Loss::State { life } => (life, true),
         };
         let is_new = std::mem::replace(&mut peer.lost_state.life, life) != life;
         if is_new {
@@ -293,9 +301,9 @@ impl Engine {
             _ => raft.state == StateRole::Candidate && vote.term == raft.term,
         };
         // Of an earlier ballot: it must not take the place of a later answer.
-        if !is_asked_for {
+        let Some(FromMember { loss, .. }) = message.of_member().filter(|_| is_asked_for) else {
             return Vec::new();
-        }
+        };
         let election = (self.node.raft.term, self.node.raft.state);
         let ballot = &mut self.lost_state.ballot;
         if ballot.election != election {
@@ -306,22 +314,22 @@ impl Engine {
         }
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let is_sound = self.lost_state.forgot == Forgot::Nothing && message.forgot == 0;
-        let vote = message.raft.clone();
+        let is_sound = self.lost_state.forgot == Forgot::Nothing && loss == Loss::Nothing;
+        let vote = message.raft;
         ballot
             .granted
-            .retain(|known| known.raft.from != vote.from && voters.contains(&known.raft.from));
+            .retain(|(known, _)| known.from != vote.from && voters.contains(&known.from));
         if voters.contains(&vote.from) {
-            ballot.granted.push(message);
+            ballot.granted.push((vote.clone(), loss));
         }
         let granted = &ballot.granted;
         let has_state = |id| {
             granted
                 .iter()
-                .all(|v| v.raft.from != id || v.forgot != VOTES)
+                .all(|(vote, loss)| vote.from != id || !matches!(loss, Loss::State { .. }))
         };
         if granted.len() == voters.len() && self.members.roster().meets_every_quorum(has_state) {
-            return granted.iter().map(|all| all.raft.clone()).collect();
+            return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
         match is_sound {
             true => vec![vote],

@@ -8,6 +8,7 @@ use raft::RawNode;
 use crate::api::Standing;
 use crate::configuration::Roster;
 use crate::lost_state::PeerLoss;
+use crate::piggyback::Status;
 use crate::store::Store;
 
 /// How long a member may say nothing, and how much longer if its node is there: see [`Engine::patience`].
@@ -71,49 +72,6 @@ impl Peer {
             true => time,
             false => time.saturating_add(patience),
         }
-    }
-}
-
-/// What a follower says of itself in its answers, in the place of the leader's *held*.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Status {
-    /// Its disk has little room.
-    pub(crate) is_short: bool,
-    /// It can install a snapshot.
-    pub(crate) accepts_snapshot: bool,
-    /// It must: it has no log that could go on.
-    pub(crate) needs_snapshot: bool,
-    /// Some of its records are corrupt.
-    pub(crate) is_damaged: bool,
-    /// It waits for no heartbeat: see `quiesce.rs`.
-    pub(crate) is_quiesced: bool,
-    /// Its disk takes nothing at present.
-    pub(crate) is_stuck: bool,
-}
-
-impl Status {
-    pub(crate) fn of(held: LogIndex) -> Self {
-        let has = |bit: u64| held.0 & bit != 0;
-        Self {
-            is_short: has(1),
-            accepts_snapshot: has(2),
-            needs_snapshot: has(4),
-            is_damaged: has(8),
-            is_quiesced: has(16),
-            is_stuck: has(32),
-        }
-    }
-
-    pub(crate) fn held(self) -> LogIndex {
-        let all = [
-            (self.is_short, 1),
-            (self.accepts_snapshot, 2),
-            (self.needs_snapshot, 4),
-            (self.is_damaged, 8),
-            (self.is_quiesced, 16),
-            (self.is_stuck, 32),
-        ];
-        LogIndex(all.into_iter().map(|(is, bit)| u64::from(is) * bit).sum())
     }
 }
 

@@ -17,12 +17,7 @@
 //! from `index + 1` on, terms begin at 1, never fall, and are at most the message's. There is one
 //! encoding of each message. The data of decoded entries are slices of the buffer that came in.
 //!
-//! Three fields are ours, the others are the engine's. *Held* is said by a leader: all members hold
-//! the log up to this index, as far as it still waits for them. A follower says in its place what it
-//! is: 1 if its disk has little room, 2 if it knows the last kind, 4 if it needs a snapshot,
-//! 8 if some of its records are corrupt, 16 if it waits for no heartbeat, 32 if its disk takes nothing; the sum of them. A heartbeat
-//! with the *reject hint* 1 asks for the last (`quiesce.rs`).
-//! *Forgot* and *recall* are explained in `lost_state.rs`.
+//! *Held*, *forgot* and *recall* are ours: see `piggyback.rs`. The other fields are the engine's.
 //!
 //! The last kind, where a log begins (`snapshot.rs`), has in its context the first offset that may be read i64,
 //! the offset before the first entry i64, and the state as of there. With *reject* there are members before the
@@ -33,6 +28,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{GroupId, LogIndex, NodeId};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
+use crate::piggyback::{FromLeader, FromMember, Piggyback};
+
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 120;
 const ENTRY_BYTES: usize = 24;
@@ -42,12 +39,7 @@ const ENTRY_BYTES: usize = 24;
 pub struct PeerMessage {
     group: GroupId,
     pub(crate) raft: Message,
-    /// All members hold the log up to here; from a follower, what it says of itself.
-    pub(crate) held: LogIndex,
-    /// Not 0 if the sender, or the follower that it is for, has lost records.
-    pub(crate) forgot: u64,
-    /// To such a follower: who holds the log up to here has lost nothing that counts.
-    pub(crate) recall: LogIndex,
+    pub(crate) piggyback: Piggyback,
     /// The node that it came from, as the way between nodes knows it. It does not travel.
     pub(crate) sender: Option<NodeId>,
 }
@@ -74,12 +66,33 @@ impl PeerMessage {
     pub(crate) fn new(group: GroupId, raft: Message) -> Self {
         Self {
             group,
+            piggyback: Piggyback::empty(raft.get_msg_type()),
             raft,
-            held: LogIndex(0),
-            forgot: 0,
-            recall: LogIndex(0),
             sender: None,
         }
+    }
+
+    /// What its sender says as a leader; nothing if it is another member's.
+    pub(crate) fn of_leader(&self) -> FromLeader {
+        match self.piggyback {
+            Piggyback::Leader(leader) => leader,
+            Piggyback::Member(_) => FromLeader::default(),
+        }
+    }
+
+    /// What its sender says of itself. None if it speaks as a leader.
+    pub(crate) fn of_member(&self) -> Option<FromMember> {
+        match self.piggyback {
+            Piggyback::Leader(_) => None,
+            Piggyback::Member(member) => Some(member),
+        }
+    }
+
+    /// With the words *held*, *forgot* and *recall* as they travel.
+    #[cfg(test)]
+    pub(crate) fn with_words(mut self, words: [u64; 3]) -> Self {
+        self.piggyback = Piggyback::decode(words, &mut self.raft);
+        self
     }
 
     /// It came from this node. A replica answers members that it has not heard of yet there.
@@ -134,6 +147,7 @@ impl PeerMessage {
         head.put_u8(u8::from(m.reject));
         head.put_u8(0);
         head.put_u32_le(length(m.entries.len()));
+        let [reject_hint, held, forgot, recall] = self.piggyback.encode(m);
         for word in [
             self.group.0,
             m.from,
@@ -143,10 +157,10 @@ impl PeerMessage {
             m.index,
             m.commit,
             m.commit_term,
-            m.reject_hint,
-            self.held.0,
-            self.forgot,
-            self.recall.0,
+            reject_hint,
+            held,
+            forgot,
+            recall,
         ] {
             head.put_u64_le(word);
         }
@@ -198,9 +212,8 @@ impl PeerMessage {
         m.commit = bytes.get_u64_le();
         m.commit_term = bytes.get_u64_le();
         m.reject_hint = bytes.get_u64_le();
-        let held = LogIndex(bytes.get_u64_le());
-        let forgot = bytes.get_u64_le();
-        let recall = LogIndex(bytes.get_u64_le());
+        let words = [(); 3].map(|()| bytes.get_u64_le());
+        let piggyback = Piggyback::decode(words, &mut m);
         m.priority = i64::from(bytes.get_u32_le());
         if bytes.get_u64_le() != 0 {
             return Err(MessageError);
@@ -223,9 +236,7 @@ impl PeerMessage {
         Ok(Self {
             group,
             raft: m,
-            held,
-            forgot,
-            recall,
+            piggyback,
             sender: None,
         })
     }

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, Random};
+use corelog_base::{GroupId, Random};
 use corelog_fuzz::{Counting, Fuzz, Seed};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
@@ -27,9 +27,7 @@ fn sample() -> PeerMessage {
         m.entries
             .push(entry(6, 41 + u64::from(i), b"123456789", data));
     }
-    let mut message = PeerMessage::new(GroupId(9), m);
-    (message.held, message.forgot, message.recall) = (LogIndex(38), 77, LogIndex(43));
-    message
+    PeerMessage::new(GroupId(9), m).with_words([38, 77, 43])
 }
 
 fn joined(message: &PeerMessage) -> Bytes {
@@ -47,8 +45,7 @@ fn golden_bytes() {
     change.set_entry_type(EntryType::EntryConfChangeV2);
     m.entries.push(change);
     m.priority = 12;
-    let mut message = PeerMessage::new(GroupId(0x0102), m);
-    (message.held, message.forgot, message.recall) = (LogIndex(9), 10, LogIndex(11));
+    let message = PeerMessage::new(GroupId(0x0102), m).with_words([9, 10, 11]);
     let mut golden = vec![2, 1, 1, 0, 1, 0, 0, 0];
     for word in [0x0102u64, 1, 2, 4, 3, 5, 6, 7, 8, 9, 10, 11] {
         golden.extend(word.to_le_bytes());

@@ -405,9 +405,7 @@ fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts() {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgRequestPreVoteResponse);
         (m.from, m.to, m.term) = (from, 11, 2);
-        let mut vote = PeerMessage::new(GROUP, m);
-        vote.forgot = forgot;
-        In::Peer(vote)
+        In::Peer(PeerMessage::new(GROUP, m).with_words([0, forgot, 0]))
     };
     let ask = In::Campaign { group: GROUP };
     assert_eq!(

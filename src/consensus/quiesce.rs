@@ -29,8 +29,6 @@ const ALARMS_EVERY: Duration = Duration::from_millis(50);
 const QUIET_TICKS: u32 = 20;
 /// or for so many if a member is silent: it may be about to come.
 const QUIET_TICKS_IF_SILENT: u32 = 200;
-/// In *reject hint* of a heartbeat, which has no other use for it.
-const ASKS: u64 = 1;
 
 #[derive(Default)]
 pub(crate) struct Quiescence {
@@ -53,11 +51,6 @@ impl Quiescence {
         let grid = u64::try_from(ALARMS_EVERY.as_nanos()).expect("it is short");
         self.due = Some(Monotonic(at.0.next_multiple_of(grid)));
     }
-}
-
-/// Whether a heartbeat asks its follower to quiesce.
-pub(crate) fn asks_to_quiesce(heartbeat: &Message) -> bool {
-    heartbeat.reject_hint == ASKS
 }
 
 impl Engine {
@@ -98,12 +91,9 @@ impl Engine {
         }
     }
 
-    /// What a leader's heartbeat says of it.
-    pub(crate) fn quiesce_hint(&self) -> u64 {
-        match self.leads() && self.wants_to_quiesce() {
-            true => ASKS,
-            false => 0,
-        }
+    /// Whether this leader's heartbeats ask its followers to quiesce.
+    pub(crate) fn asks_to_quiesce(&self) -> bool {
+        self.leads() && self.wants_to_quiesce()
     }
 
     /// A heartbeat of the leader was taken.

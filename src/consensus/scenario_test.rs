@@ -400,11 +400,11 @@ fn tell(message: &PeerMessage) -> String {
         m.get_msg_type(),
         MessageType::MsgAppend | MessageType::MsgHeartbeat
     );
-    match (message.forgot, is_leaders) {
+    let [_, _, forgot, at] = message.piggyback.encode(m);
+    match (forgot, is_leaders) {
         (0, _) => {}
         (u64::MAX, true) => said += ", who is not trusted yet",
         (_, true) => {
-            let at = message.recall;
             write!(said, ", who has forgotten, remembers at {at}").expect("a String takes all");
         }
         (u64::MAX, false) => said += ", has forgotten votes too",

@@ -1,6 +1,5 @@
 //! Leaders whose disks take nothing.
 
-use corelog_base::LogIndex;
 use raft::prelude::{Message, MessageType};
 
 use crate::machine_test::{GROUP, NOW, said};
@@ -14,9 +13,7 @@ fn stuck_leader(second: u64, third: (u64, u64)) -> Vec<String> {
         let mut m = Message::default();
         m.set_msg_type(MessageType::MsgAppendResponse);
         (m.from, m.to, m.term, m.index) = (from, 11, 2, index);
-        let mut answer = PeerMessage::new(GROUP, m);
-        answer.held = LogIndex(says);
-        In::Peer(answer)
+        In::Peer(PeerMessage::new(GROUP, m).with_words([says, 0, 0]))
     };
     said(&mut consensus, answer(12, second, 4));
     said(&mut consensus, answer(13, third.0, third.1));
