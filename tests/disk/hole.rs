@@ -69,6 +69,70 @@ fn a_lost_frame_costs_what_was_in_it() {
     });
 }
 
+/// The next frame holds only the group's record. It is the first of its process, so it repeats no directory.
+#[test]
+fn a_lost_frame_is_missed_if_only_a_record_follows() {
+    in_folder(|rt, path| async move {
+        let log = first(&rt, &path).await;
+        write_by_turns(&log).await;
+        log.close().await.unwrap();
+        drop(log);
+        let journal = path.join("journal/0000000000000001/00000000.journal");
+        let before = frames(&fs::read(&journal).unwrap());
+        let log = crate::compact::open(&rt, &path, false).await;
+        let vote = HardState {
+            term: Term(9),
+            ..hard_state(0)
+        };
+        log.append(OTHER, Vec::new(), Some(vote)).unwrap();
+        log.close().await.unwrap();
+        drop(log);
+        // From the frame with the last entry of that group up to the seals behind it.
+        let (from, (at, bytes, _)) = (before[before.len() - 3].0, before[before.len() - 1]);
+        let mut changed = fs::read(&journal).unwrap();
+        changed[from..at + bytes].fill(0);
+        fs::write(&journal, changed).unwrap();
+        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
+        let group = found.groups().iter().find(|g| g.group == OTHER).unwrap();
+        assert!(group.last().index < LogIndex(30), "the entry is gone");
+        assert!(group.damage.iter().any(|lost| lost.last >= LogIndex(30)));
+    });
+}
+
+/// A disk with physical blocks of 128 KiB loses many frames at once.
+#[test]
+fn a_lost_block_of_128_kib_is_missed() {
+    const BLOCK: usize = 128 << 10;
+    in_folder(|rt, path| async move {
+        let log = first(&rt, &path).await;
+        write_by_turns(&log).await;
+        for index in 31..=70 {
+            log.append(GROUP, vec![entry(index, SIZE)], None).unwrap();
+            assert!(log.flush().await);
+        }
+        log.close().await.unwrap();
+        drop(log);
+        let journal = path.join("journal/0000000000000001/00000000.journal");
+        let mut changed = fs::read(&journal).unwrap();
+        changed[BLOCK..2 * BLOCK].fill(0);
+        fs::write(&journal, changed).unwrap();
+        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
+        assert_eq!(found.groups().len(), 2);
+        for group in found.groups() {
+            let last = if group.group == GROUP { 70 } else { 30 };
+            assert!((group.entries.len() as u64) < last, "entries are gone");
+            for index in (1..=last).map(LogIndex) {
+                let is_there = group.entries.iter().any(|entry| entry.index == index);
+                let is_missed = group
+                    .damage
+                    .iter()
+                    .any(|d| (d.first..=d.last).contains(&index));
+                assert!(is_there || is_missed, "{index} of {:?}", group.group);
+            }
+        }
+    });
+}
+
 /// The groups and indexes that a start misses. Each must be an entry with its offsets.
 async fn lost_by(rt: &RingRuntime, path: &Path) -> Vec<(GroupId, u64)> {
     let found = scan(rt, path, &[JournalId(1)]).await.unwrap();

@@ -58,6 +58,42 @@ fn a_start_misses_what_it_cannot_read() {
     );
 }
 
+/// The log opens on its own journal while blocks of it can't be read, and takes a vote of another group.
+#[test]
+fn a_bad_sector_of_the_journal_refuses_no_start() {
+    for seed in 0..30 {
+        run(seed, |stage, mut random| async move {
+            let life = stage.open(options(4), FIRST, FIRST).await;
+            life.create(Durability::Disk);
+            for _ in 0..10 {
+                life.append(1, 1, 5 * KIB);
+                let us = random.below(1_000);
+                stage.driver.sleep(Duration::from_micros(us)).await;
+            }
+            stage.host.kill();
+            set_errors(&stage, ERRORS_PPM);
+            let found = stage.scan(FIRST).await;
+            let share = found.share_out(&[FIRST], 2, |_| CoreId(0)).remove(0);
+            let rt = stage.host.runtime(CoreId(0));
+            let open = Log::open(rt, options(4), share, Box::new(NoCheckpoints));
+            let log = stage.run(open).await.expect("a start ends").unwrap();
+            let (other, config) = (GroupId(8), GroupConfig::default());
+            log.create_group(other, TOPIC, PartitionIndex(1), config)
+                .unwrap();
+            let vote = HardState {
+                term: Term(1),
+                vote: 1,
+                commit: LogIndex(0),
+            };
+            log.append(other, Vec::new(), Some(vote)).unwrap();
+            assert_eq!(
+                stage.run(async move { log.flush().await }).await,
+                Some(true)
+            );
+        });
+    }
+}
+
 /// The newest segment is written again before another journal has its group.
 #[test]
 fn a_bad_sector_of_a_segment_keeps_no_log_from_moving() {
