@@ -185,8 +185,14 @@ mod tests {
             let text = Error::io("open file", Path::new("/d/f"), source).to_string();
             assert_eq!(text, format!("open file /d/f: {expected}"));
         };
-        check(13, "Permission denied (os error 13); the user that runs corelog must own all files of the data directory");
-        check(5, "Input/output error (os error 5); check the disk, and replace it if this repeats");
+        check(
+            13,
+            "Permission denied (os error 13); the user that runs corelog must own all files of the data directory",
+        );
+        check(
+            5,
+            "Input/output error (os error 5); check the disk, and replace it if this repeats",
+        );
         check(28, "No space left on device (os error 28)");
         let corrupt = Error::corrupt("read", GroupId(7), Offset(1)..Offset(3));
         assert!(corrupt.to_string().ends_with("offsets 1..3: corrupt data"));

@@ -189,7 +189,7 @@ mod tests {
         check(512, 16 << 10, Some(16 << 10));
         check(512, 64 << 10, Some(4096));
         check(512, 128 << 10, Some(4096));
-check(512, 1 << 20, Some(4096));
+        check(512, 1 << 20, Some(4096));
         check(512, 3 << 12, Some(4096));
         check(16 << 10, 4096, Some(16 << 10));
         check(64 << 10, 0, Some(64 << 10));

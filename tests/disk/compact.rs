@@ -326,3 +326,48 @@ fn a_map_that_is_missing_is_made_anew() {
         assert_eq!(fs::read(&segment).unwrap(), bytes);
     });
 }
+
+/// A producer closes another segment between any two requests for compaction.
+#[test]
+fn a_pass_runs_although_segments_keep_closing() {
+    in_folder(|rt, path| async move {
+        let log = open(&rt, &path, true).await;
+        let mut next = 1;
+        for _ in 0..20 {
+            let segments = |log: &Log<RingRuntime>| log.stats(GROUP).unwrap().segments;
+            let before = segments(&log).max(1);
+            while segments(&log) <= before && log.core_stats().compaction.passes == 0 {
+                write_from(&log, next, 10).await;
+                next += 10;
+            }
+            if log.core_stats().compaction.passes > 0 {
+                return log.close().await.unwrap();
+            }
+            if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), Offset(i64::MAX)) {
+                log.set_start(GROUP, start);
+            }
+        }
+        panic!("no pass has ended: {:?}", log.core_stats().compaction);
+    });
+}
+
+/// Retention deletes the oldest segment while a pass reads the keys.
+#[test]
+fn a_pass_outlives_its_oldest_segment() {
+    in_folder(|rt, path| async move {
+        let log = written(&rt, &path).await;
+        while log.core_stats().compaction.read_bytes == 0 {
+            ask_to_compact(&rt, &log).await;
+        }
+        let (start, _) = log.offset_at_start(GROUP).await.unwrap();
+        let offset = log.segment_end(GROUP, Offset(0));
+        log.set_start(GROUP, corelog_base::LogStart { offset, ..start });
+        let stats = || log.core_stats().compaction;
+        while stats().passes + stats().given_up == 0 {
+            rt.yield_now().await;
+        }
+        assert_eq!((stats().passes, stats().given_up), (1, 0));
+        assert!(stats().removed_records > 0);
+        log.close().await.unwrap();
+    });
+}

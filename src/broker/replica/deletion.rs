@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{LogStart, Offset, TimestampMs};
+use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::In;
 use corelog_log::Ages;
@@ -104,7 +104,8 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
     // The log may be another one by now.
     let upto = agree_on_bound(replica, noted.min(replica.partition.last_stable()), cx);
     let start = cx.outside.compact(group, permit.time, upto);
-    let start = start.filter(|start| may_start_at(replica, start, cx));
+    let limit = start_limit(replica, cx);
+    let start = start.and_then(|start| replica.upkeep.compaction_waits.choose(start, limit));
     let Some(start) = start else {
         replica.upkeep.compaction_asked = cx.outside.now();
         return;
@@ -116,16 +117,14 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
 
 /// Compacted entries can't be sent to a replica that catches up: it needs all segments instead. So compaction waits for
 /// other replicas as long as it waits for consumers, which is `delete.retention.ms`, unless room is short.
-fn may_start_at(replica: &mut Replica, start: &LogStart, cx: &Cx<'_>) -> bool {
+fn start_limit(replica: &mut Replica, cx: &Cx<'_>) -> LogIndex {
     let wait_max = match cx.outside.is_short() {
         true => Duration::ZERO,
         false => replica.assigned.settings.compaction.delete_retention,
     };
-    let starts = cx.starts(replica.assigned.group, start.index);
+    let all = cx.starts(replica.assigned.group, LogIndex(u64::MAX));
     let waits = &mut replica.upkeep.compaction_waits;
-    let allowed = waits.allow(starts, cx.outside.now(), wait_max);
-    // The wait may have been for an earlier segment. A pass takes all of them.
-    starts.wished == start.index && (allowed == start.index || allowed > starts.held)
+    waits.limit(all, cx.outside.now(), wait_max)
 }
 
 /// How far this replica compacts, if its own permit reaches up to `permitted`. A leader tells the others.

@@ -12,7 +12,7 @@ use super::append::{Append, Appender};
 use super::commit::shorten_log;
 use super::cx::Cx;
 use super::deletion::{self, Deletion};
-use super::patience::Patience;
+use super::patience::{CompactionWait, Patience};
 use super::replica::Replica;
 use super::write_times::{Look, Written};
 use crate::Error;
@@ -39,7 +39,7 @@ pub(crate) struct Upkeep {
     pub(super) start_held: bool,
     /// Of a committed log start, and of compaction.
     pub(super) start_waits: Patience,
-    pub(super) compaction_waits: Patience,
+    pub(super) compaction_waits: CompactionWait,
     /// All replicas have lost the end of the log, and the log doesn't say so yet.
     pub(super) end_lost: bool,
 }

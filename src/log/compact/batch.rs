@@ -48,7 +48,7 @@ pub(super) struct Sieve {
     now: TimestampMs,
     horizon: TimestampMs,
     /// Producers with a transactional batch since their last marker.
-    open: BTreeSet<ProducerId>,
+    pub open: BTreeSet<ProducerId>,
     /// Where each producer's aborted transactions lie in the present segment.
     aborted: BTreeMap<ProducerId, Vec<AbortedRange>>,
     pub removed_records: u64,

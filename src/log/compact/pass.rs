@@ -1,5 +1,7 @@
 //! One pass: notes the last offset of each key, then writes what stays, segment after segment.
 
+use std::ops::ControlFlow;
+
 use corelog_base::Offset;
 use corelog_rt::Runtime;
 
@@ -13,7 +15,7 @@ use super::swap::replace;
 use crate::disk::files::open_or_create;
 use crate::disk::layout::segment_path;
 use crate::segment::map::SegmentMap;
-use crate::segment::meta::SegmentMeta;
+use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::{Error, Kind, Log};
 
 /// Runs a pass to its end, or up to where the table of keys was full.
@@ -46,9 +48,37 @@ async fn both_steps<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<(
             true => worker.sieve.mapped,
             false => plan.clean,
         };
-        rewrite(worker, plan, parts, clean).await?;
+        loop {
+            let first = parts
+                .iter()
+                .position(|part| !is_deleted(&worker.log, plan, part));
+            let left = first.map_or(&[][..], |first| &parts[first..]);
+            let open = worker.sieve.open.clone();
+            match rewrite(worker, plan, left, clean).await {
+                // Each repetition has fewer parts, and meets their transaction markers again.
+                Err(_)
+                    if left
+                        .first()
+                        .is_some_and(|first| is_deleted(&worker.log, plan, first)) =>
+                {
+                    worker.sieve.open = open;
+                }
+                done => break done?,
+            }
+        }
     }
     Ok(())
+}
+
+/// Whether retention has deleted a segment of the plan. The pass goes on without it: under a steady load, the oldest
+/// segment may go during every pass.
+fn is_deleted<R: Runtime>(log: &Log<R>, plan: &Plan, segment: &SegmentMeta) -> bool {
+    log.with(|c| {
+        c.group(plan.group).is_ok_and(|state| {
+            let is_below = |end: SegmentEnd| end.last.next_offset <= state.flushed_start.offset;
+            segment.end.is_some_and(is_below) && state.segments.find(segment.base_offset).is_none()
+        })
+    })
 }
 
 async fn open<R: Runtime>(
@@ -84,20 +114,34 @@ async fn open<R: Runtime>(
 async fn note_keys<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<(), Error> {
     let dirty = |s: &&SegmentMeta| s.end.is_some_and(|e| e.last.next_offset > plan.clean);
     for segment in plan.segments.iter().filter(dirty) {
-        let mut source = open(worker, plan, segment).await?;
-        source.skip_to(plan.clean);
-        while let Some((header, batch)) = source.next(&mut worker.pace).await? {
-            if !worker.note(&header, &batch).await {
-                return Ok(());
-            }
-            if worker.pace.is_over() {
-                worker.pace.rest().await;
-            }
+        match note_segment(worker, plan, segment).await {
+            Ok(ControlFlow::Break(())) => break,
+            Err(error) if !is_deleted(&worker.log, plan, segment) => return Err(error),
+            _ => {}
         }
-        let end = source.segment.map.settled.next_offset;
-        worker.sieve.mapped = worker.sieve.mapped.max(end);
     }
     Ok(())
+}
+
+/// Breaks if the table of keys is full.
+async fn note_segment<R: Runtime>(
+    worker: &mut Worker<R>,
+    plan: &Plan,
+    segment: &SegmentMeta,
+) -> Result<ControlFlow<()>, Error> {
+    let mut source = open(worker, plan, segment).await?;
+    source.skip_to(plan.clean);
+    while let Some((header, batch)) = source.next(&mut worker.pace).await? {
+        if !worker.note(&header, &batch).await {
+            return Ok(ControlFlow::Break(()));
+        }
+        if worker.pace.is_over() {
+            worker.pace.rest().await;
+        }
+    }
+    let end = source.segment.map.settled.next_offset;
+    worker.sieve.mapped = worker.sieve.mapped.max(end);
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Writes what stays of some neighbours, and puts it in their place.

@@ -69,23 +69,31 @@ impl Group {
         if self.first_gap().is_some() || self.has_lost_aside() {
             return Due::Nothing;
         }
-        let segments = self.compactable(older, config, now, upto);
+        let mut segments = self.compactable(older, config, now, upto);
         if !self.is_worth_it(&segments, config, now) {
             return Due::Nothing;
         }
-        let Some(SegmentEnd { last, .. }) = segments.last().and_then(|s| s.end) else {
+        let Some(SegmentEnd { last: wanted, .. }) = segments.last().and_then(|s| s.end) else {
             return Due::Nothing;
         };
-        if last.index >= self.start.index {
-            return Due::Start(LogStart {
-                index: last.index.next(),
-                term_before: last.term,
-                offset: self.start.offset,
-            });
-        }
-        if last.index >= self.flushed_start.index {
-            return Due::Nothing;
-        }
+        // Moving the start takes time, and producers close more segments meanwhile. So a pass takes what the start has
+        // passed already. If it asked for a newer start first, it would never run under a steady load.
+        segments.retain(|s| {
+            s.end
+                .is_some_and(|end| end.last.index < self.flushed_start.index)
+        });
+        let passed = segments.last().and_then(|s| s.end).map(|end| end.last);
+        let Some(last) = passed.filter(|last| last.next_offset > self.segments.clean) else {
+            return match wanted.index >= self.start.index {
+                true => Due::Start(LogStart {
+                    index: wanted.index.next(),
+                    term_before: wanted.term,
+                    offset: self.start.offset,
+                }),
+                // That start is not flushed yet.
+                false => Due::Nothing,
+            };
+        };
         Due::Pass(Plan {
             group: id,
             folder: folder(dir, self.topic, self.partition),

@@ -121,7 +121,9 @@ pub(crate) fn unshare(dir: &Path, journals: &[JournalId]) {
                 && corelog_log::is_full(&error)
             {
                 let path = path.display();
-                tracing::warn!("{path}: this file keeps sharing its blocks with another file: {error}");
+                tracing::warn!(
+                    "{path}: this file keeps sharing its blocks with another file: {error}"
+                );
             }
         }
     }

@@ -51,6 +51,8 @@ pub enum Cleanup {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitEnds {
     ByTime,
+    /// The same under a leader that has never heard of the absent replica.
+    ByTimeAfterElection,
     ByRoom,
 }
 
@@ -124,13 +126,23 @@ pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
         let (leader, away) = (&cluster.nodes[0], &cluster.nodes[2]);
         topic.alter(leader, ("delete.retention.ms", "60000")).await;
         assert!(away.stop(&cluster.rt).await);
+        if end == WaitEnds::ByTimeAfterElection {
+            assert!(leader.stop(&cluster.rt).await);
+            leader.start(2, &cluster.rt);
+            while leader.brokers().is_empty() {
+                cluster.rt.sleep(Duration::from_millis(100)).await;
+            }
+        }
         let before: Vec<u64> = cluster.nodes[..2].iter().map(compacted).collect();
         let have_compacted = || [0, 1].map(|at| compacted(&cluster.nodes[at]) > before[at]);
         topic.write(5).await;
         cluster.rt.sleep(UPKEEP).await;
         assert_eq!(have_compacted(), [false; 2]);
         match end {
-            WaitEnds::ByTime => cluster.rt.sleep(Duration::from_secs(100)).await,
+            // One wait and a few rounds of the cleaner. Two waits would take 120 s.
+            WaitEnds::ByTime | WaitEnds::ByTimeAfterElection => {
+                cluster.rt.sleep(Duration::from_secs(85)).await
+            }
             WaitEnds::ByRoom => {
                 for node in &cluster.nodes {
                     node.host.disk(|disk| disk.faults.foreign_bytes = 1 << 44);

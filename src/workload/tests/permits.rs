@@ -19,6 +19,7 @@ fn replicas_that_start_before_the_controller_quorum_delete_nothing() {
 #[test]
 fn compaction_waits_for_an_absent_replica_only_while_there_is_time_and_room() {
     compaction_without_a_replica(0, WaitEnds::ByTime);
+    compaction_without_a_replica(0, WaitEnds::ByTimeAfterElection);
     compaction_without_a_replica(1, WaitEnds::ByRoom);
 }
 
