@@ -24,10 +24,14 @@ impl Value {
     /// The key of its record: of those with the same one, compaction keeps the last. Every third record has
     /// a key of its own.
     pub fn record_key(self) -> u64 {
-        match self.0 % 3 {
-            0 => RECORD_KEYS + self.0,
-            _ => self.0 % RECORD_KEYS,
+        match self.shares_its_key() {
+            true => self.0 % RECORD_KEYS,
+            false => RECORD_KEYS + self.0,
         }
+    }
+
+    pub fn shares_its_key(self) -> bool {
+        !self.0.is_multiple_of(3)
     }
 }
 

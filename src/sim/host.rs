@@ -29,6 +29,10 @@ impl Host {
         self.index
     }
 
+    pub fn sim(&self) -> &Sim {
+        &self.sim
+    }
+
     /// A core of the process that runs now. After a crash a new one is needed: what is spawned on
     /// the old one is dropped, and its operations never end.
     pub fn runtime(&self, core: CoreId) -> SimRuntime {

@@ -40,6 +40,8 @@ pub struct Links {
     cut: BTreeSet<(usize, usize)>,
     /// Of the ways that have one: how many bytes of each connection pass in a second.
     paces: BTreeMap<(usize, usize), u64>,
+    /// Hosts whose streams the weather spares.
+    sheltered: BTreeSet<usize>,
     pub(crate) wires: Vec<Wire>,
 }
 
@@ -47,6 +49,12 @@ impl Links {
     /// Nothing goes from one host to the other; the way back is another.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.cut.insert((from, to));
+    }
+
+    /// The weather doesn't delay the streams of this host. So clients keep the nodes busy while the nodes hardly hear
+    /// each other.
+    pub fn shelter(&mut self, host: usize) {
+        self.sheltered.insert(host);
     }
 
     /// Cuts every way between hosts of which one is in `side` and the other is not.
@@ -90,7 +98,7 @@ impl Links {
     /// How much later the next packet of a stream comes for the weather between two hosts.
     pub(crate) fn delay(&self, from: usize, to: usize, random: &mut Random) -> Duration {
         let weather = self.weather;
-        if from == to {
+        if from == to || self.sheltered.contains(&from) || self.sheltered.contains(&to) {
             return Duration::ZERO;
         }
         let mut us = random.below(u64::from(weather.delay_us_max) + 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corelog_broker::PartitionKey;
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::checker::check;
-use corelog_sim::history::{Action, History, Key, Outcome, Value, View};
+use corelog_sim::history::{Action, History, Key, Outcome, Process, Value, View};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN};
@@ -19,6 +19,7 @@ const ANOMALIES_TOLD: usize = 8;
 impl Cluster {
     pub(super) async fn judge(&mut self, shop: &Shop, are_shared: bool) {
         self.read_all(shop).await;
+        self.note_retention(shop).await;
         if are_shared {
             self.check_shared(shop);
         }
@@ -59,6 +60,21 @@ impl Cluster {
                 let ended = timeout(&self.rt, HEALED_WITHIN, reading).await;
                 assert!(ended.is_ok(), "{key:?} is not read after healing: {view:?}");
             }
+        }
+    }
+
+    /// Tells the checker what retention has deleted. Called after the final reads.
+    async fn note_retention(&mut self, shop: &Shop) {
+        let keys = shop.all_keys().into_iter().zip(&shop.topics);
+        for (key, _) in keys.filter(|(_, topic)| topic.bound.is_some() && !topic.is_compacted) {
+            let before = loop {
+                match client::log_start(shop, key, &mut self.random).await {
+                    Some(start) => break start,
+                    None => self.rt.sleep(Duration::from_millis(10)).await,
+                }
+            };
+            let trim = shop.invoke(Process(u32::MAX), Action::Trim { key, before });
+            shop.complete(trim, Outcome::Done);
         }
     }
 

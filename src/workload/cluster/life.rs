@@ -59,6 +59,8 @@ pub struct Setting {
     pub is_written: bool,
     /// Bits flip in the segments of one node.
     pub rots: bool,
+    /// Retention and compaction keep the topics small, and a replica that lags soon leaves the ISR.
+    pub is_bounded: bool,
 }
 
 impl Setting {
@@ -70,6 +72,7 @@ impl Setting {
             moves: false,
             is_written: false,
             rots: false,
+            is_bounded: false,
         }
     }
 
@@ -94,6 +97,13 @@ impl Setting {
         Self {
             is_written: true,
             ..Self::of(if seed.is_multiple_of(2) { 3 } else { 5 })
+        }
+    }
+
+    pub(super) fn bounded(nodes: usize) -> Self {
+        Self {
+            is_bounded: true,
+            ..Self::of(nodes)
         }
     }
 
@@ -148,14 +158,19 @@ impl Cluster {
     /// Its machines, and the one that its clients run on. Nothing is started yet.
     pub(super) fn new(sim: &Sim, setting: &Setting) -> (Self, Host) {
         let directory: Directory = Shared::new(vec![Vec::new(); setting.nodes]);
+        let file: &[_] = match setting.is_bounded {
+            true => &[("replica.lag.time.max.ms", "2000")],
+            false => &[],
+        };
         let nodes: Vec<Node> = (0..setting.nodes)
             .map(|_| {
                 let host = sim.add_host();
                 host.disk(|disk| disk.faults.forgets_flushes = setting.forgets_flushes);
-                Node::new(host, directory.clone(), setting.nodes)
+                Node::new(host, directory.clone(), file)
             })
             .collect();
         let driver = sim.add_host();
+        sim.links(|links| links.shelter(driver.index()));
         let mut random = sim.fork_random();
         // Where members change, one may come later.
         let comes_later = setting.moves && random.chance(500);
@@ -164,7 +179,10 @@ impl Cluster {
             node.join(Membership::founders(founders));
         }
         let cluster = Self {
-            topics: topics::choose(founders, setting.is_written, &mut random),
+            topics: match setting.is_bounded {
+                true => topics::bounded(),
+                false => topics::choose(founders, setting.is_written, &mut random),
+            },
             rt: driver.runtime(CoreId(0)),
             nodes,
             directory,

@@ -1,19 +1,23 @@
 //! One node of the cluster: the broker's own code on a simulated machine.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, NodeId, Random};
+use corelog_base::{CoreId, Monotonic, NodeId, Random};
 use corelog_broker::{AdminRequest, Broker, ClusterHealth, Opened, Setup, lanes};
-use corelog_cluster::{ClusterId, Local};
-use corelog_log::{Finding, JournalOptions, Options, Share, verify};
-use corelog_rt::{Runtime, Shared, oneshot, timeout};
+use corelog_cluster::ClusterId;
+use corelog_log::{Finding, Share, verify};
+use corelog_rt::{Runtime, Shared, WeakShared, oneshot, timeout};
 use corelog_sim::{Host, SimRuntime};
+use corelog_simkafka::Listener;
 
 use super::members::Membership;
+use super::settings;
 use super::stop::Course;
 use super::way::{Way, incarnation, name};
 use crate::placement::{DIR, Failed, find, small_options};
@@ -34,13 +38,19 @@ pub(super) struct Node {
     pub host: Host,
     pub directory: Directory,
     nodes: usize,
+    /// The lines of its configuration file that not all workloads have.
+    file: &'static [(&'static str, &'static str)],
     /// How many cores it runs on; kept between lives.
     cores: Rc<Cell<u16>>,
     pub course: Rc<Cell<Course>>,
     /// Of each core, while its process runs.
     pub ways: Shared<Vec<Way>>,
+    /// Of each core, once it serves clients. They are the process's own, and end with it.
+    pub listeners: Shared<Vec<WeakShared<Listener>>>,
     /// How often its process was started.
     pub life: Rc<Cell<u64>>,
+    /// When each of these processes has ended.
+    ends: Shared<BTreeMap<u64, Monotonic>>,
     /// Its disk is not the first.
     replaced: Rc<Cell<bool>>,
     /// Without its disk, or what was not flushed there, until the others have sent it again.
@@ -53,49 +63,21 @@ pub(super) struct Node {
     turns: Rc<Cell<u32>>,
 }
 
-/// Each start of a node may have other ones, as an administrator may give it. But the journal files of
-/// several nodes are alike: a copy whose files are smaller than a batch stays out.
-fn options(random: &mut Random, nodes: usize) -> Options {
-    let small = small_options();
-    let small = Options {
-        journal: JournalOptions {
-            prewrite_bytes: 128 << 10,
-            ..small.journal
-        },
-        settle_bytes: 32 << 10,
-        compaction_bytes_max: 64 << 10,
-        ..small
-    };
-    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
-    Options {
-        journal: JournalOptions {
-            file_bytes: if nodes > 1 {
-                2 << 20
-            } else {
-                pick(&[1 << 20, 2 << 20])
-            },
-            files_max: pick(&[2, 3, 4]) as u32,
-            ..small.journal
-        },
-        tail_cache_bytes_max: pick(&[0, 128 << 10]),
-        unsettled_bytes_max: pick(&[512 << 10, 2 << 20]),
-        settle_bytes: pick(&[4 << 10, 32 << 10, 64 << 20]),
-        ..small
-    }
-}
-
 impl Node {
     /// The first hosts of a simulation are its nodes: their indexes are the nodes' ids.
-    pub(super) fn new(host: Host, directory: Directory, nodes: usize) -> Self {
+    pub(super) fn new(host: Host, directory: Directory, file: &'static [(&str, &str)]) -> Self {
         Self {
             id: NodeId(host.index() as i32),
             host,
+            nodes: directory.with(|nodes| nodes.len()),
             directory,
-            nodes,
+            file,
             cores: Rc::new(Cell::new(1)),
             course: Rc::new(Cell::new(Course::Down)),
             ways: Shared::new(Vec::new()),
+            listeners: Shared::new(Vec::new()),
             life: Rc::new(Cell::new(0)),
+            ends: Shared::new(BTreeMap::new()),
             replaced: Rc::new(Cell::new(false)),
             wounded: Rc::new(Cell::new(false)),
             ready: Rc::new(Cell::new(false)),
@@ -119,8 +101,7 @@ impl Node {
 
     /// Its process ends, and its data directory is emptied.
     pub(super) fn leave(&self) {
-        self.mark_down();
-        self.host.kill();
+        self.kill();
         self.host.disk(|disk| disk.replace());
         self.replaced.set(false);
         self.wounded.set(false);
@@ -145,11 +126,31 @@ impl Node {
     /// Takes the node off the map, before its process ends.
     pub(super) fn mark_down(&self) {
         self.course.set(Course::Down);
+        let (life, now) = (self.life.get(), self.host.sim().now());
+        self.ends.with(|ends| *ends.entry(life).or_insert(now));
+        self.listeners.with(Vec::clear);
         drop(self.ways.with(std::mem::take));
         let gone = self
             .directory
             .with(|nodes| std::mem::take(&mut nodes[self.id.0 as usize]));
         drop(gone);
+    }
+
+    /// The last time at which the process of this life ran. None if it still does.
+    pub(super) fn last_moment_of(&self, life: u64) -> Option<Monotonic> {
+        let end = self.ends.with(|ends| ends.get(&life).copied())?;
+        Some(Monotonic(end.0 - 1))
+    }
+
+    /// Where it listens for Kafka's protocol. The first host has the address 10.0.0.1.
+    pub(super) fn address(&self) -> SocketAddr {
+        SocketAddr::from(([10, 0, 0, self.id.0 as u8 + 1], 9092))
+    }
+
+    /// As by SIGKILL.
+    pub(super) fn kill(&self) {
+        self.mark_down();
+        self.host.kill();
     }
 
     /// Its process ends with what was not flushed.
@@ -197,6 +198,11 @@ impl Node {
         });
     }
 
+    /// Starts it on as many cores as before.
+    pub(super) fn restart(&self, driver: &SimRuntime) {
+        self.start(self.cores.get(), driver);
+    }
+
     /// Whether all of the cluster is this node.
     fn is_lone(&self) -> bool {
         self.nodes == 1
@@ -213,7 +219,8 @@ impl Node {
     fn is_faulty(&self) -> bool {
         self.host.disk(|disk| {
             let faults = &disk.faults;
-            faults.read_errors_ppm + faults.write_errors_ppm + faults.flush_errors_ppm > 0
+            let errors_ppm = faults.read_errors_ppm + faults.write_errors_ppm + faults.flush_errors_ppm;
+            errors_ppm > 0 || faults.capacity_bytes.is_some()
         })
     }
 
@@ -222,7 +229,7 @@ impl Node {
         let (placement, found) = find(&rt, cores).await?;
         let incomplete = found.is_incomplete();
         assert!(!incomplete, "node {} has lost a frame's directory", self.id);
-        let log = options(&mut Random::new(rt.random()), self.nodes);
+        let log = settings::log(&mut Random::new(rt.random()), self.nodes);
         let [a, b, c, ..] = rt.random().to_le_bytes();
         let mut opening = Vec::new();
         let shares = placement.share_out(found);
@@ -265,6 +272,7 @@ impl Node {
             rt.spawn(async move { way.attach() });
         }
         all_ready(&brokers).await;
+        self.listen(&brokers).await;
         if self.replaced.get() && all_flushed(&brokers).await {
             // The first start on this disk has ended: the next one goes by what the log has.
             self.replaced.set(false);
@@ -274,6 +282,20 @@ impl Node {
         }
         self.ready.set(true);
         Ok(())
+    }
+
+    /// Opens the Kafka listener on each core.
+    async fn listen(&self, brokers: &[Handle]) {
+        for broker in brokers {
+            let opening = on(broker.runtime(), Listener::open(broker.clone(), self.address()));
+            let opened = opening.await.expect("the task of a core lives");
+            let listener = Shared::new(opened.expect("the port is free"));
+            self.listeners.with(|all| all.push(listener.downgrade()));
+            broker.runtime().spawn(async move {
+                let _kept = listener;
+                std::future::pending::<()>().await;
+            });
+        }
     }
 
     /// Tells the cluster on how many cores this node runs now: others send to the core that owns a
@@ -294,8 +316,8 @@ impl Node {
             cluster: ClusterId::from_random([7; 16]),
             node: corelog_cluster::Node {
                 id: self.id,
-                host: "sim".into(),
-                port: 9092,
+                host: self.address().ip().to_string(),
+                port: self.address().port(),
                 cores: self.cores.get(),
                 peers: name(self.id).parse().ok(),
                 incarnation: incarnation(self.id),
@@ -321,7 +343,7 @@ impl Node {
             share,
             mesh,
             peers: Box::new(way),
-            local: Arc::new(self.local()),
+            local: Arc::new(settings::file(self.id, self.file)),
             metadata_voters: members.voters,
             metadata_learners: members.learners,
             scan_incomplete: incomplete,
@@ -329,27 +351,6 @@ impl Node {
             is_replaced: self.replaced.get(),
             lost_power: self.wounded.get(),
         }
-    }
-
-    /// A configuration file: few partitions of internal topics, and topics that have no durability of
-    /// their own lose what they can.
-    fn local(&self) -> Local {
-        let mut local = Local::new(self.id);
-        for (name, value) in [
-            ("offsets.topic.num.partitions", "2"),
-            ("transaction.state.log.num.partitions", "2"),
-            // Compacted partitions are looked at in every round of upkeep.
-            ("log.cleaner.backoff.ms", "0"),
-            // Longer than clocks jump: a producer that is forgotten may write something twice.
-            ("producer.id.expiration.ms", "2073600000"),
-            // A run ends only when the share group has got back what its members have left.
-            ("group.share.record.lock.duration.ms", "3000"),
-            ("group.share.min.record.lock.duration.ms", "3000"),
-            ("corelog.durability", "memory"),
-        ] {
-            local.set(name, value).expect("a value of the table");
-        }
-        local
     }
 
     /// Waits until every core of the node is ready, if it is a member.

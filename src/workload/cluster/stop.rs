@@ -32,17 +32,23 @@ impl Node {
     /// Then its process is gone. False if something else has ended the process first.
     pub(super) async fn stop(&self, driver: &SimRuntime) -> bool {
         let hand_over = |broker: Handle, _| async move { broker.hand_over().await };
-        let close = |broker: Handle, way: Way| async move {
-            broker.drain().await;
-            way.close().await;
-            broker.close().await.expect("a sound disk is closed");
+        let close = |broker: Handle, way: Way| {
+            let core = usize::from(broker.core().0);
+            let listener = self.listeners.with(|all| all.get(core)?.upgrade());
+            async move {
+                if let Some(listener) = listener {
+                    listener.with(|listener| listener.clone()).drain().await;
+                }
+                broker.drain().await;
+                way.close().await;
+                broker.close().await.expect("a sound disk is closed");
+            }
         };
         let is_stopped = self.may_stop()
             && self.step(Course::HandingOver, driver, hand_over).await
             && self.step(Course::Closing, driver, close).await;
         if is_stopped {
-            self.mark_down();
-            self.host.kill();
+            self.kill();
         }
         is_stopped
     }

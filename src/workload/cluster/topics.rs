@@ -9,12 +9,18 @@ use super::passing;
 /// Partitions of each topic.
 pub(super) const PARTITIONS: i32 = 2;
 
+/// What a bounded partition keeps: `retention.bytes`, about as much by `retention.ms`, or as much in its keys.
+pub(super) const RETENTION_BYTES: u64 = 128 << 10;
+pub(super) const BOUNDED_REPLICAS: usize = 3;
+
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
     pub name: &'static str,
     replication: i16,
     pub durability: Durability,
     pub is_compacted: bool,
+    /// The setting that bounds its size, if it is to stay small under a steady load.
+    pub bound: Option<(&'static str, u64)>,
 }
 
 /// What ends a process.
@@ -33,6 +39,7 @@ pub(super) fn choose(nodes: usize, is_written: bool, random: &mut Random) -> Vec
         replication,
         durability: Durability::Disk,
         is_compacted: false,
+        bound: None,
     };
     let compacted = |replication| Topic {
         is_compacted: true,
@@ -62,6 +69,23 @@ pub(super) fn choose(nodes: usize, is_written: bool, random: &mut Random) -> Vec
     vec![topic("plain", 1), quick, compacted(1)]
 }
 
+/// One topic for each way to bound a partition.
+pub(super) fn bounded() -> Vec<Topic> {
+    let topic = |name, bound| Topic {
+        name,
+        replication: BOUNDED_REPLICAS as i16,
+        durability: Durability::Disk,
+        is_compacted: name == "compacted",
+        bound: Some(bound),
+    };
+    vec![
+        topic("sized", ("retention.bytes", RETENTION_BYTES)),
+        topic("timed", ("retention.ms", 2_000)),
+        // Compaction waits so long for a replica that is away.
+        topic("compacted", ("delete.retention.ms", 1_000)),
+    ]
+}
+
 impl Topic {
     /// One that is not there for long.
     pub(super) fn passing(replication: i16) -> Self {
@@ -70,6 +94,7 @@ impl Topic {
             replication,
             durability: Durability::Disk,
             is_compacted: false,
+            bound: None,
         }
     }
 
@@ -78,16 +103,19 @@ impl Topic {
         let mut configs = Vec::new();
         let mut set = |name: &str, value: &str| configs.push((name.into(), Some(value.into())));
         set("durability", self.durability.name());
-        match random.below(3) {
-            0 => set("max.message.bytes", "2000"),
-            1 => set("max.message.bytes", "20000"),
+        // The clocks of nodes jump by days, and those of clients don't.
+        set("message.timestamp.after.max.ms", &i64::MAX.to_string());
+        match (self.bound, random.below(3)) {
+            (Some((name, value)), _) => set(name, &value.to_string()),
+            (None, 0) => set("max.message.bytes", "2000"),
+            (None, 1) => set("max.message.bytes", "20000"),
             _ => {}
         }
         if self.is_compacted {
             set("cleanup.policy", "compact");
             set("min.cleanable.dirty.ratio", "0");
         }
-        if self.is_compacted || random.chance(700) {
+        if self.is_compacted || self.bound.is_some() || random.chance(700) {
             set("segment.ms", "300");
         }
         TopicSpec {

@@ -8,8 +8,12 @@ use std::time::{Duration, Instant};
 use corelog_workload::cluster::{Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
+/// The workload `degraded` weighs the memory of nodes.
+#[global_allocator]
+static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
+
 /// They run under faults, and a checker judges what clients saw.
-const CHECKED: [&str; 11] = [
+const CHECKED: [&str; 12] = [
     "log",
     "moved",
     "compact",
@@ -20,6 +24,7 @@ const CHECKED: [&str; 11] = [
     "rotten",
     "members",
     "absence",
+    "degraded",
     "unguarded",
 ];
 /// They give figures, of which the tests say how large they may be.
@@ -160,6 +165,11 @@ fn main() -> ExitCode {
         "unguarded" => {
             let report = cluster::unguarded(seed);
             add((report.power_losses, report.kills, report.acknowledged));
+            format!("{report:?}")
+        }
+        "degraded" => {
+            let report = cluster::degraded(seed, corelog_fuzz::held_bytes);
+            add((0, 0, report.acknowledged as u64));
             format!("{report:?}")
         }
         "absence" => format!("whole after {:?}", cluster::absence(seed)),

@@ -4,35 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::{Offset, ProducerId, Random};
-use corelog_broker::{Error, FetchPart, FetchRequest, Fetched, Isolation};
 use corelog_record::{EndMarker, batches, records};
 use corelog_sim::history::{Action, Key, Outcome, Process, Value, View};
+use corelog_simkafka::{Answer, ErrorCode, Fetch, FetchPart, Fetched, Refusal};
 
-use super::shop::{PATIENCE, Shop};
-use crate::cluster::node::Handle;
+use super::sessions::Sessions;
+use super::shop::Shop;
 
 /// The records of what was fetched from an offset on, and the offset to go on from.
-struct Records {
-    found: Vec<(i64, Value)>,
-    next: i64,
+pub(in crate::cluster) struct Records {
+    pub found: Vec<(i64, Value)>,
+    pub next: i64,
 }
 
 impl Records {
     /// As clients read an answer: what is in an aborted transaction is left out by those who do not
     /// want to see it.
-    fn of(fetched: &Fetched, from: i64, view: View) -> Self {
-        let bytes = fetched.batches.concat();
+    pub(in crate::cluster) fn of(fetched: &Fetched, from: i64, view: View) -> Self {
         let mut all = Self {
             found: Vec::new(),
             next: from,
         };
         let mut named = fetched.aborted.iter().peekable();
         let mut aborted: BTreeSet<ProducerId> = BTreeSet::new();
-        for batch in batches(&bytes) {
+        for batch in batches(&fetched.batches) {
             let (header, batch) = batch.expect("whole batches");
             all.next = header.next_offset().0;
-            while let Some(next) = named.next_if(|a| a.first <= header.last_offset()) {
-                aborted.insert(next.producer);
+            while let Some((producer, _)) = named.next_if(|(_, first)| *first <= header.last_offset()) {
+                aborted.insert(*producer);
             }
             let marker = EndMarker::parse(&header, batch).expect("a sound marker");
             if let Some(marker) = marker {
@@ -59,40 +58,46 @@ impl Records {
     }
 }
 
-type Answer = Option<Result<Fetched, Error>>;
-
 /// Some partitions from their places on. None if nobody answers.
-async fn fetch(shop: &Shop, places: &[(Key, i64)], view: View, random: &mut Random) -> Vec<Answer> {
+async fn fetch(
+    shop: &Shop,
+    sessions: &mut Sessions,
+    places: &[(Key, i64)],
+    view: View,
+    random: &mut Random,
+) -> Option<Answer<Vec<Result<Fetched, Refusal>>>> {
     let (first, _) = places[0];
     let limit = |random: &mut Random| {
         let most = [100, 3_000, 60_000, 2_000_000][random.below(4) as usize];
         1 + random.below(most)
     };
     let parts = places.iter().map(|(key, offset)| FetchPart {
-        key: shop.key(*key),
+        partition: shop.partition(*key),
         offset: Offset(*offset),
-        leader_epoch: None,
         bytes_max: limit(random),
     });
     let parts = parts.collect();
     let least = [1, 2_000, 100_000][random.below(3) as usize];
-    let request = FetchRequest {
-        source: corelog_broker::Source::Leader,
-        isolation: match view {
-            View::All => Isolation::Uncommitted,
-            View::Committed => Isolation::Committed,
-        },
+    let request = Fetch {
+        is_read_committed: view == View::Committed,
         wait_max: Duration::from_millis([0, 50, 500][random.below(3) as usize]),
         bytes_min: 1 + random.below(least),
         bytes_max: limit(random),
         parts,
     };
     let node = shop.pick(first, random);
-    let ask = |broker: Handle| async move { broker.fetch(request).await };
-    match node.call(&shop.rt, PATIENCE, ask).await {
-        Some(answers) => answers.into_iter().map(Some).collect(),
-        None => places.iter().map(|_| None).collect(),
+    // The next connection may lead to another core.
+    if random.chance(100) {
+        sessions.close(node.id);
     }
+    sessions.ask(shop, &node, |to| to.fetch(&request)).await
+}
+
+/// None if nobody tells it now.
+pub(in crate::cluster) async fn log_start(shop: &Shop, key: Key, random: &mut Random) -> Option<i64> {
+    let (node, mut sessions) = (shop.pick(key, random), Sessions::default());
+    let asked = sessions.ask(shop, &node, |to| to.log_start(shop.partition(key)));
+    Some(asked.await?.told.ok()?.0)
 }
 
 /// Reads on, from node to node; now and then starts anew somewhere.
@@ -103,6 +108,7 @@ pub(in crate::cluster) async fn consume(
     mut random: Random,
 ) {
     let mut places: BTreeMap<Key, i64> = shop.all_keys().into_iter().map(|k| (k, 0)).collect();
+    let mut sessions = Sessions::default();
     while !shop.is_ending() {
         if random.chance(20) {
             let key = shop.any_key(&mut random);
@@ -119,33 +125,31 @@ pub(in crate::cluster) async fn consume(
             shop.invoke(process, Action::Poll { key, view })
         });
         let polls: Vec<_> = polls.collect();
-        let answers = fetch(&shop, &asked, view, &mut random).await;
-        for (((key, offset), poll), answer) in asked.into_iter().zip(polls).zip(answers) {
-            match answer {
-                Some(Ok(fetched)) => {
-                    let records = Records::of(&fetched, offset, view);
-                    places.insert(key, records.next);
-                    let records = records.found;
-                    shop.complete(poll, Outcome::Read { records });
+        let Some(answer) = fetch(&shop, &mut sessions, &asked, view, &mut random).await else {
+            polls.into_iter().for_each(|poll| shop.complete(poll, Outcome::Unknown));
+            shop.rest(&mut random).await;
+            continue;
+        };
+        for (((key, offset), poll), told) in asked.into_iter().zip(polls).zip(answer.told) {
+            let code = match told {
+                Ok(fetched) => {
+                    let Records { found, next } = Records::of(&fetched, offset, view);
+                    places.insert(key, next);
+                    shop.complete_at(answer.at, poll, Outcome::Read { records: found });
+                    continue;
                 }
-                Some(Err(Error::OffsetOutOfRange { start, end })) => {
-                    shop.complete(poll, Outcome::Failed);
-                    assert!(end >= start);
-                    // A follower that was just elected may not know the end yet.
-                    if start.0 > offset {
-                        seek(&shop, process, key, start.0);
-                        places.insert(key, start.0);
-                    }
-                }
-                Some(Err(error)) => {
-                    let is_sound = !matches!(error, Error::Storage(_) | Error::ReadOnly(_));
-                    assert!(
-                        is_sound || shop.rots,
-                        "a sound disk is not read at {offset}: {error}"
-                    );
-                    shop.complete(poll, Outcome::Failed);
-                }
-                None => shop.complete(poll, Outcome::Unknown),
+                Err(refusal) => refusal.code,
+            };
+            shop.complete(poll, Outcome::Failed);
+            let is_sound = code != ErrorCode::KAFKA_STORAGE_ERROR;
+            assert!(is_sound || shop.rots, "a sound disk is not read at {offset} of {key:?}");
+            // It may be beyond the end, too: a node that is alone may have lost that.
+            if code == ErrorCode::OFFSET_OUT_OF_RANGE
+                && let Some(start) = log_start(&shop, key, &mut random).await
+                && start > offset
+            {
+                seek(&shop, process, key, start);
+                places.insert(key, start);
             }
         }
         shop.rest(&mut random).await;
@@ -162,9 +166,10 @@ pub(in crate::cluster) async fn read_all(shop: &Shop, key: Key, view: View, rand
     let id = shop.invoke(Process(u32::MAX), Action::FinalRead { key, view });
     let mut all = Vec::new();
     let mut offset = 0;
+    let mut sessions = Sessions::default();
     loop {
-        let answer = fetch(shop, &[(key, offset)], view, random).await;
-        match answer.into_iter().next().flatten() {
+        let answer = fetch(shop, &mut sessions, &[(key, offset)], view, random).await;
+        match answer.and_then(|mut answer| answer.told.pop()) {
             Some(Ok(fetched)) => {
                 let records = Records::of(&fetched, offset, view);
                 offset = records.next;
@@ -176,8 +181,9 @@ pub(in crate::cluster) async fn read_all(shop: &Shop, key: Key, view: View, rand
                     shop.rest(random).await;
                 }
             }
-            Some(Err(Error::OffsetOutOfRange { start, .. })) if start.0 > offset => {
-                offset = start.0;
+            Some(Err(refusal)) if refusal.code == ErrorCode::OFFSET_OUT_OF_RANGE => {
+                let start = log_start(shop, key, random).await;
+                offset = offset.max(start.unwrap_or(0));
             }
             _ => shop.rest(random).await,
         }

@@ -1,11 +1,10 @@
 //! Clients of the brokers, which behave as real ones do.
 //!
-//! Each is a task on a machine of its own. It reaches a node by way of the broker's handle, through a
-//! [`door`] that checks batches as the Kafka door does. What it does and sees goes into the history.
+//! Each is a task on the clients' machine. What it does and sees goes into the history. Records are produced, fetched
+//! and deleted over Kafka's protocol, through the product's listener and handlers. Coordinators are asked through the
+//! broker's handle.
 
-mod connection;
 mod consumer;
-mod door;
 mod lane;
 #[cfg(test)]
 mod lane_test;
@@ -13,12 +12,13 @@ mod offsets;
 mod plain;
 mod producer;
 mod sender;
+mod sessions;
 mod sharer;
 mod shop;
 mod transactor;
 mod trimmer;
 
-pub(super) use consumer::{consume, read_all};
+pub(super) use consumer::{Records, consume, log_start, read_all};
 pub(super) use offsets::commit;
 pub(super) use plain::produce;
 pub(super) use producer::produce_idempotently;

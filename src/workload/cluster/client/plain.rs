@@ -1,27 +1,27 @@
-//! A producer that numbers nothing: it sends each batch once.
+//! A producer without idempotence: it sends each batch once.
 
 use std::time::Duration;
 
-use corelog_base::Random;
-use corelog_broker::{Acks, Error};
+use corelog_base::{Offset, Random};
 use corelog_record::ProducerState;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::Runtime;
 use corelog_sim::history::{Action, Outcome, Process};
+use corelog_simkafka::{Acks, ErrorCode, Produce, Refusal};
 
-use super::connection::Connection;
-use super::door::{Answer, Refusal, Request};
 use super::sender::random_shape;
-use super::shop::{PATIENCE, Shop};
+use super::sessions::Sessions;
+use super::shop::Shop;
 use crate::batch::{Kind, value_batch};
 
 /// Sends requests with batches for some partitions.
 pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random: Random) {
+    let mut sessions = Sessions::default();
     while !shop.is_ending() {
         let mut operations = Vec::new();
-        let mut request = Request {
+        let mut request = Produce {
             acks: match random.chance(500) {
-                true => Acks::Commit,
-                false => Acks::InSync,
+                true => Acks::Leader,
+                false => Acks::All,
             },
             timeout: Duration::from_secs(1 + random.below(4)),
             within: None,
@@ -40,7 +40,7 @@ pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random
                 has_keys: shop.is_compacted(key),
             };
             let batch = value_batch(&values, &kind, shop.rt.wall(), padding);
-            request.batches.push((shop.key(key), batch));
+            request.batches.push((shop.partition(key), batch.freeze()));
             let send = Action::Send {
                 key,
                 values,
@@ -48,42 +48,39 @@ pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random
             };
             operations.push(shop.invoke(process, send));
         }
-        let answers = match Connection::open(&node, random.next_u64()) {
-            Some(connection) => {
-                let answer = connection.send(request);
-                timeout(&shop.rt, PATIENCE, answer).await.ok().flatten()
+        match sessions.ask(&shop, &node, |to| to.produce(&request)).await {
+            Some(answer) => {
+                for (operation, told) in operations.into_iter().zip(answer.told) {
+                    shop.complete_at(answer.at, operation, outcome(told));
+                }
             }
-            None => None,
-        };
-        let mut answers = answers.map(|answers| answers.all.into_iter());
-        for operation in operations {
-            let answer = answers.as_mut().and_then(Iterator::next);
-            shop.complete(operation, answer.map_or(Outcome::Unknown, outcome));
+            None => {
+                for operation in operations {
+                    shop.complete(operation, Outcome::Unknown);
+                }
+            }
+        }
+        // The next connection may lead to another core.
+        if random.chance(100) {
+            sessions.close(node.id);
         }
         shop.rest(&mut random).await;
     }
 }
 
-fn outcome(answer: Answer) -> Outcome {
-    match answer {
-        Ok(produced) => Outcome::Sent {
-            base: produced.base.0,
-        },
+fn outcome(told: Result<Offset, Refusal>) -> Outcome {
+    match told.map_err(|refusal| refusal.code) {
+        Ok(base) => Outcome::Sent { base: base.0 },
         // Refused before anything was appended.
         Err(
-            Refusal::TooLarge
-            | Refusal::Broker(
-                Error::NotEnoughReplicas
-                | Error::DiskFull
-                | Error::UnknownPartition
-                | Error::UnknownTopicId,
-            ),
+            ErrorCode::MESSAGE_TOO_LARGE
+            | ErrorCode::NOT_ENOUGH_REPLICAS
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::UNKNOWN_TOPIC_ID,
         ) => Outcome::Failed,
-        Err(Refusal::Broker(
-            error @ (Error::SequenceGap | Error::SequenceForgotten | Error::ProducerFenced),
-        )) => {
-            panic!("a producer without a number is told: {error}")
+        Err(code) => {
+            assert!(code.is_retriable(), "a plain producer is told: {code}");
+            Outcome::Unknown
         }
-        Err(_) => Outcome::Unknown,
     }
 }

@@ -4,17 +4,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use corelog_base::{NodeId, ProducerEpoch, ProducerId, Random};
-use corelog_broker::{Acks, Error};
-use corelog_coordinator::Error as Told;
+use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
 use corelog_record::ProducerState;
-use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
+use corelog_simkafka::{Acks, Answer, ErrorCode, Produce, Refusal, Task, Transactional};
 
-use super::connection::{Answers, Connection};
-use super::door::{Refusal, Request, Within};
 use super::lane::{Content, Fate, Habit, Lane, Said};
+use super::sessions::Sessions;
 use super::shop::{PATIENCE, Shop};
 use crate::batch::{Kind, value_batch};
 
@@ -27,7 +24,7 @@ const WAITING_MAX: usize = 8;
 struct Flight {
     to: NodeId,
     batches: Vec<(Key, OperationId)>,
-    answer: Receiver<Answers>,
+    answer: Task<Option<Answer<Vec<Result<Offset, Refusal>>>>>,
 }
 
 pub(super) struct Sender {
@@ -38,11 +35,11 @@ pub(super) struct Sender {
     /// The highest that it has used.
     pub epoch: i16,
     /// The transaction that it writes in, if it uses them.
-    pub within: Option<(Transaction, Within)>,
+    pub within: Option<(Transaction, Transactional)>,
     /// The transaction can only be aborted.
     pub is_doomed: bool,
     lanes: BTreeMap<Key, Lane>,
-    connections: BTreeMap<NodeId, Connection>,
+    sessions: Sessions,
     /// The oldest first.
     flights: VecDeque<Flight>,
 }
@@ -75,7 +72,7 @@ impl Sender {
             epoch: 0,
             within: None,
             is_doomed: false,
-            connections: BTreeMap::new(),
+            sessions: Sessions::default(),
             flights: VecDeque::new(),
         }
     }
@@ -116,7 +113,7 @@ impl Sender {
         if self.within.is_none() {
             self.mend_lanes();
         }
-        while !self.is_doomed && self.flights.len() < IN_FLIGHT_MAX && self.send() {}
+        while !self.is_doomed && self.flights.len() < IN_FLIGHT_MAX && self.send().await {}
         match self.flights.pop_front() {
             Some(flight) => self.hear(flight).await,
             None => self.shop.rest(&mut self.random).await,
@@ -157,12 +154,12 @@ impl Sender {
     }
 
     /// Sends a request with the next batches of some partitions of one node. False if none may go.
-    fn send(&mut self) -> bool {
+    async fn send(&mut self) -> bool {
         let mut to = None;
-        let mut request = Request {
+        let mut request = Produce {
             acks: match self.random.chance(500) {
-                true => Acks::Commit,
-                false => Acks::InSync,
+                true => Acks::Leader,
+                false => Acks::All,
             },
             timeout: Duration::from_secs(1 + self.random.below(4)),
             within: self.within.as_ref().map(|within| within.1.clone()),
@@ -194,7 +191,7 @@ impl Sender {
                 time,
             } = next.content;
             let batch = value_batch(&values, &kind, time, padding);
-            request.batches.push((self.shop.key(key), batch));
+            request.batches.push((self.shop.partition(key), batch.freeze()));
             batches.push((key, next.operation));
             to = Some(node.id);
             if self.random.chance(300) {
@@ -202,13 +199,17 @@ impl Sender {
             }
         }
         let Some(to) = to else { return false };
-        let Some(connection) = self.connect(to) else {
+        if !self.sessions.is_up(to) {
+            self.disconnect(to);
+        }
+        let node = &self.shop.nodes[to.0 as usize];
+        let Some(session) = self.sessions.open(&self.shop, node).await else {
             for (key, operation) in batches {
                 self.answered(key, operation, Said::Refused);
             }
             return false;
         };
-        let answer = connection.send(request);
+        let answer = session.send(|to| to.produce(&request));
         self.flights.push_back(Flight {
             to,
             batches,
@@ -217,20 +218,9 @@ impl Sender {
         true
     }
 
-    fn connect(&mut self, to: NodeId) -> Option<&Connection> {
-        let is_up = self.connections.get(&to).is_some_and(Connection::is_up);
-        if !is_up {
-            self.disconnect(to);
-            let node = self.shop.nodes.iter().find(|node| node.id == to)?;
-            let opened = Connection::open(node, self.random.next_u64())?;
-            self.connections.insert(to, opened);
-        }
-        self.connections.get(&to)
-    }
-
     /// Nobody answers what is on its way there.
     fn disconnect(&mut self, node: NodeId) {
-        self.connections.remove(&node);
+        self.sessions.close(node);
         let flights = std::mem::take(&mut self.flights);
         let (lost, kept) = flights.into_iter().partition(|flight| flight.to == node);
         self.flights = kept;
@@ -252,16 +242,14 @@ impl Sender {
             return self.shop.rest(&mut self.random).await;
         };
         let mut is_refused = false;
-        for ((key, operation), answer) in flight.batches.into_iter().zip(answers.all) {
+        for ((key, operation), answer) in flight.batches.into_iter().zip(answers.told) {
             let said = match answer {
-                Ok(produced) => {
-                    let base = produced.base.0;
-                    let sent = Outcome::Sent { base };
-                    let history = &self.shop.history;
-                    history.with(|history| history.complete(answers.at, operation, sent));
+                Ok(base) => {
+                    let sent = Outcome::Sent { base: base.0 };
+                    self.shop.complete_at(answers.at, operation, sent);
                     Said::Written
                 }
-                Err(refusal) => self.refused(operation, &refusal),
+                Err(refusal) => self.refused(operation, refusal.code),
             };
             is_refused |= matches!(said, Said::Refused | Said::Gap);
             self.answered(key, operation, said);
@@ -271,46 +259,37 @@ impl Sender {
         }
     }
 
-    fn refused(&mut self, operation: OperationId, refusal: &Refusal) -> Said {
-        match refusal {
-            Refusal::TooLarge => Said::TooLarge,
-            Refusal::Broker(Error::SequenceGap) => Said::Gap,
-            Refusal::Broker(Error::SequenceForgotten) => {
+    fn refused(&mut self, operation: OperationId, code: ErrorCode) -> Said {
+        match code {
+            ErrorCode::MESSAGE_TOO_LARGE => Said::TooLarge,
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => Said::Gap,
+            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
                 self.shop.complete(operation, Outcome::Written);
                 Said::Written
             }
-            Refusal::Broker(Error::DiskFull | Error::NotEnoughReplicas) => Said::Refused,
+            // The first is also what a coordinator says that can't verify a transaction now.
+            ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => Said::Refused,
             // One of several nodes may not have heard of the topic yet.
-            Refusal::Broker(Error::UnknownTopicId | Error::UnknownPartition)
+            ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 if self.shop.nodes.len() > 1 =>
             {
                 Said::Refused
             }
             // It may be written all the same, or still be.
-            Refusal::Broker(
-                Error::TimedOut
-                | Error::Stalled
-                | Error::Stopping
-                | Error::Storage(_)
-                | Error::NotEnoughReplicasAfterAppend
-                | Error::NotLeader { .. },
-            ) => Said::Nothing,
-            Refusal::Coordinator(
-                Told::ConcurrentTransactions
-                | Told::Loading
-                | Told::NotCoordinator
-                | Told::Unavailable
-                | Told::TimedOut,
-            ) => Said::Refused,
+            ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::KAFKA_STORAGE_ERROR
+            | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
+            | ErrorCode::NOT_LEADER_OR_FOLLOWER => Said::Nothing,
             // The coordinator has ended the transaction by time.
-            Refusal::Coordinator(Told::ProducerFenced | Told::NotInTransaction)
-            | Refusal::Broker(Error::ProducerFenced | Error::NotInTransaction)
+            ErrorCode::INVALID_PRODUCER_EPOCH
+            | ErrorCode::INVALID_TXN_STATE
+            | ErrorCode::TRANSACTION_ABORTABLE
                 if self.within.is_some() =>
             {
                 self.is_doomed = true;
                 Said::Refused
             }
-            other => panic!("a producer that keeps the rules is told: {other:?}"),
+            other => panic!("a producer that keeps the rules is told: {other}"),
         }
     }
 

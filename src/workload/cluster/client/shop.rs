@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::{Offset, ProducerId, Random};
+use corelog_base::{Monotonic, Offset, ProducerId, Random};
 use corelog_broker::{Isolation, OffsetPart, OffsetQuery, PartitionKey};
 use corelog_cluster::Durability;
 use corelog_coordinator::transactions::Partitions;
@@ -13,6 +13,7 @@ use corelog_sim::SimRuntime;
 use corelog_sim::history::{
     Action, History, Key, OperationId, Outcome, Process, Transaction, Value,
 };
+use corelog_simkafka::Partition;
 
 use crate::cluster::node::{Handle, Node};
 use crate::cluster::topics::Topic;
@@ -57,8 +58,11 @@ impl Shop {
     }
 
     pub(in crate::cluster) fn complete(&self, id: OperationId, outcome: Outcome) {
-        let now = self.rt.now();
-        self.history.with(|h| h.complete(now, id, outcome));
+        self.complete_at(self.rt.now(), id, outcome);
+    }
+
+    pub(super) fn complete_at(&self, at: Monotonic, id: OperationId, outcome: Outcome) {
+        self.history.with(|h| h.complete(at, id, outcome));
     }
 
     pub(in crate::cluster) fn is_ending(&self) -> bool {
@@ -71,6 +75,15 @@ impl Shop {
 
     pub(super) fn key(&self, key: Key) -> PartitionKey {
         self.keys[key.0 as usize]
+    }
+
+    pub(in crate::cluster) fn partition(&self, key: Key) -> Partition {
+        let PartitionKey { topic, partition } = self.key(key);
+        Partition {
+            name: self.topics[key.0 as usize].name,
+            topic,
+            index: partition.0,
+        }
     }
 
     pub(in crate::cluster) fn all_keys(&self) -> Vec<Key> {

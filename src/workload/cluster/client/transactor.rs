@@ -6,8 +6,8 @@ use corelog_base::{ProducerEpoch, Random};
 use corelog_coordinator::transactions::{Add, End, Init, Partitions, Protocol, Reply, Request};
 use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
 use corelog_sim::history::{Action, Key, Outcome, Process, Transaction};
+use corelog_simkafka::Transactional;
 
-use super::door::Within;
 use super::offsets::Offsets;
 use super::sender::Sender;
 use super::shop::{Shop, is_passing};
@@ -23,10 +23,8 @@ pub(in crate::cluster) async fn transact(shop: Shop, process: Process, mut rando
     };
     let mut transactor = Transactor {
         offsets: Offsets::new(process),
-        within: Within {
-            id: format!("transactor {}", process.0),
-            protocol,
-        },
+        id: format!("transactor {}", process.0),
+        protocol,
         sender: Sender::new(shop, process, random, id),
     };
     while let Some(producer) = transactor.init().await {
@@ -47,7 +45,9 @@ struct Transactor {
     sender: Sender,
     /// Of a group whose offsets it commits with what it writes.
     offsets: Offsets,
-    within: Within,
+    /// The transactional id.
+    id: String,
+    protocol: Protocol,
 }
 
 impl Transactor {
@@ -72,7 +72,7 @@ impl Transactor {
     async fn ask(&mut self, request: Request) -> Result<Reply, Error> {
         let (shop, random) = (self.sender.shop.clone(), &mut self.sender.random);
         let asked = Asked::Transaction(request);
-        let told = shop.coordinate(Kind::Transactions, &self.within.id, asked, random);
+        let told = shop.coordinate(Kind::Transactions, &self.id, asked, random);
         match told.await? {
             Answer::Transaction(reply) => Ok(reply),
             _ => unreachable!("a coordinator of transactions answers about them"),
@@ -86,7 +86,7 @@ impl Transactor {
         while !shop.is_ending() {
             let fresh = shop.producer_id(&mut self.sender.random).await?;
             let init = Request::Init(Init {
-                id: self.within.id.clone(),
+                id: self.id.clone(),
                 timeout_ms: 1_000 + self.sender.random.below(9_000) as i32,
                 current: None,
                 fresh,
@@ -108,7 +108,11 @@ impl Transactor {
             return false;
         }
         let transaction = shop.next_transaction();
-        self.sender.within = Some((transaction, self.within.clone()));
+        let within = Transactional {
+            id: self.id.clone(),
+            has_epochs: self.protocol == Protocol::Epochs,
+        };
+        self.sender.within = Some((transaction, within));
         let goes_well = self.write().await;
         if self.sender.random.chance(80) {
             // It has crashed, or hangs.
@@ -127,7 +131,7 @@ impl Transactor {
         self.sender.within = None;
         match next {
             // What was given up has left gaps in the sequences.
-            Some(_) if self.within.protocol == Protocol::Classic => committed,
+            Some(_) if self.protocol == Protocol::Classic => committed,
             Some(next) => {
                 self.sender.begin(next.id, next.epoch.0);
                 true
@@ -143,7 +147,7 @@ impl Transactor {
         for _ in 0..1 + self.sender.random.below(6) {
             let key = shop.any_key(&mut self.sender.random);
             let is_new = keys.insert(key);
-            if is_new && self.within.protocol == Protocol::Classic {
+            if is_new && self.protocol == Protocol::Classic {
                 let (topic, partition) = shop.name(key);
                 let partitions = Partitions::from([(topic, BTreeSet::from([partition]))]);
                 if !self.add(partitions).await {
@@ -170,9 +174,9 @@ impl Transactor {
         let shop = self.shop();
         loop {
             let add = Request::Add(Add {
-                id: self.within.id.clone(),
+                id: self.id.clone(),
                 producer: self.producer(),
-                protocol: self.within.protocol,
+                protocol: self.protocol,
                 partitions: partitions.clone(),
             });
             match self.ask(add).await {
@@ -224,9 +228,9 @@ impl Transactor {
         let operation = shop.invoke(self.sender.process, end);
         loop {
             let end = Request::End(End {
-                id: self.within.id.clone(),
+                id: self.id.clone(),
                 producer: self.producer(),
-                protocol: self.within.protocol,
+                protocol: self.protocol,
                 committed,
                 fresh: None,
             });
