@@ -44,11 +44,9 @@
 //! **Clocks**: the monotonic clock of all hosts is one; wall clocks can be set apart.
 //! **Pauses**: a core, or a whole host, stands still for a while ([`Host::pause`]).
 
-pub mod checker;
 mod disk;
 mod executor;
 mod file;
-pub mod history;
 mod host;
 mod links;
 mod listener;
@@ -65,6 +63,7 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
+pub use corelog_history as history;
 pub use disk::{Disk, DiskFaults, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use file::SimFile;

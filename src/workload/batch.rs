@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
 use corelog_record::{BatchBuilder, Codec, ProducerState};
-use corelog_sim::history::Value;
+use corelog_history::Value;
 
 /// How much there is in random batches.
 #[derive(Clone, Copy, PartialEq, Eq)]

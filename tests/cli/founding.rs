@@ -4,6 +4,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, channel};
 
+use corelog_faults::{Process, Serve};
+
 use super::*;
 
 /// Ample on a busy machine; nothing waits for it to pass.
@@ -12,8 +14,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A node that may run. Its ports are Kafka's, HTTP's and the peers', one after the other.
 pub(super) struct Node {
     port: u16,
+    /// It ends before its directory is removed.
+    process: Option<Process>,
     dir: TempDir,
-    process: Option<Child>,
     /// Of its log and of what it prints.
     lines: Receiver<String>,
 }
@@ -38,17 +41,10 @@ impl Node {
 
     /// As README says it, on one core.
     pub(super) fn start(&mut self, arguments: &[&str]) {
-        let mut process = Command::new(BINARY)
-            .args(["serve", "--cores", "1", "--listen-native", "off"])
-            .args(["--listen-kafka", &self.kafka()])
-            .args(["--listen-http", &format!("127.0.0.1:{}", self.port + 1)])
-            .args(arguments)
-            .arg("--data")
-            .arg(self.dir.path())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let serve = Serve::new(BINARY).at("127.0.0.1", self.port);
+        let serve = serve.args(arguments).data(self.dir.path());
+        let serve = serve.with(|command| command.stderr(Stdio::piped()));
+        let mut process = serve.spawn().unwrap();
         let (heard, lines) = channel();
         let outputs: [Box<dyn Read + Send>; 2] = [
             Box::new(process.stdout.take().unwrap()),
@@ -114,9 +110,8 @@ impl Node {
     }
 
     pub(super) fn signal(&self, signal: &str) {
-        let id = self.process_id();
-        let sent = Command::new("kill").args([signal, &id]).status();
-        assert!(sent.unwrap().success());
+        let process = self.process.as_ref().unwrap();
+        process.signal(signal.trim_start_matches('-'));
     }
 
     /// Its exit code; none if a signal has ended it.
@@ -170,15 +165,6 @@ impl Node {
         let stored: Value = serde_json::from_str(&text).unwrap();
         let cluster = stored["cluster_id"].as_str().unwrap();
         (cluster.to_owned(), stored["node_id"].as_i64().unwrap())
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }
 

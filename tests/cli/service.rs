@@ -2,6 +2,8 @@
 
 use std::os::unix::net::UnixDatagram;
 
+use corelog_faults::Serve;
+
 use super::*;
 
 #[test]
@@ -12,25 +14,15 @@ fn systemd_is_told_when_clients_are_served() {
     socket
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap();
-    let mut process = Command::new(BINARY)
-        .args(["serve", "--cores", "1", "--listen-native", "off"])
-        .args([
-            "--listen-kafka",
-            &address,
-            "--listen-http",
-            &free_address(),
-            "--data",
-        ])
-        .arg(dir.path().join("data"))
-        .env("NOTIFY_SOCKET", &path)
-        .stdout(Stdio::null())
+    let _process = Serve::new(BINARY)
+        .kafka(&address)
+        .data(dir.path().join("data"))
+        .with(|command| command.env("NOTIFY_SOCKET", &path).stdout(Stdio::null()))
         .spawn()
         .unwrap();
     let mut told = [0; 64];
     let length = socket.recv(&mut told);
     let served = run(&address, &["cluster", "info"], "");
-    process.kill().unwrap();
-    process.wait().unwrap();
     assert_eq!(&told[..length.unwrap()], b"READY=1");
     assert_eq!(served.0, 0, "{}", served.2);
 }

@@ -2,19 +2,19 @@
 
 use std::io::{BufRead, BufReader};
 
+use corelog_faults::Serve;
+
 use super::*;
 
 #[test]
 fn a_broker_serves_although_nobody_hears_it() {
     let (dir, address) = (scratch(), free_address());
-    let mut process = Command::new(BINARY)
-        .args(["serve", "--cores", "1", "--listen-native", "off"])
-        .args(["--listen-kafka", &address, "--listen-http", &free_address()])
+    let mut process = Serve::new(BINARY)
+        .kafka(&address)
         // The start says that this has no effect.
-        .args(["--set", "broker.num.io.threads=8", "--data"])
-        .arg(dir.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
+        .args(["--set", "broker.num.io.threads=8"])
+        .data(dir.path())
+        .with(|command| command.stderr(Stdio::piped()))
         .spawn()
         .unwrap();
     drop(process.stderr.take());
@@ -28,18 +28,9 @@ fn a_broker_serves_although_nobody_hears_it() {
     while run(&address, &["cluster", "info"], "").0 != 0 {
         assert!(Instant::now() < until, "it has started");
     }
-    let id = process.id().to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-HUP", &id])
-            .status()
-            .unwrap()
-            .success()
-    );
+    process.signal("HUP");
     for _ in 0..3 {
         assert_eq!(run(&address, &["produce", "greetings"], "hello\n").0, 0);
     }
     assert!(process.try_wait().unwrap().is_none(), "it has not ended");
-    process.kill().unwrap();
-    process.wait().unwrap();
 }

@@ -3,11 +3,13 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+
+use crate::{Process, Serve};
 
 /// How long a start or a drain may take.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -35,7 +37,7 @@ pub struct Setup {
 
 /// A running broker. Dropped, it is killed.
 pub struct Broker {
-    child: Child,
+    child: Process,
     started: Instant,
     ready: Option<oneshot::Receiver<()>>,
     log: PathBuf,
@@ -56,8 +58,8 @@ impl Setup {
         format!("{}:{}", self.host, self.port + 2)
     }
 
-    fn command(&self) -> Command {
-        let mut command = match &self.namespace {
+    fn command(&self) -> Serve {
+        let command = match &self.namespace {
             Some(name) => {
                 let mut ip = Command::new("ip");
                 ip.args(["netns", "exec", name]).arg(&self.binary);
@@ -65,26 +67,19 @@ impl Setup {
             }
             None => Command::new(&self.binary),
         };
-        command
-            .args(["serve", "--listen-kafka", &self.address()])
-            .args(["--listen-http", &self.http()])
-            // Several run beside each other; a setting may switch it on.
-            .args(["--listen-native", "off"])
-            .args(["--cores", &self.cores.to_string()])
-            .arg("--data")
-            .arg(&self.data);
+        let mut serve = Serve::by(command).at(&self.host, self.port);
+        serve = serve.cores(self.cores).data(&self.data);
         if self.namespace.is_some() {
             // Nobody else is in that network.
-            command.arg("--insecure");
+            serve = serve.args(["--insecure"]);
         }
         if let Some(join) = &self.join {
-            command.args(["--join", join, "--listen-peers", &self.name()]);
+            serve = serve.args(["--join", join, "--listen-peers", &self.name()]);
         }
         for (key, value) in &self.settings {
-            command.arg("--set").arg(format!("{key}={value}"));
+            serve = serve.args(["--set", &format!("{key}={value}")]);
         }
-        command.envs(self.environment.iter().cloned());
-        command
+        serve.with(|command| command.envs(self.environment.iter().cloned()))
     }
 
     /// Starts the process and does not wait for it.
@@ -96,9 +91,9 @@ impl Setup {
             .create(true)
             .append(true)
             .open(&self.log)?;
-        let mut command = self.command();
-        command.stdin(Stdio::null()).stderr(log.try_clone()?);
-        let mut child = command.stdout(Stdio::piped()).spawn()?;
+        let errors = log.try_clone()?;
+        let serve = self.command().with(|c| c.stdin(Stdio::null()).stderr(errors));
+        let mut child = serve.spawn()?;
         let stdout = child.stdout.take().expect("it was piped");
         let (to, ready) = oneshot::channel();
         std::thread::spawn(move || copy_lines(BufReader::new(stdout), log, to));
@@ -185,10 +180,7 @@ impl Broker {
     /// # Panics
     /// If there is no such process.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill")
-            .args(["-s", name, &self.id().to_string()])
-            .status();
-        assert!(sent.is_ok_and(|s| s.success()), "send {name} to the broker");
+        self.child.signal(name);
     }
 
     /// SIGKILL; returns when no thread runs code of the broker any more, while the kernel may still
@@ -243,6 +235,18 @@ impl Broker {
         }
     }
 
+    /// Bytes of the process in memory.
+    ///
+    /// # Errors
+    /// If the kernel doesn't know the process.
+    pub(crate) fn resident_bytes(&self) -> Result<u64, String> {
+        let path = format!("/proc/{}/statm", self.id());
+        let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+        let pages = text.split(' ').nth(1).and_then(|n| n.parse::<u64>().ok());
+        let bytes = pages.map(|pages| pages * 4096);
+        bytes.ok_or_else(|| format!("{path}: {text}"))
+    }
+
     /// Whether the process is still there.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
@@ -263,12 +267,4 @@ fn has_left_user_mode(stat: &str) -> bool {
     let flags = fields.nth(5).and_then(|flags| flags.parse::<u32>().ok());
     matches!(state, Some("D" | "Z" | "X"))
         || flags.is_some_and(|flags| flags & (EXITING | IO_WORKER) != 0)
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }

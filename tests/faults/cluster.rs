@@ -33,6 +33,21 @@ impl Cluster {
         cores_max: usize,
         settings: &[(&'static str, String)],
     ) -> Result<Self, String> {
+        let mut cluster = Self::plan(run, cores_max, settings)?;
+        cluster.start_all()?;
+        cluster.ready().await?;
+        Ok(cluster)
+    }
+
+    /// The same nodes, of which none is started yet.
+    ///
+    /// # Errors
+    /// If their folder cannot be made.
+    pub(crate) fn plan(
+        run: &mut Run,
+        cores_max: usize,
+        settings: &[(&'static str, String)],
+    ) -> Result<Self, String> {
         let alone = run.setup()?;
         let nodes = (1..=run.plan.nodes)
             .map(|number| {
@@ -54,8 +69,6 @@ impl Cluster {
         for node in &mut cluster.nodes {
             node.setup.join = Some(names.clone());
         }
-        cluster.start_all()?;
-        cluster.ready().await?;
         Ok(cluster)
     }
 
@@ -208,6 +221,17 @@ impl Node {
         if let Some(broker) = &self.broker {
             broker.signal(name);
         }
+    }
+
+    /// Its memory; 0 if it was killed or stopped.
+    ///
+    /// # Errors
+    /// If it has ended by itself.
+    pub(crate) fn resident_bytes(&mut self) -> Result<u64, String> {
+        if self.broker.is_some() && !self.is_running() {
+            return Err(format!("a node has ended; see {}", self.setup.log.display()));
+        }
+        self.broker.as_ref().map_or(Ok(0), Broker::resident_bytes)
     }
 
     pub(crate) fn is_running(&mut self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use corelog_faults::{Outcome, Plan, Run, enter, remove, scenarios};
@@ -16,6 +17,9 @@ struct Arguments {
     /// Brokers of the cluster that a NAME with `nodes` founds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: u8,
+    /// How long `nodes-degraded` lasts at least. It takes 100 s in any case.
+    #[arg(long, default_value_t = 100)]
+    seconds: u64,
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The broker to test.
@@ -53,6 +57,8 @@ enum Name {
     NodesDown,
     NodesStop,
     NodesCut,
+    /// Three nodes on small disks, for `--seconds`: one is dead, then one is slow, then one is full.
+    NodesDegraded,
     NodesMembers,
     /// A random operator, on one to five nodes whatever `--nodes` says.
     NodesOperator,
@@ -73,7 +79,7 @@ impl Name {
             .unwrap_or_default()
     }
 
-    async fn run(self, run: &mut Run) -> Result<(), String> {
+    async fn run(self, run: &mut Run, duration: Duration) -> Result<(), String> {
         match self {
             Self::Kill => scenarios::kill(run).await,
             Self::Cores => scenarios::cores(run).await,
@@ -93,6 +99,7 @@ impl Name {
             Self::NodesDown => scenarios::nodes_down(run).await,
             Self::NodesStop => scenarios::nodes_stop(run).await,
             Self::NodesCut => scenarios::nodes_cut(run).await,
+            Self::NodesDegraded => scenarios::nodes_degraded(run, duration).await,
             Self::NodesMembers => scenarios::nodes_members(run).await,
             Self::NodesOperator => scenarios::nodes_operator(run).await,
             Self::NodesTransactions => scenarios::nodes_transactions(run).await,
@@ -123,7 +130,8 @@ async fn run(arguments: Arguments) -> Result<Outcome, String> {
         environment: Vec::new(),
     };
     let mut run = Run::new(&name, plan)?;
-    arguments.name.run(&mut run).await?;
+    let duration = Duration::from_secs(arguments.seconds);
+    arguments.name.run(&mut run, duration).await?;
     if run.outcome.is_clean() {
         remove(&dir)?;
     }

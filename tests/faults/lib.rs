@@ -8,13 +8,14 @@
 
 mod anomaly;
 mod broker;
-mod checker;
-#[cfg(test)]
-mod checker_test;
 mod cluster;
+mod event;
 mod frames;
+mod findings;
 mod fuse;
 mod history;
+#[cfg(test)]
+mod history_test;
 mod host;
 mod image;
 mod judge;
@@ -24,6 +25,7 @@ mod mount;
 mod network;
 mod operator;
 mod pause;
+mod process;
 mod run;
 pub mod scenarios;
 mod transactor;
@@ -32,11 +34,13 @@ mod writer;
 
 pub use anomaly::{Anomalies, Anomaly, Name};
 pub use broker::{Broker, Setup};
-pub use checker::{Checker, Counts};
-pub use history::{Acks, Event, History, Kind, Op, Place, Seen};
+pub use event::{Acks, Event, Kind, Op, Place, Seen};
+pub use history::History;
+pub use findings::Counts;
 pub use host::{binary, free_ports, is_started, say_skipped};
 pub use load::{Bench, Load, STYLES, Style};
 pub use network::enter;
 pub use pause::pause;
+pub use process::{Process, Serve};
 pub use run::{Outcome, Plan, Run, remove};
 pub use value::{bytes_of, value_of};

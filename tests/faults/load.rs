@@ -252,7 +252,7 @@ impl Bench {
         Ok(())
     }
 
-    async fn assign(
+    pub(crate) async fn assign(
         &self,
         client: &Client,
         process: u32,
@@ -288,7 +288,7 @@ impl Bench {
         Consumer::assign(client, options, assignments.collect()).await
     }
 
-    fn polled(&self, process: u32, records: &[ConsumedRecord]) {
+    pub(crate) fn polled(&self, process: u32, records: &[ConsumedRecord]) {
         let Some(first) = records.first() else {
             return;
         };

@@ -65,6 +65,7 @@ impl Mount {
         let filler = self.dir.join("filler");
         let mut command = Command::new("dd");
         command.args(["if=/dev/zero", "bs=64K", "status=none"]);
+        command.args(["oflag=append", "conv=notrunc"]);
         command.arg(format!("of={}", filler.display()));
         // It ends with an error: that is when the file system is full.
         command.output().map_err(|e| format!("dd: {e}"))?;
@@ -99,6 +100,16 @@ impl Drop for Mount {
             let _ = std::fs::remove_file(image);
         }
     }
+}
+
+/// Of the file system that has this folder; `u64::MAX` if `df` doesn't say.
+pub(crate) fn free_bytes(dir: &Path) -> u64 {
+    let mut df = Command::new("df");
+    let output = df.args(["-B1", "--output=avail"]).arg(dir).output();
+    let text = output.map(|output| output.stdout);
+    let text = String::from_utf8(text.unwrap_or_default()).unwrap_or_default();
+    let bytes = text.split_whitespace().last().and_then(|b| b.parse().ok());
+    bytes.unwrap_or(u64::MAX)
 }
 
 /// Makes an ext4 of `bytes` in a file.

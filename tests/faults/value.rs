@@ -5,11 +5,18 @@ use bytes::Bytes;
 use corelog_base::Random;
 
 const FILLER_BYTES_MAX: u64 = 700;
+/// A value with this bit has [`LARGE_BYTES`].
+pub(crate) const LARGE: u64 = 1 << 62;
+pub(crate) const LARGE_BYTES: u64 = 32 << 10;
 
 /// The bytes of a value.
 pub fn bytes_of(value: u64) -> Bytes {
     let mut random = Random::new(value);
-    let filler = usize::try_from(random.below(FILLER_BYTES_MAX)).unwrap_or(0);
+    let filler = match value & LARGE {
+        0 => random.below(FILLER_BYTES_MAX),
+        _ => LARGE_BYTES - 8,
+    };
+    let filler = usize::try_from(filler).unwrap_or(0);
     let mut bytes = vec![0; 8 + filler];
     let (number, filler) = bytes.split_at_mut(8);
     number.copy_from_slice(&value.to_le_bytes());

@@ -8,11 +8,13 @@ use corelog_client::{Client, Delivery, Error, NewRecord, Producer, ProducerOptio
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::value::bytes_of;
+use crate::value::{LARGE, bytes_of};
 use crate::{Acks, Bench, Kind, Op, Place, Style, pause};
 
 /// Records that a producer has under way.
-const OUTSTANDING_MAX: usize = 64;
+const OUTSTANDING_MAX: u32 = 64;
+/// Large records take so many keys in turn.
+const KEYS: u64 = 16;
 
 /// One producer, with what it has under way.
 pub(crate) struct Writer {
@@ -54,7 +56,7 @@ impl Writer {
             process,
             next: 0,
             random: Random::new(seed),
-            room: Arc::new(Semaphore::new(OUTSTANDING_MAX)),
+            room: Arc::new(Semaphore::new(OUTSTANDING_MAX as usize)),
             sent,
             ends,
         }
@@ -69,10 +71,24 @@ impl Writer {
     }
 
     pub(crate) async fn send_to(&mut self, partition: i32) {
+        self.send_marked(partition, 0).await;
+    }
+
+    /// Sends a large record with a key that comes again.
+    pub(crate) async fn send_large(&mut self, partition: i32) {
+        self.send_marked(partition, LARGE).await;
+    }
+
+    /// Waits until each send so far has ended.
+    pub(crate) async fn wait_for_all(&self) {
+        drop(self.room.acquire_many(OUTSTANDING_MAX).await);
+    }
+
+    async fn send_marked(&mut self, partition: i32, mark: u64) {
         let room = Arc::clone(&self.room).acquire_owned().await;
         let room = room.expect("it is never closed");
         self.next += 1;
-        let value = u64::from(self.process) << 32 | self.next;
+        let value = mark | u64::from(self.process) << 32 | self.next;
         let place = Place {
             partition,
             value,
@@ -89,6 +105,7 @@ impl Writer {
         let record = NewRecord {
             topic: self.bench.topic.clone(),
             partition: Some(PartitionIndex(place.partition)),
+            key: (mark == LARGE).then(|| (self.next % KEYS).to_string().into()),
             value: Some(bytes_of(value)),
             ..NewRecord::default()
         };

@@ -7,8 +7,7 @@ mod kill;
 mod round_trip;
 mod tail;
 
-use std::process::{Child, Command, Stdio};
-
+use corelog_faults::{Process, Serve};
 use corelog_native::{Builder, Client, NewTopic};
 use tempfile::TempDir;
 
@@ -16,7 +15,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 const TOPIC: &str = "events";
 
 struct Broker {
-    process: Child,
+    process: Process,
     kafka: String,
     native: String,
     dir: TempDir,
@@ -62,26 +61,9 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // It has ended already if the test has killed it.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn serve(dir: &TempDir, kafka: &str, native: &str, cores: &str) -> Child {
-    let mut process = Command::new(BINARY)
-        .args(["serve", "--listen-kafka", kafka, "--listen-native", native])
-        .args(["--listen-http", &free_address(), "--cores", cores])
-        .arg("--data")
-        .arg(dir.path())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let ready = corelog_faults::is_started(&mut process);
-    assert!(ready, "the broker starts");
-    process
+fn serve(dir: &TempDir, kafka: &str, native: &str, cores: &str) -> Process {
+    let serve = Serve::new(BINARY).kafka(kafka).native(native);
+    serve.cores(cores).data(dir.path()).start()
 }
 
 #[tokio::test]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_client::{
     AnyRequest, Client, ConfigEntry, ConfigResource, ConfigSource, Options, Reply, TopicFilter,
 };
+use corelog_faults::Serve;
 use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 /// A running broker. Dropped, it is killed.
-pub(crate) struct Process(Child);
+pub(crate) struct Process(corelog_faults::Process);
 
 /// A client of one broker, or of a cluster.
 pub(crate) struct Node {
@@ -35,17 +35,13 @@ pub(crate) enum To<'a> {
 impl Process {
     /// Starts a broker with Kafka's protocol at `port` and HTTP at the next one, and does not wait for it.
     pub(crate) fn start(dir: &Path, port: u16, more: &[&str]) -> Self {
-        let mut serve = Command::new(BINARY);
-        serve.args(["serve", "--listen-native", "off", "--data"]);
-        serve.arg(dir).args(more);
-        serve.args(["--listen-kafka", &format!("127.0.0.1:{port}")]);
-        serve.args(["--listen-http", &format!("127.0.0.1:{}", port + 1)]);
-        Self(serve.stdout(Stdio::piped()).spawn().unwrap())
+        let serve = Serve::new(BINARY).at("127.0.0.1", port).any_cores();
+        Self(serve.data(dir).args(more).spawn().unwrap())
     }
 
     /// Waits until it serves. False if it ends before.
     pub(crate) fn is_started(&mut self) -> bool {
-        corelog_faults::is_started(&mut self.0)
+        self.0.is_started()
     }
 
     /// The exit code, once it has ended by itself.
@@ -58,9 +54,7 @@ impl Process {
 
     /// By SIGTERM, as a user does it.
     pub(crate) fn stop(mut self) {
-        let id = self.0.id().to_string();
-        assert!(Command::new("kill").arg(id).status().unwrap().success());
-        assert!(self.0.wait().unwrap().success());
+        assert!(self.0.stop());
     }
 }
 
@@ -175,14 +169,6 @@ impl Node {
                 assert_eq!(expected["settings"], json!(made), "{name} {topic}");
             }
         }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It has ended already if the test has stopped it.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

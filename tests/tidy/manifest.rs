@@ -60,11 +60,18 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("client", &["base", "record", "wire"]),
     ("native", &["base", "record", "wire"]),
     ("bench", &["base", "record", "wire", "client", "native"]),
-    ("sim", &["base", "rt"]),
+    ("sim", &["base", "history", "rt"]),
+    ("history", &["base"]),
+    (
+        "simkafka",
+        &["sim", "base", "rt", "wire", "broker", "front", "client", "cli"],
+    ),
     (
         "workload",
         &[
             "sim",
+            "simkafka",
+            "history",
             "base",
             "record",
             "rt",
@@ -78,7 +85,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     // Speaks through sockets, files and the command line.
-    ("tests/faults", &["base", "client", "record", "wire"]),
+    ("tests/faults", &["base", "client", "history", "record", "wire"]),
     (
         "tests/hostile",
         &["base", "faults", "fuzz", "record", "wire"],

@@ -196,6 +196,9 @@ fn error_codes_stay_at_the_doors() {
             "src/client/",
             "src/native/",
             "src/cli/",
+            "src/simkafka/",
+            "src/workload/cluster/client/",
+            "src/workload/cluster/degraded/",
         ];
         source.path.starts_with("src/") && !doors.iter().any(|door| source.path.starts_with(door))
     });

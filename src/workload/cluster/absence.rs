@@ -13,7 +13,7 @@ use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, Reassignmen
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
-use corelog_sim::history::{Action, Key, Outcome, Process, Value};
+use corelog_history::{Action, Key, Outcome, Process, Value};
 
 use super::client::Shop;
 use super::life::{Cluster, HEALED_WITHIN, Setting};

@@ -3,7 +3,7 @@
 use corelog_base::Random;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
-use corelog_sim::history::{Process, View};
+use corelog_history::{Process, View};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN, Setting};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use corelog_broker::PartitionKey;
 use corelog_rt::{Runtime, Shared, timeout};
-use corelog_sim::checker::check;
-use corelog_sim::history::{Action, History, Key, Outcome, Process, Value, View};
+use corelog_history::check;
+use corelog_history::{Action, History, Key, Outcome, Process, Value, View};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::Random;
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_sim::history::History;
+use corelog_history::History;
 use corelog_sim::{SimRuntime, Weather};
 
 use super::node::Node;

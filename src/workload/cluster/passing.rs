@@ -10,7 +10,7 @@ use corelog_broker::{AdminReply, AdminRequest, Error, PartitionKey};
 use corelog_cluster::Kind;
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_sim::history::{Action, History, Outcome, Process, View};
+use corelog_history::{Action, History, Outcome, Process, View};
 
 use super::client::{self, Shop};
 use super::node::{Handle, Node};

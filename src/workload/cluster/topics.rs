@@ -2,7 +2,7 @@
 
 use corelog_base::Random;
 use corelog_cluster::{Durability, TopicSpec};
-use corelog_sim::history::{Action, History, Key, Outcome, Process};
+use corelog_history::{Action, History, Key, Outcome, Process};
 
 use super::passing;
 

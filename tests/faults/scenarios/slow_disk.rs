@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::fuse::{Disk, NAME};
 use crate::mount::{self, Inodes, Mount};
-use crate::{Bench, Broker, Run, STYLES, Setup, pause};
+use crate::{Bench, Run, STYLES, Setup, pause};
 
 const DISK_BYTES: u64 = 192 << 20;
 const DELAYS_MS: [u64; 4] = [10, 100, 1000, 5000];
@@ -92,7 +92,7 @@ async fn round(
     bench.create_topic(&[]).await.map_err(failed)?;
     let written = bench.write(STYLES[0], 1000, run.random.next_u64()).await;
     written.map_err(failed)?;
-    let before = resident(&broker)?;
+    let before = broker.resident_bytes()?;
     let load = bench.start(&STYLES, 1, run.random.next_u64()).await;
     let load = load.map_err(failed)?;
     bench.fault(format!("{delay:?} a write"));
@@ -107,7 +107,7 @@ async fn round(
             return Err(format!("a read of what is in memory took {took:?}"));
         }
         reads.push(took);
-        growth = growth.max(resident(&broker)?.saturating_sub(before));
+        growth = growth.max(broker.resident_bytes()?.saturating_sub(before));
         pause(Duration::from_millis(5)).await;
     }
     disk.delay(Duration::ZERO);
@@ -119,14 +119,4 @@ async fn round(
     bench.read_whole().await.map_err(failed)?;
     broker.drain().await?;
     Ok(Round { reads, growth })
-}
-
-/// Bytes of the process in memory.
-fn resident(broker: &Broker) -> Result<u64, String> {
-    let path = format!("/proc/{}/statm", broker.id());
-    let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let pages = text.split(' ').nth(1).and_then(|n| n.parse::<u64>().ok());
-    pages
-        .map(|pages| pages * 4096)
-        .ok_or_else(|| format!("{path}: {text}"))
 }

@@ -5,7 +5,6 @@
 //! back: deleting a topic, DeleteRecords, retention.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use corelog_client::{
     ConfigChange, ConfigResource, Delivery, Error, NewRecord, Producer, ProducerOptions,
 };
 
-use crate::mount::{Inodes, Mount};
+use crate::mount::{Inodes, Mount, free_bytes};
 use crate::{Bench, Run, Setup, pause};
 
 /// Cores and bytes of the disk, by turns.
@@ -170,13 +169,4 @@ async fn free(bench: &Bench, way: Way) -> Result<(), Error> {
         }
     }
     Ok(())
-}
-
-fn free_bytes(dir: &Path) -> u64 {
-    let mut df = Command::new("df");
-    let output = df.args(["-B1", "--output=avail"]).arg(dir).output();
-    let text = output.map(|output| output.stdout);
-    let text = String::from_utf8(text.unwrap_or_default()).unwrap_or_default();
-    let bytes = text.split_whitespace().last().and_then(|b| b.parse().ok());
-    bytes.unwrap_or(u64::MAX)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{Offset, ProducerId, Random};
 use corelog_record::{EndMarker, batches, records};
-use corelog_sim::history::{Action, Key, Outcome, Process, Value, View};
+use corelog_history::{Action, Key, Outcome, Process, Value, View};
 use corelog_simkafka::{Answer, ErrorCode, Fetch, FetchPart, Fetched, Refusal};
 
 use super::sessions::Sessions;

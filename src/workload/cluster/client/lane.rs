@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use corelog_base::TimestampMs;
-use corelog_sim::history::{OperationId, Value};
+use corelog_history::{OperationId, Value};
 
 /// How a client goes on after a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

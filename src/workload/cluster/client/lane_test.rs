@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use corelog_base::{Monotonic, Random, TimestampMs};
-use corelog_sim::history::{Action, History, Key, OperationId, Process, Value};
+use corelog_history::{Action, History, Key, OperationId, Process, Value};
 
 use super::lane::{Content, Fate, Habit, Lane, Outgoing, Said};
 

@@ -7,7 +7,7 @@ use corelog_coordinator::groups::{
     Commit, CommitPartition, CommitTopic, Fetch, Membership, Reply, Request, TransactionalCommit,
 };
 use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
-use corelog_sim::history::{Key, Process};
+use corelog_history::{Key, Process};
 
 use super::shop::{Shop, is_passing};
 

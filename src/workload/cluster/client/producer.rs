@@ -1,7 +1,7 @@
 //! An idempotent producer, which uses no transactions.
 
 use corelog_base::Random;
-use corelog_sim::history::Process;
+use corelog_history::Process;
 
 use super::sender::Sender;
 use super::shop::Shop;

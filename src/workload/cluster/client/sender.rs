@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
 use corelog_record::ProducerState;
 use corelog_rt::{Runtime, timeout};
-use corelog_sim::history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
+use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_simkafka::{Acks, Answer, ErrorCode, Produce, Refusal, Task, Transactional};
 
 use super::lane::{Content, Fate, Habit, Lane, Said};

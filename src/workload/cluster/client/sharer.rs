@@ -12,7 +12,7 @@ use corelog_coordinator::shares::{
 use corelog_coordinator::{Error as Told, Kind, Reply as Answer, Request as Asked};
 use corelog_record::batches;
 use corelog_rt::Shared;
-use corelog_sim::history::{Key, Process};
+use corelog_history::{Key, Process};
 
 use super::shop::{PATIENCE, Shop, is_passing};
 use crate::cluster::node::Handle;

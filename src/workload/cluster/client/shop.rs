@@ -10,7 +10,7 @@ use corelog_coordinator::transactions::Partitions;
 use corelog_coordinator::{Error, Kind, Reply, Request};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::SimRuntime;
-use corelog_sim::history::{
+use corelog_history::{
     Action, History, Key, OperationId, Outcome, Process, Transaction, Value,
 };
 use corelog_simkafka::Partition;
@@ -27,7 +27,7 @@ pub(in crate::cluster) struct Shop {
     pub topics: Vec<Topic>,
     pub history: Shared<History>,
     pub next_value: Shared<u64>,
-    pub next_transaction: Shared<u32>,
+    pub next_transaction: Shared<u64>,
     /// A disk doesn't keep what it was given: who reads that is told to come again.
     pub rots: bool,
     /// Set when the cluster is healed: from then on, clients come to an end.

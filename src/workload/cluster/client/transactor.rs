@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::{ProducerEpoch, Random};
 use corelog_coordinator::transactions::{Add, End, Init, Partitions, Protocol, Reply, Request};
 use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
-use corelog_sim::history::{Action, Key, Outcome, Process, Transaction};
+use corelog_history::{Action, Key, Outcome, Process, Transaction};
 use corelog_simkafka::Transactional;
 
 use super::offsets::Offsets;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{Offset, Random};
 use corelog_rt::Runtime;
-use corelog_sim::history::{Action, Outcome, Process};
+use corelog_history::{Action, Outcome, Process};
 
 use super::sessions::Sessions;
 use super::shop::{PATIENCE, Shop};

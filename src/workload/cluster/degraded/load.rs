@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{Offset, ProducerEpoch, ProducerId};
 use corelog_record::ProducerState;
 use corelog_rt::{Gate, Runtime, Shared};
-use corelog_sim::history::{Action, Key, Outcome, Process, View};
+use corelog_history::{Action, Key, Outcome, Process, View};
 
 use super::client::Client;
 use crate::batch::{Kind, value_batch};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use corelog_base::{Offset, Random};
 use corelog_broker::{Error, FetchPart, FetchRequest, Isolation, Source};
 use corelog_rt::{Runtime, timeout};
-use corelog_sim::history::Key;
+use corelog_history::Key;
 use corelog_simkafka::{Task, is_healthy, may_stop};
 
 use super::client::PAUSE_MAX;

@@ -2,7 +2,7 @@
 
 use corelog_base::Monotonic;
 
-use crate::checker::{Kind, check};
+use crate::{Kind, check};
 use crate::history::{Action, History, Key, Outcome, Process, Transaction, Value, View};
 
 const KEY: Key = Key(1);
@@ -35,7 +35,7 @@ impl Script {
     fn send_within(
         self,
         process: u32,
-        within: Option<u32>,
+        within: Option<u64>,
         values: &[u64],
         outcome: Outcome,
     ) -> Self {
@@ -59,7 +59,7 @@ impl Script {
         self.op(process, Action::Poll { key: KEY, view }, read(records))
     }
 
-    fn end(self, transaction: u32, committed: bool, outcome: Outcome) -> Self {
+    fn end(self, transaction: u64, committed: bool, outcome: Outcome) -> Self {
         let transaction = Transaction(transaction);
         let end = Action::End {
             transaction,
@@ -228,12 +228,12 @@ fn poll_skip() {
 
 #[test]
 fn never_sent() {
-    script().last(&[(0, 10)]).finds(&[Kind::NeverSent]);
+    script().last(&[(0, 10)]).finds(&[Kind::Altered]);
     script()
         .poll(2, &[(0, 10)])
         .sent(1, &[10], 0)
         .last(&[(0, 10)])
-        .finds(&[Kind::NeverSent]);
+        .finds(&[Kind::Altered]);
 }
 
 #[test]
@@ -418,7 +418,28 @@ fn torn_transaction() {
             .last_as(View::Committed, &[(0, 10)])
     };
     script(Outcome::Unknown).finds(&[Kind::TornTransaction]);
-    script(Outcome::Done).finds(&[Kind::Unseen]);
+    script(Outcome::Done).finds(&[Kind::TornTransaction]);
+}
+
+#[test]
+fn a_poll_starts_where_its_process_went() {
+    let all = [(0, 10), (1, 11), (2, 12)];
+    let script = |read| script().sent(1, &[10, 11, 12], 0).seek(2, 1).poll(2, &[read]).last(&all);
+    script((0, 10)).finds(&[Kind::NonmonotonicPoll]);
+    script((1, 11)).finds(&[]);
+    script((2, 12)).finds(&[Kind::PollSkip]);
+}
+
+#[test]
+fn a_whole_read_owes_what_was_known_before_it() {
+    let script = |records| {
+        let whole = Action::WholeRead { key: KEY, view: View::All };
+        let script = script().sent(1, &[10], 0).op(2, whole, read(records));
+        script.sent(1, &[11], 1).last(&[(0, 10), (1, 11)])
+    };
+    script(&[(0, 10)]).finds(&[]);
+    // The final read has it again.
+    script(&[]).finds(&[Kind::Unseen]);
 }
 
 #[test]

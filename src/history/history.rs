@@ -37,7 +37,7 @@ impl Value {
 
 /// A transaction, as the workload numbers them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Transaction(pub u32);
+pub struct Transaction(pub u64);
 
 /// What a reader wants to see of transactions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -66,6 +66,8 @@ pub enum Action {
     Poll { key: Key, view: View },
     /// Reads all there is, after healing. Part of no process's order.
     FinalRead { key: Key, view: View },
+    /// Reads all there is while others go on. It must find what was acknowledged or read before its invocation.
+    WholeRead { key: Key, view: View },
     /// Everything below the offset may be deleted.
     Trim { key: Key, before: i64 },
     /// The end of the partition may be gone: it had promised less than to keep it.
@@ -265,6 +267,7 @@ impl fmt::Display for Operation {
             }
             Action::Poll { key, view } => read(f, "poll", *key, *view)?,
             Action::FinalRead { key, view } => read(f, "final-read", *key, *view)?,
+            Action::WholeRead { key, view } => read(f, "whole-read", *key, *view)?,
             Action::Loss { key } => write!(f, r#""f":"loss","key":{}"#, key.0)?,
             Action::Doubt { key } => write!(f, r#""f":"doubt","key":{}"#, key.0)?,
             Action::Trim { key, before } => {

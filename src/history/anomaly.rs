@@ -4,9 +4,9 @@ use crate::history::Key;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
-    /// Acknowledged or read once, below the highest offset of the final read, and not in it.
+    /// Acknowledged or read once, below the highest offset of a later read of everything, and not in it.
     LostWrite,
-    /// Acknowledged or read once, and above all that the final read found.
+    /// Acknowledged or read once, and above all that a later read of everything found.
     Unseen,
     /// One value at two offsets.
     Duplicate,
@@ -20,14 +20,16 @@ pub enum Kind {
     NonmonotonicPoll,
     /// A process read on, and jumped over a record.
     PollSkip,
-    /// Read before its send was invoked, or never sent.
-    NeverSent,
+    /// Read with other bytes than were sent, before its send was invoked, or never sent at all.
+    Altered,
     /// Read before the commit of its transaction was invoked.
     PrecommittedRead,
     /// A part of a transaction is there, and another part is not.
     TornTransaction,
     /// The workload made no final read of a partition that it wrote to.
     NoFinalRead,
+    /// The broker did not do what it must: start, answer, refuse, recover. Scenarios report this, not the checker.
+    Unavailable,
 }
 
 impl Kind {
@@ -41,10 +43,11 @@ impl Kind {
             Kind::NonmonotonicSend => "nonmonotonic-send",
             Kind::NonmonotonicPoll => "nonmonotonic-poll",
             Kind::PollSkip => "poll-skip",
-            Kind::NeverSent => "never-sent",
+            Kind::Altered => "altered",
             Kind::PrecommittedRead => "precommitted-read",
             Kind::TornTransaction => "torn-transaction",
             Kind::NoFinalRead => "no-final-read",
+            Kind::Unavailable => "unavailable",
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Each name is found in a history that contains it, and nothing in one that is clean.
+//! Events reach the checker whole: each name is found in a history that contains it, and nothing in one that is clean.
 
-use crate::{Acks, Checker, Counts, Event, History, Kind, Name, Op, Place, Seen};
+use crate::findings::Findings;
+use crate::{Acks, Counts, Event, History, Kind, Name, Op, Place, Seen};
 
 fn check(lines: &[(u32, Kind, Op)]) -> (Vec<Name>, Counts) {
-    let mut checker = Checker::default();
+    let mut checker = Findings::default();
     for (us, (process, kind, op)) in (0..).zip(lines) {
         checker.apply(&Event {
             us,
@@ -154,7 +155,7 @@ fn an_unseen_write_is_found() {
     lines.push((1, Kind::Invoke, place(13, None, None)));
     lines.push((1, Kind::Ok, place(13, None, None)));
     lines.extend(whole(9, &[(0, 10), (1, 11), (2, 12)]));
-    assert_eq!(check(&lines).0, [Name::Unseen]);
+    assert_eq!(check(&lines).0, [Name::LostWrite]);
 }
 
 #[test]
@@ -248,7 +249,7 @@ fn a_torn_transaction_is_found() {
     let half = [read(&[(1, 14)]), whole(8, &[(1, 14)])].concat();
     assert_eq!(check(&half).0, [Name::PollSkip, Name::TornTransaction]);
     let committed = [write.to_vec(), vec![end(Kind::Ok, 1, true)], whole(9, &[])].concat();
-    assert_eq!(check(&committed).0, [Name::TornTransaction]);
+    assert_eq!(check(&committed).0, [Name::Unseen]);
 }
 
 #[test]

@@ -2,77 +2,96 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::facts::{Facts, Place, key};
+use corelog_base::Monotonic;
+
+use super::facts::{Facts, Place, Run, Whole, key};
 use super::fates::{Fate, Fates};
 use super::{Anomaly, Kind};
-use crate::history::{History, Key, Transaction, Value, View};
+use crate::history::{Action, History, Key, Operation, Process, Value, View};
 
-/// Everything that is wrong with a history, sorted; empty if it keeps the promise.
+/// Everything that is wrong with a history that has ended, sorted; empty if it keeps the promise.
 pub fn check(history: &History) -> Vec<Anomaly> {
-    let fates = Fates::new(history);
-    let mut keys: BTreeMap<Key, Facts> = BTreeMap::new();
+    let mut checker = Checker::default();
     for operation in history.operations() {
-        if let Some(key) = key(&operation.action) {
-            let facts = keys.entry(key);
-            let facts = facts.or_insert_with(|| Facts::new(history.compacts(key)));
-            facts.add(operation);
+        checker.add(operation);
+        if history.orders(operation.process) {
+            checker.order(operation.process);
         }
     }
     let mut found = Vec::new();
-    for (key, facts) in &keys {
-        let mut report = |kind, details| {
-            let key = *key;
+    for (key, facts) in &mut checker.keys {
+        facts.is_compacted = history.compacts(*key);
+        if facts.last(View::All).is_none() && !facts.sent.is_empty() {
+            let (kind, key, details) = (Kind::NoFinalRead, *key, String::new());
             found.push(Anomaly { kind, key, details });
-        };
-        facts.check_offsets(&mut report);
-        facts.check_sends(history, &mut report);
-        facts.check_sources(&fates, &mut report);
-        for view in [View::All, View::Committed] {
-            let all = Promised::new(facts, view, &fates);
-            all.check_losses(&mut report);
-            all.check_polls(&mut report);
         }
     }
-    check_transactions(&keys, &fates, &mut found);
+    found.extend(checker.anomalies());
     found.sort();
-    found.dedup();
     found
 }
 
-/// Of a transaction whose end nobody heard, everything is there or nothing.
-fn check_transactions(keys: &BTreeMap<Key, Facts>, fates: &Fates, found: &mut Vec<Anomaly>) {
-    let mut seen: BTreeMap<Transaction, BTreeMap<bool, (Key, Value)>> = BTreeMap::new();
-    for (key, facts) in keys {
-        let Some(last) = facts.last.get(&View::Committed) else {
-            continue;
-        };
-        if facts.is_compacted || !facts.losses.is_empty() {
-            continue;
+/// Judges a history that is still growing. It keeps each record once, however often it is polled.
+#[derive(Default)]
+pub struct Checker {
+    keys: BTreeMap<Key, Facts>,
+    fates: Fates,
+    ordered: BTreeSet<Process>,
+}
+
+impl Checker {
+    /// The operations of one process come in their order. An operation may come twice: first without its outcome.
+    pub fn add(&mut self, operation: &Operation) {
+        if let Action::End { transaction, committed } = operation.action {
+            self.fates.add_end(operation, transaction, committed);
         }
-        let there: BTreeSet<Value> = last.iter().map(|(_, value)| *value).collect();
-        for place in facts
-            .acknowledged
-            .iter()
-            .filter(|p| p.offset >= facts.start)
-        {
-            let within = facts.sent.get(&place.value).and_then(|sent| sent.within);
-            if let Some(transaction) = within
-                && matches!(fates.of(within), Fate::Either(_))
-            {
-                let is_there = there.contains(&place.value);
-                let seen = seen.entry(transaction).or_default();
-                seen.insert(is_there, (*key, place.value));
-            }
+        if let Some(key) = key(&operation.action) {
+            self.keys.entry(key).or_default().add(operation);
         }
     }
-    for (transaction, seen) in seen {
-        if let (Some((key, there)), Some((_, gone))) = (seen.get(&true), seen.get(&false)) {
-            found.push(Anomaly {
-                kind: Kind::TornTransaction,
-                key: *key,
-                details: format!("{transaction:?}: {there:?} is there, {gone:?} is not"),
-            });
+
+    /// As [`History::order`].
+    pub fn order(&mut self, process: Process) {
+        self.ordered.insert(process);
+    }
+
+    /// Everything that is wrong so far, sorted.
+    pub fn anomalies(&self) -> Vec<Anomaly> {
+        let fates = self.fates_with_reads();
+        let mut found = Vec::new();
+        for (key, facts) in &self.keys {
+            let mut report = |kind, details| {
+                let key = *key;
+                found.push(Anomaly { kind, key, details });
+            };
+            facts.check_offsets(&mut report);
+            facts.check_sends(&self.ordered, &mut report);
+            facts.check_sources(&fates, &mut report);
+            let views: BTreeSet<View> = facts.runs.iter().map(|run| run.view).collect();
+            for view in views {
+                let promised = Promised::new(facts, view, &fates);
+                for whole in facts.wholes.iter().filter(|whole| whole.view == view) {
+                    promised.check_losses(whole, &mut report);
+                }
+                promised.check_polls(&mut report);
+            }
         }
+        found.sort();
+        found.dedup();
+        found
+    }
+
+    /// One record of a transaction that was read as committed proves the commit: then all others must be there.
+    fn fates_with_reads(&self) -> Fates {
+        let mut fates = self.fates.clone();
+        for facts in self.keys.values() {
+            for (_, read) in facts.reads().filter(|(view, _)| *view == View::Committed) {
+                if let Some(transaction) = facts.within(read.value) {
+                    fates.add_read(transaction, read.at);
+                }
+            }
+        }
+        fates
     }
 }
 
@@ -81,7 +100,7 @@ impl Facts {
     fn check_offsets(&self, report: &mut impl FnMut(Kind, String)) {
         let mut by_offset: BTreeMap<(usize, i64), BTreeSet<Value>> = BTreeMap::new();
         let mut by_value: BTreeMap<(usize, Value), BTreeSet<i64>> = BTreeMap::new();
-        for (_, read) in &self.reads {
+        for (_, read) in self.reads() {
             let life = self.life(read.at);
             by_offset
                 .entry((life, read.offset))
@@ -118,21 +137,21 @@ impl Facts {
     }
 
     fn check_sources(&self, fates: &Fates, report: &mut impl FnMut(Kind, String)) {
-        for (view, Place { at, offset, value }) in &self.reads {
+        for (view, Place { at, offset, value }) in self.reads() {
             let details = || format!("{value:?} read at {offset}");
-            let Some(sent) = self.sent.get(value).filter(|sent| sent.invoked <= *at) else {
-                report(Kind::NeverSent, details());
+            let Some(sent) = self.sent.get(&value).filter(|sent| sent.invoked <= at) else {
+                report(Kind::Altered, details());
                 continue;
             };
             if sent.failed {
                 report(Kind::G1a, details());
             }
-            if *view == View::All {
+            if view == View::All {
                 continue;
             }
             match fates.of(sent.within) {
                 Fate::Aborted => report(Kind::G1a, details()),
-                Fate::Committed(end) | Fate::Either(end) if end > *at => {
+                Fate::Committed { invoked, .. } | Fate::Either(invoked) if invoked > at => {
                     report(Kind::PrecommittedRead, details());
                 }
                 _ => {}
@@ -140,10 +159,10 @@ impl Facts {
         }
     }
 
-    fn check_sends(&self, history: &History, report: &mut impl FnMut(Kind, String)) {
+    fn check_sends(&self, ordered: &BTreeSet<Process>, report: &mut impl FnMut(Kind, String)) {
         for (process, batches) in &self.batches {
             let mut batches: Vec<_> = batches.iter().collect();
-            let is_ordered = history.orders(*process) && !self.has_doubted;
+            let is_ordered = ordered.contains(process) && !self.has_doubted;
             if is_ordered {
                 batches.sort_by_key(|batch| batch.first);
             }
@@ -164,7 +183,9 @@ impl Facts {
 struct Promised<'a> {
     facts: &'a Facts,
     view: View,
-    places: Vec<Place>,
+    fates: &'a Fates,
+    /// Each with the time since which it is owed.
+    places: Vec<(Place, Monotonic)>,
     /// Of each record key, the last offset at which a record that counts was known.
     last_of_key: BTreeMap<u64, i64>,
     /// Values that count only for those who see everything: compaction may remove them.
@@ -172,13 +193,13 @@ struct Promised<'a> {
 }
 
 impl<'a> Promised<'a> {
-    fn new(facts: &'a Facts, view: View, fates: &Fates) -> Self {
+    fn new(facts: &'a Facts, view: View, fates: &'a Fates) -> Self {
         let places = facts.promised(view, fates);
         let mut last_of_key = BTreeMap::new();
         let mut aborted = BTreeSet::new();
         if facts.is_compacted {
-            for place in &places {
-                if !matches!(facts.fate(place.value, fates), Fate::Committed(_)) {
+            for (place, _) in &places {
+                if !matches!(facts.fate(place.value, fates), Fate::Committed { .. }) {
                     aborted.insert(place.value);
                 }
                 if facts.fate(place.value, fates) != Fate::Aborted {
@@ -190,6 +211,7 @@ impl<'a> Promised<'a> {
         Self {
             facts,
             view,
+            fates,
             places,
             last_of_key,
             aborted,
@@ -203,22 +225,19 @@ impl<'a> Promised<'a> {
         self.facts.is_compacted && (is_replaced || self.aborted.contains(&place.value))
     }
 
-    fn check_losses(&self, report: &mut impl FnMut(Kind, String)) {
-        let facts = self.facts;
-        let Some(last) = facts.last.get(&self.view) else {
-            if self.view == View::All && !facts.sent.is_empty() {
-                report(Kind::NoFinalRead, String::new());
-            }
-            return;
+    fn check_losses(&self, whole: &Whole, report: &mut impl FnMut(Kind, String)) {
+        let (facts, highest) = (self.facts, whole.highest());
+        let survivors = self.survivors(whole);
+        let mut lose = |value: Value, kind, details| {
+            let is_torn = self.view == View::Committed && self.fates.was_seen(facts.within(value));
+            report(if is_torn { Kind::TornTransaction } else { kind }, details);
         };
-        let there: BTreeSet<Value> = last.iter().map(|(_, value)| *value).collect();
-        let highest = last.iter().map(|(offset, _)| *offset).max().unwrap_or(-1);
-        let survivors = self.survivors(last);
-        for place in &self.places {
+        for (place, since) in &self.places {
             let Place { at, offset, value } = place;
             let is_lost = |highest: &i64| offset > highest;
             if *offset < facts.start
-                || there.contains(value)
+                || !whole.owes(*since)
+                || whole.has(*value)
                 || self.may_be_compacted(place)
                 || survivors.get(facts.life(*at)).is_some_and(is_lost)
             {
@@ -228,26 +247,29 @@ impl<'a> Promised<'a> {
                 true => Kind::LostWrite,
                 false => Kind::Unseen,
             };
-            let details = format!("{value:?} at {offset}, the last read is {highest}");
-            report(kind, details);
+            lose(*value, kind, format!("{value:?} at {offset}, the last read is {highest}"));
         }
         let is_simple = facts.start == 0 && facts.losses.is_empty() && !facts.is_compacted;
-        for (_, value) in facts.written.iter().filter(|_| is_simple) {
-            if self.view == View::All && !there.contains(value) {
-                report(Kind::LostWrite, format!("{value:?} was written somewhere"));
+        for (at, value) in facts.written.iter().filter(|_| is_simple) {
+            let since = facts.owed_since(self.view, *value, *at, self.fates);
+            if since.is_some_and(|since| whole.owes(since)) && !whole.has(*value) {
+                lose(*value, Kind::LostWrite, format!("{value:?} was written somewhere"));
             }
         }
     }
 
+    fn places(&self) -> impl Iterator<Item = &Place> {
+        self.places.iter().map(|(place, _)| place)
+    }
+
     /// For each loss, the highest offset known before it that is still there: a loss takes the end, and
     /// nothing before it. What a producer sent again is elsewhere.
-    fn survivors(&self, last: &[(i64, Value)]) -> Vec<i64> {
-        let there: BTreeSet<&(i64, Value)> = last.iter().collect();
+    fn survivors(&self, whole: &Whole) -> Vec<i64> {
         let losses = self.facts.losses.iter();
         losses
             .map(|loss| {
-                let known = self.places.iter().filter(|place| place.at <= *loss);
-                let still = known.filter(|place| there.contains(&(place.offset, place.value)));
+                let known = self.places().filter(|place| place.at <= *loss);
+                let still = known.filter(|place| whole.has_at(place));
                 still.map(|place| place.offset).max().unwrap_or(-1)
             })
             .collect()
@@ -255,42 +277,34 @@ impl<'a> Promised<'a> {
 
     fn check_polls(&self, report: &mut impl FnMut(Kind, String)) {
         let facts = self.facts;
-        let last = facts.last.get(&self.view).into_iter().flatten();
-        let there: BTreeSet<&(i64, Value)> = last.collect();
+        let last = facts.last(self.view);
         for life in 0..=facts.losses.len() {
             // Those of a life, and those of earlier ones that survived.
             let counts = |place: &&Place| {
                 let known = facts.life(place.at);
-                known == life || known < life && there.contains(&(place.offset, place.value))
+                known == life || known < life && last.is_some_and(|last| last.has_at(place))
             };
-            let known = self.places.iter().filter(counts);
+            let known = self.places().filter(counts);
             let known = known.filter(|place| !self.may_be_compacted(place));
             let known: BTreeSet<i64> = known.map(|place| place.offset).collect();
             let runs = facts.runs.iter();
             for run in runs.filter(|run| run.life == life && run.view == self.view) {
-                self.check_run(&run.records, &known, report);
+                self.check_run(run, &known, report);
             }
         }
     }
 
-    fn check_run(
-        &self,
-        records: &[(i64, Value)],
-        known: &BTreeSet<i64>,
-        report: &mut impl FnMut(Kind, String),
-    ) {
+    fn check_run(&self, run: &Run, known: &BTreeSet<i64>, report: &mut impl FnMut(Kind, String)) {
         let start = self.facts.start;
-        for pair in records.windows(2) {
-            let (from, to) = (pair[0].0, pair[1].0);
-            if to <= from {
-                report(Kind::NonmonotonicPoll, format!("{from}, then {to}"));
+        for (expected, came) in run.jumps.iter().copied() {
+            if came < expected {
+                report(Kind::NonmonotonicPoll, format!("{came} where {expected} was next"));
                 continue;
             }
-            let skipped = known.range(from.saturating_add(1).max(start)..to.max(start));
+            let skipped = known.range(expected.max(start)..came.max(start));
             let skipped: Vec<i64> = skipped.copied().take(10).collect();
             if !skipped.is_empty() {
-                let details = format!("{skipped:?} between {from} and {to}");
-                report(Kind::PollSkip, details);
+                report(Kind::PollSkip, format!("{skipped:?} from {expected} to {came}"));
             }
         }
     }
