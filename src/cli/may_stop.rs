@@ -93,15 +93,6 @@ impl MayStop {
     }
 }
 
-/// The sentences that `may-stop` prints after "no". Empty if the node may stop.
-///
-/// # Errors
-/// If the cluster can't be asked.
-pub async fn reasons_not_to_stop(client: &Client, node: NodeId) -> Result<Vec<String>, Failure> {
-    let known = Known::ask(client, node).await?;
-    Ok(known.reasons(node, known.health.now.unwrap_or_else(now)))
-}
-
 impl Known {
     async fn ask(client: &Client, node: NodeId) -> Result<Self, Failure> {
         let moves = client.moves().await?;

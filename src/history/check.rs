@@ -220,9 +220,12 @@ impl<'a> Promised<'a> {
 
     /// Compaction may have removed it.
     fn may_be_compacted(&self, place: &Place) -> bool {
+        if !self.facts.is_compacted {
+            return false;
+        }
         let last = self.last_of_key.get(&place.value.record_key());
         let is_replaced = last.is_some_and(|last| *last > place.offset);
-        self.facts.is_compacted && (is_replaced || self.aborted.contains(&place.value))
+        is_replaced || self.aborted.contains(&place.value)
     }
 
     fn check_losses(&self, whole: &Whole, report: &mut impl FnMut(Kind, String)) {

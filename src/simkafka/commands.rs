@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::NodeId;
 use corelog_client::{Client, Connecting, Network, Options, Socket};
 use corelog_rt::{Notify, Runtime, Stream};
 use corelog_sim::{SimRuntime, SimStream};
@@ -29,14 +28,6 @@ pub fn is_healthy(rt: &SimRuntime, bootstrap: SocketAddr) -> Task<Result<bool, S
     Box::pin(run(rt.clone(), bootstrap, |client| async move {
         let health = client.health().await.map_err(|error| error.to_string())?;
         Ok(health.is_healthy())
-    }))
-}
-
-/// Whether `corelog cluster may-stop` says "yes". The error is why the command fails.
-pub fn may_stop(rt: &SimRuntime, bootstrap: SocketAddr, node: NodeId) -> Task<Result<bool, String>> {
-    Box::pin(run(rt.clone(), bootstrap, move |client| async move {
-        let reasons: Result<Vec<String>, corelog_cli::Failure> = Ok(vec![format!("{client:?}{node}")]); // PENDING
-        Ok(reasons.map_err(|failure| failure.message)?.is_empty())
     }))
 }
 

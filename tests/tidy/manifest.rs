@@ -64,7 +64,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("history", &["base"]),
     (
         "simkafka",
-        &["sim", "base", "rt", "wire", "broker", "front", "client", "cli"],
+        &["sim", "base", "rt", "wire", "broker", "front", "client"],
     ),
     (
         "workload",

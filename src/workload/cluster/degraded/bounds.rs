@@ -37,7 +37,7 @@ pub(super) async fn watch_disks(rt: SimRuntime, nodes: Vec<Node>, largest: Share
                     }
                 };
                 let (id, now) = (node.id, rt.now().0 as f64 / 1e9);
-                assert!(bytes <= bytes_max, "node {id} has {bytes} bytes in {folder} at {now:.1} s");
+                assert!(bytes <= bytes_max, "node {id} has {bytes} bytes in {folder} at {now:.1} s: {:?}", files(node, &folder));
             }
         }
     }
@@ -53,6 +53,13 @@ fn folders(node: &Node) -> BTreeMap<String, u64> {
         *folders.entry(name.to_owned()).or_default() += bytes;
     }
     folders
+}
+
+/// The name and the length of each file in one of these folders.
+fn files(node: &Node, folder: &str) -> Vec<(String, u64)> {
+    let all = node.host.disk(|disk| disk.files()).into_iter();
+    let named = all.filter_map(|(path, bytes)| Some((path.to_str()?.split_once(folder)?.1.to_owned(), bytes)));
+    named.collect()
 }
 
 /// Kills a node's process, and gives the memory that this frees per core. So nothing that the process holds is overlooked.

@@ -80,11 +80,6 @@ impl Victim {
         }
     }
 
-    /// Whether this node has the fault now.
-    pub(super) fn is(&self, node: &Node) -> bool {
-        node.id == self.node.id && self.is_faulty.with(|is| *is)
-    }
-
     pub(super) fn strike(&self, rt: &SimRuntime, random: &mut Random) {
         self.is_faulty.with(|is| *is = true);
         let host = &self.node.host;

@@ -9,10 +9,9 @@ use corelog_base::{Offset, Random};
 use corelog_broker::{Error, FetchPart, FetchRequest, Isolation, Source};
 use corelog_rt::{Runtime, timeout};
 use corelog_history::Key;
-use corelog_simkafka::{Task, is_healthy, may_stop};
+use corelog_simkafka::{Task, is_healthy};
 
 use super::client::PAUSE_MAX;
-use super::fault::{Fault, Victim};
 use super::load::Load;
 use crate::cluster::node::{Handle, Node};
 use crate::cluster::topics::BOUNDED_REPLICAS;
@@ -35,7 +34,6 @@ pub struct Answers {
 
 pub(super) struct Operator<'a> {
     pub(super) load: &'a Load,
-    pub(super) victim: &'a Victim,
     pub(super) random: Random,
     pub(super) answers: Answers,
 }
@@ -46,10 +44,7 @@ impl Operator<'_> {
         while !is_done() {
             let ms = self.random.below(QUESTION_MS_MAX);
             self.load.shop.rt.sleep(Duration::from_millis(ms)).await;
-            match self.random.chance(500) {
-                true => self.ask_health().await,
-                false => self.ask_may_stop().await,
-            };
+            self.ask_health().await;
         }
     }
 
@@ -57,9 +52,6 @@ impl Operator<'_> {
     pub(super) async fn wait_for_yes(&mut self) {
         let rt = self.load.shop.rt.clone();
         while !self.ask_health().await {
-            rt.sleep(10 * LOOK_EVERY).await;
-        }
-        while !self.ask_may_stop().await {
             rt.sleep(10 * LOOK_EVERY).await;
         }
     }
@@ -85,34 +77,6 @@ impl Operator<'_> {
                 assert!(arrival.is_ok(), "{said}, and node {} doesn't get {key:?}", node.id);
             }
         }
-        true
-    }
-
-    async fn ask_may_stop(&mut self) -> bool {
-        let shop = &self.load.shop;
-        let (asked, node) = (shop.any_node(&mut self.random), shop.any_node(&mut self.random));
-        match self.hear(may_stop(&shop.rt, asked.address(), node.id)).await {
-            Some(true) => self.answers.may_stop += 1,
-            Some(false) => {
-                self.answers.may_not_stop += 1;
-                return false;
-            }
-            None => return false,
-        }
-        // A victim that is stopped often would have another fault than the one that is to be tested.
-        let is_victim = self.victim.is(&node);
-        if !node.is_started() || is_victim && self.random.chance(800) {
-            return true;
-        }
-        self.note(&asked, &format!("that node {} may stop", node.id));
-        let has_bad_disk = is_victim && matches!(self.victim.fault, Fault::SlowDisk | Fault::FullDisk);
-        if has_bad_disk || self.random.chance(300) || !node.stop(&shop.rt).await {
-            node.kill();
-        }
-        for key in shop.all_keys() {
-            self.load.visit(key).await;
-        }
-        node.restart(&shop.rt);
         true
     }
 

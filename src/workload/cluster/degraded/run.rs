@@ -79,7 +79,6 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
     rt.spawn(watch_disks(rt.clone(), nodes.clone(), largest.clone()));
     let mut operator = Operator {
         load: &load,
-        victim: &victim,
         random: Random::new(random.next_u64()),
         answers: Answers::default(),
     };
