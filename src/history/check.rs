@@ -42,7 +42,11 @@ pub struct Checker {
 impl Checker {
     /// The operations of one process come in their order. An operation may come twice: first without its outcome.
     pub fn add(&mut self, operation: &Operation) {
-        if let Action::End { transaction, committed } = operation.action {
+        if let Action::End {
+            transaction,
+            committed,
+        } = operation.action
+        {
             self.fates.add_end(operation, transaction, committed);
         }
         if let Some(key) = key(&operation.action) {
@@ -250,13 +254,21 @@ impl<'a> Promised<'a> {
                 true => Kind::LostWrite,
                 false => Kind::Unseen,
             };
-            lose(*value, kind, format!("{value:?} at {offset}, the last read is {highest}"));
+            lose(
+                *value,
+                kind,
+                format!("{value:?} at {offset}, the last read is {highest}"),
+            );
         }
         let is_simple = facts.start == 0 && facts.losses.is_empty() && !facts.is_compacted;
         for (at, value) in facts.written.iter().filter(|_| is_simple) {
             let since = facts.owed_since(self.view, *value, *at, self.fates);
             if since.is_some_and(|since| whole.owes(since)) && !whole.has(*value) {
-                lose(*value, Kind::LostWrite, format!("{value:?} was written somewhere"));
+                lose(
+                    *value,
+                    Kind::LostWrite,
+                    format!("{value:?} was written somewhere"),
+                );
             }
         }
     }
@@ -301,13 +313,19 @@ impl<'a> Promised<'a> {
         let start = self.facts.start;
         for (expected, came) in run.jumps.iter().copied() {
             if came < expected {
-                report(Kind::NonmonotonicPoll, format!("{came} where {expected} was next"));
+                report(
+                    Kind::NonmonotonicPoll,
+                    format!("{came} where {expected} was next"),
+                );
                 continue;
             }
             let skipped = known.range(expected.max(start)..came.max(start));
             let skipped: Vec<i64> = skipped.copied().take(10).collect();
             if !skipped.is_empty() {
-                report(Kind::PollSkip, format!("{skipped:?} from {expected} to {came}"));
+                report(
+                    Kind::PollSkip,
+                    format!("{skipped:?} from {expected} to {came}"),
+                );
             }
         }
     }

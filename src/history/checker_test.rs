@@ -2,8 +2,8 @@
 
 use corelog_base::Monotonic;
 
-use crate::{Kind, check};
 use crate::history::{Action, History, Key, Outcome, Process, Transaction, Value, View};
+use crate::{Kind, check};
 
 const KEY: Key = Key(1);
 
@@ -424,7 +424,13 @@ fn torn_transaction() {
 #[test]
 fn a_poll_starts_where_its_process_went() {
     let all = [(0, 10), (1, 11), (2, 12)];
-    let script = |read| script().sent(1, &[10, 11, 12], 0).seek(2, 1).poll(2, &[read]).last(&all);
+    let script = |read| {
+        script()
+            .sent(1, &[10, 11, 12], 0)
+            .seek(2, 1)
+            .poll(2, &[read])
+            .last(&all)
+    };
     script((0, 10)).finds(&[Kind::NonmonotonicPoll]);
     script((1, 11)).finds(&[]);
     script((2, 12)).finds(&[Kind::PollSkip]);
@@ -433,7 +439,10 @@ fn a_poll_starts_where_its_process_went() {
 #[test]
 fn a_whole_read_owes_what_was_known_before_it() {
     let script = |records| {
-        let whole = Action::WholeRead { key: KEY, view: View::All };
+        let whole = Action::WholeRead {
+            key: KEY,
+            view: View::All,
+        };
         let script = script().sent(1, &[10], 0).op(2, whole, read(records));
         script.sent(1, &[11], 1).last(&[(0, 10), (1, 11)])
     };

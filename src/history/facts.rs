@@ -55,7 +55,10 @@ pub(super) struct Whole {
 #[derive(Clone, Copy)]
 enum Position {
     /// It went to an offset, after so many losses.
-    Sought { offset: i64, life: usize },
+    Sought {
+        offset: i64,
+        life: usize,
+    },
     InRun(usize),
 }
 
@@ -124,7 +127,9 @@ impl Whole {
     }
 
     pub(super) fn has_at(&self, place: &Place) -> bool {
-        self.records.binary_search(&(place.offset, place.value)).is_ok()
+        self.records
+            .binary_search(&(place.offset, place.value))
+            .is_ok()
     }
 
     /// -1 if it has no record.
@@ -144,7 +149,8 @@ impl Facts {
             Action::Send { values, within, .. } => self.add_send(operation, values, *within),
             Action::Seek { offset, .. } => {
                 let (offset, life) = (*offset, self.losses.len());
-                self.positions.insert(process, Position::Sought { offset, life });
+                self.positions
+                    .insert(process, Position::Sought { offset, life });
             }
             Action::Trim { before, .. } => match operation.completed {
                 Some((_, Outcome::Failed)) => {}
@@ -272,7 +278,13 @@ impl Facts {
     }
 
     /// Since when a reader with this view must find a value that was acknowledged `at` some time. None if it need not.
-    pub(super) fn owed_since(&self, view: View, value: Value, at: Monotonic, fates: &Fates) -> Option<Monotonic> {
+    pub(super) fn owed_since(
+        &self,
+        view: View,
+        value: Value,
+        at: Monotonic,
+        fates: &Fates,
+    ) -> Option<Monotonic> {
         match (view, self.fate(value, fates)) {
             (View::All, _) => Some(at),
             (View::Committed, Fate::Committed { known, .. }) => Some(at.max(known)),
@@ -283,9 +295,16 @@ impl Facts {
     /// What a reader with this view must find, each with the time since which it must. A record that was read is as good
     /// as acknowledged, because nobody may see what can vanish.
     pub(super) fn promised(&self, view: View, fates: &Fates) -> Vec<(Place, Monotonic)> {
-        let owed = |place: &Place| Some((*place, self.owed_since(view, place.value, place.at, fates)?));
-        let reads = self.reads().filter(|(seen, _)| view == View::All || *seen == view);
+        let owed =
+            |place: &Place| Some((*place, self.owed_since(view, place.value, place.at, fates)?));
+        let reads = self
+            .reads()
+            .filter(|(seen, _)| view == View::All || *seen == view);
         let reads = reads.map(|(_, place)| (place, place.at));
-        self.acknowledged.iter().filter_map(owed).chain(reads).collect()
+        self.acknowledged
+            .iter()
+            .filter_map(owed)
+            .chain(reads)
+            .collect()
     }
 }

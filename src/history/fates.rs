@@ -9,7 +9,10 @@ use crate::history::{Operation, Outcome, Transaction};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
     /// Its records may be seen from `invoked` on, and must be from `known` on.
-    Committed { invoked: Monotonic, known: Monotonic },
+    Committed {
+        invoked: Monotonic,
+        known: Monotonic,
+    },
     Aborted,
     /// Nobody heard which. If it was committed, this time counts.
     Either(Monotonic),

@@ -14,5 +14,6 @@ mod history;
 pub use anomaly::{Anomaly, Kind};
 pub use check::{Checker, check};
 pub use history::{
-    Action, Counts, History, Key, Operation, OperationId, Outcome, Process, Transaction, Value, View,
+    Action, Counts, History, Key, Operation, OperationId, Outcome, Process, Transaction, Value,
+    View,
 };

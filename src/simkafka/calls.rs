@@ -8,7 +8,7 @@ use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerId};
 use corelog_wire::kafka::{self as wire, Array, ErrorCode, LeaderIdAndEpoch, NodeEndpoint};
 
 use crate::messages::{Acks, Fetch, FetchPart, Fetched, Leader, Metadata};
-use crate::{Answer, Connection, Partition, Produce, Refusal, Task};
+use crate::{Call, Connection, Partition, Produce, Refusal};
 
 /// The last version of Produce for clients that name their partitions to the transaction coordinator themselves.
 const PRODUCE_CLASSIC: i16 = 11;
@@ -27,9 +27,6 @@ const EARLIEST: i64 = -2;
 
 const WELL_FORMED: &str = "the broker's response is well-formed";
 const ANSWERED: &str = "the response has all that was asked";
-
-/// None if the connection ends first.
-type Call<T> = Task<Option<Answer<T>>>;
 
 impl Connection {
     pub fn metadata(&self, partition: Partition) -> Call<Metadata> {
@@ -91,7 +88,8 @@ impl Connection {
             let outcomes = response.responses.iter().map(|topic| {
                 let told = topic.partition_responses.first().expect(ANSWERED);
                 let outcome = checked(told.error_code, Offset(told.base_offset));
-                outcome.map_err(|code| refusal(code, &told.current_leader, &response.node_endpoints))
+                outcome
+                    .map_err(|code| refusal(code, &told.current_leader, &response.node_endpoints))
             });
             outcomes.collect()
         })

@@ -108,7 +108,11 @@ async fn carry(stream: &SimStream, client: DuplexStream, news: &Notify) {
     let (mut requests, mut responses) = tokio::io::split(client);
     let out = async {
         let mut bytes = BytesMut::with_capacity(BUFFER_BYTES);
-        while requests.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {
+        while requests
+            .read_buf(&mut bytes)
+            .await
+            .is_ok_and(|count| count > 0)
+        {
             // The other direction tells the client of a broken connection.
             let _ = stream.send(vec![bytes.split().freeze()]).await;
             news.notify();

@@ -20,13 +20,16 @@ const RECEIVE_BYTES: usize = 16 << 10;
 /// A future whose code is compiled in this crate.
 pub type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
+/// A request in flight. It gives None if the connection ends first.
+pub type Call<T> = Task<Option<Answer<T>>>;
+
 /// A response, and when it arrived. The client may look at it later.
 pub struct Answer<T> {
     pub at: Monotonic,
     pub told: T,
 }
 
-/// Dropped, it closes. A request is queued when its method is called. Its task gives None if the connection ends first.
+/// Dropped, it closes. A request is queued when its method is called.
 pub struct Connection {
     stream: SimStream,
     queues: Shared<Queues>,
@@ -76,14 +79,17 @@ impl Connection {
         version: i16,
         request: &M,
         read: impl FnOnce(&Bytes) -> T + 'static,
-    ) -> Task<Option<Answer<T>>> {
+    ) -> Call<T> {
         let (api, (sender, receiver)) = (M::API, oneshot());
         let id = self.queues.with(|queues| {
             queues.correlation_id += 1;
             if !queues.has_ended {
-                let mut encoder = Encoder::request(api, version, queues.correlation_id, Some("sim"));
+                let mut encoder =
+                    Encoder::request(api, version, queues.correlation_id, Some("sim"));
                 request.encode(version, &mut encoder);
-                queues.unsent.extend(encoder.finish().expect("a request fits"));
+                queues
+                    .unsent
+                    .extend(encoder.finish().expect("a request fits"));
                 queues.waiting.push_back(sender);
             }
             queues.correlation_id

@@ -13,7 +13,7 @@ mod listener;
 mod messages;
 
 pub use commands::is_healthy;
-pub use connection::{Answer, Connection, Task};
+pub use connection::{Answer, Call, Connection, Task};
 pub use corelog_wire::kafka::ErrorCode;
 pub use listener::Listener;
 pub use messages::{

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset, Random, Term, TimestampMs};
-use corelog_record::{BatchBuilder, Codec, ProducerState};
 use corelog_history::Value;
+use corelog_record::{BatchBuilder, Codec, ProducerState};
 
 /// How much there is in random batches.
 #[derive(Clone, Copy, PartialEq, Eq)]

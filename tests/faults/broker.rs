@@ -92,7 +92,9 @@ impl Setup {
             .append(true)
             .open(&self.log)?;
         let errors = log.try_clone()?;
-        let serve = self.command().with(|c| c.stdin(Stdio::null()).stderr(errors));
+        let serve = self
+            .command()
+            .with(|c| c.stdin(Stdio::null()).stderr(errors));
         let mut child = serve.spawn()?;
         let stdout = child.stdout.take().expect("it was piped");
         let (to, ready) = oneshot::channel();

@@ -229,7 +229,10 @@ impl Node {
     /// If it has ended by itself.
     pub(crate) fn resident_bytes(&mut self) -> Result<u64, String> {
         if self.broker.is_some() && !self.is_running() {
-            return Err(format!("a node has ended; see {}", self.setup.log.display()));
+            return Err(format!(
+                "a node has ended; see {}",
+                self.setup.log.display()
+            ));
         }
         self.broker.as_ref().map_or(Ok(0), Broker::resident_bytes)
     }

@@ -3,7 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use corelog_base::Monotonic;
-use corelog_history::{Action, Checker, Key, Operation, Outcome, Process, Transaction, Value, View};
+use corelog_history::{
+    Action, Checker, Key, Operation, Outcome, Process, Transaction, Value, View,
+};
 
 use crate::{Anomalies, Event, Kind, Op, Place, Seen};
 
@@ -63,7 +65,9 @@ impl Findings {
         self.anomalies.get_or_insert_with(|| {
             let mut all = Anomalies::default();
             for found in self.checker.anomalies() {
-                all.add(found.kind, || format!("partition {}: {}", found.key.0, found.details));
+                all.add(found.kind, || {
+                    format!("partition {}: {}", found.key.0, found.details)
+                });
             }
             all
         })
@@ -90,9 +94,19 @@ impl Findings {
                 };
                 let (key, records) = (key(partition), records.unwrap_or_default());
                 let open = Some(Open::Whole { process, partition });
-                (open, Action::WholeRead { key, view }, Outcome::Read { records })
+                (
+                    open,
+                    Action::WholeRead { key, view },
+                    Outcome::Read { records },
+                )
             }
-            (&Op::End { transaction, commit }, _) => {
+            (
+                &Op::End {
+                    transaction,
+                    commit,
+                },
+                _,
+            ) => {
                 let end = Action::End {
                     transaction: Transaction(transaction),
                     committed: commit,
@@ -110,7 +124,13 @@ impl Findings {
         self.add(Process(process), open, action, outcome);
     }
 
-    fn add(&mut self, process: Process, open: Option<Open>, action: Action, outcome: Option<Outcome>) {
+    fn add(
+        &mut self,
+        process: Process,
+        open: Option<Open>,
+        action: Action,
+        outcome: Option<Outcome>,
+    ) {
         let invoked = open.and_then(|open| self.invoked.remove(&open));
         let invoked = invoked.filter(|_| outcome.is_some()).unwrap_or(self.now);
         if outcome.is_none() {
@@ -138,7 +158,9 @@ impl Findings {
             values: vec![Value(place.value)],
             within: place.transaction.map(Transaction),
         };
-        let ok = place.offset.map_or(Outcome::Written, |base| Outcome::Sent { base });
+        let ok = place
+            .offset
+            .map_or(Outcome::Written, |base| Outcome::Sent { base });
         (Some(Open::Send { value: place.value }), send, ok)
     }
 

@@ -85,7 +85,10 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     // Speaks through sockets, files and the command line.
-    ("tests/faults", &["base", "client", "history", "record", "wire"]),
+    (
+        "tests/faults",
+        &["base", "client", "history", "record", "wire"],
+    ),
     (
         "tests/hostile",
         &["base", "faults", "fuzz", "record", "wire"],

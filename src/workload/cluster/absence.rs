@@ -10,10 +10,10 @@ use corelog_broker::{
     Acks, AdminReply, AdminRequest, PartitionKey, ProducePart, ProduceRequest, TrimPart, Verified,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, Reassignment};
+use corelog_history::{Action, Key, Outcome, Process, Value};
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
-use corelog_history::{Action, Key, Outcome, Process, Value};
 
 use super::client::Shop;
 use super::life::{Cluster, HEALED_WITHIN, Setting};

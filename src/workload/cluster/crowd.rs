@@ -1,9 +1,9 @@
 //! Which clients a run has, their start and their end.
 
 use corelog_base::Random;
+use corelog_history::{Process, View};
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
-use corelog_history::{Process, View};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN, Setting};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_broker::PartitionKey;
-use corelog_rt::{Runtime, Shared, timeout};
 use corelog_history::check;
 use corelog_history::{Action, History, Key, Outcome, Process, Value, View};
+use corelog_rt::{Runtime, Shared, timeout};
 
 use super::client::{self, Shop};
 use super::life::{Cluster, HEALED_WITHIN};

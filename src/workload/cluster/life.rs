@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, Random};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
+use corelog_history::{Action, Counts, History, Key, Operation, Outcome};
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
-use corelog_history::{Action, Counts, History, Key, Operation, Outcome};
 use corelog_sim::{Host, Sim, SimRuntime};
 
 use super::client::{Deliveries, Shop};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use corelog_base::Random;
+use corelog_history::History;
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_history::History;
 use corelog_sim::{SimRuntime, Weather};
 
 use super::node::Node;

@@ -219,7 +219,8 @@ impl Node {
     fn is_faulty(&self) -> bool {
         self.host.disk(|disk| {
             let faults = &disk.faults;
-            let errors_ppm = faults.read_errors_ppm + faults.write_errors_ppm + faults.flush_errors_ppm;
+            let errors_ppm =
+                faults.read_errors_ppm + faults.write_errors_ppm + faults.flush_errors_ppm;
             errors_ppm > 0 || faults.capacity_bytes.is_some()
         })
     }
@@ -287,7 +288,10 @@ impl Node {
     /// Opens the Kafka listener on each core.
     async fn listen(&self, brokers: &[Handle]) {
         for broker in brokers {
-            let opening = on(broker.runtime(), Listener::open(broker.clone(), self.address()));
+            let opening = on(
+                broker.runtime(),
+                Listener::open(broker.clone(), self.address()),
+            );
             let opened = opening.await.expect("the task of a core lives");
             let listener = Shared::new(opened.expect("the port is free"));
             self.listeners.with(|all| all.push(listener.downgrade()));

@@ -8,9 +8,9 @@ use std::time::Duration;
 use corelog_base::{PartitionIndex, Random, TopicId};
 use corelog_broker::{AdminReply, AdminRequest, Error, PartitionKey};
 use corelog_cluster::Kind;
+use corelog_history::{Action, History, Outcome, Process, View};
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_history::{Action, History, Outcome, Process, View};
 
 use super::client::{self, Shop};
 use super::node::{Handle, Node};

@@ -37,25 +37,24 @@ pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
     }
 }
 
-    /// A configuration file: few partitions of internal topics, and topics that have no durability of
-    /// their own lose what they can.
-    pub(super) fn file(node: NodeId, more: &[(&str, &str)]) -> Local {
-        let mut local = Local::new(node);
-        let common = [
-            ("offsets.topic.num.partitions", "2"),
-            ("transaction.state.log.num.partitions", "2"),
-            // Compacted partitions are looked at in every round of upkeep.
-            ("log.cleaner.backoff.ms", "0"),
-            // Longer than clocks jump: a producer that is forgotten may write something twice.
-            ("producer.id.expiration.ms", "2073600000"),
-            // A run ends only when the share group has got back what its members have left.
-            ("group.share.record.lock.duration.ms", "3000"),
-            ("group.share.min.record.lock.duration.ms", "3000"),
-            ("corelog.durability", "memory"),
-        ];
-        for (name, value) in common.iter().chain(more) {
-            local.set(name, value).expect("a value of the table");
-        }
-        local
+/// A configuration file: few partitions of internal topics, and topics that have no durability of
+/// their own lose what they can.
+pub(super) fn file(node: NodeId, more: &[(&str, &str)]) -> Local {
+    let mut local = Local::new(node);
+    let common = [
+        ("offsets.topic.num.partitions", "2"),
+        ("transaction.state.log.num.partitions", "2"),
+        // Compacted partitions are looked at in every round of upkeep.
+        ("log.cleaner.backoff.ms", "0"),
+        // Longer than clocks jump: a producer that is forgotten may write something twice.
+        ("producer.id.expiration.ms", "2073600000"),
+        // A run ends only when the share group has got back what its members have left.
+        ("group.share.record.lock.duration.ms", "3000"),
+        ("group.share.min.record.lock.duration.ms", "3000"),
+        ("corelog.durability", "memory"),
+    ];
+    for (name, value) in common.iter().chain(more) {
+        local.set(name, value).expect("a value of the table");
     }
-
+    local
+}

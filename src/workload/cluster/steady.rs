@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use corelog_broker::{Acks, Error, PartitionKey, ProducePart, ProduceRequest, Verified};
+use corelog_history::Value;
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Gate, Runtime, Shared};
-use corelog_history::Value;
 use corelog_sim::{Sim, SimRuntime};
 
 use super::life::{Cluster, Setting};

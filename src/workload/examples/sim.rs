@@ -126,27 +126,14 @@ fn measure(name: &str, seed: u64) -> String {
     }
 }
 
-fn main() -> ExitCode {
-    let Some(arguments) = arguments() else {
-        let names = [&CHECKED[..], &MEASURED].concat().join("|");
-        eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST] [--failures MAX]");
-        return ExitCode::from(2);
-    };
-    let name = arguments.workload.as_str();
+/// Gives the report in words. `add` gets its power losses, kills and acknowledged writes.
+fn run(name: &str, seed: u64, add: &dyn Fn((u32, u32, u64))) -> String {
     let nodes = match name {
         "one" => 1,
         "five" => 5,
         _ => 3,
     };
-    let begin = Instant::now();
-    let range = arguments.first..arguments.first + arguments.seeds;
-    let totals = Mutex::new(Totals::new());
-    let add = |faults| {
-        if let Ok(mut totals) = totals.lock() {
-            totals.add(faults, arguments.seeds);
-        }
-    };
-    let (reports, failures) = seeds(name, range, arguments.failures_max, |seed| match name {
+    match name {
         _ if MEASURED.contains(&name) => measure(name, seed),
         "log" | "moved" => {
             let setting = log::Setting {
@@ -186,6 +173,26 @@ fn main() -> ExitCode {
             add((harm.power_losses, harm.kills, acknowledged));
             format!("{report:?}")
         }
+    }
+}
+
+fn main() -> ExitCode {
+    let Some(arguments) = arguments() else {
+        let names = [&CHECKED[..], &MEASURED].concat().join("|");
+        eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST] [--failures MAX]");
+        return ExitCode::from(2);
+    };
+    let name = arguments.workload.as_str();
+    let begin = Instant::now();
+    let range = arguments.first..arguments.first + arguments.seeds;
+    let totals = Mutex::new(Totals::new());
+    let add = |faults| {
+        if let Ok(mut totals) = totals.lock() {
+            totals.add(faults, arguments.seeds);
+        }
+    };
+    let (reports, failures) = seeds(name, range, arguments.failures_max, |seed| {
+        run(name, seed, &add)
     });
     if arguments.seeds <= 20 {
         for (seed, report) in &reports {

@@ -94,7 +94,14 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
     cluster.healthy().await?;
     let mut watch = Watch::start(&benches).await?;
     for fault in [Fault::Dead, Fault::Slow, Fault::Full] {
-        let endured = endure(fault, duration / 3, &mut cluster, &disks, &mut watch, &benches[0]);
+        let endured = endure(
+            fault,
+            duration / 3,
+            &mut cluster,
+            &disks,
+            &mut watch,
+            &benches[0],
+        );
         match endured.await {
             Ok(took) => run.round(|| format!("{fault:?}: healthy again after {took:.1?}")),
             Err(what) => {
@@ -109,7 +116,9 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
     benches.iter().for_each(|bench| run.close(bench));
     let counts = run.outcome.counts;
     if run.outcome.is_clean() && (counts.acknowledged, counts.read) != (counts.sent, counts.sent) {
-        run.fail(format!("not every record was acknowledged and read: {counts:?}"));
+        run.fail(format!(
+            "not every record was acknowledged and read: {counts:?}"
+        ));
     }
     Ok(())
 }
@@ -117,7 +126,10 @@ pub async fn nodes_degraded(run: &mut Run, duration: Duration) -> Result<(), Str
 /// Three partitions with retention, so that each node leads one, and one with compaction.
 async fn topics(run: &mut Run, cluster: &Cluster) -> Result<Vec<Bench>, String> {
     let bytes = RETENTION_BYTES.to_string();
-    let retained = [("segment.bytes", bytes.as_str()), ("retention.bytes", &bytes)];
+    let retained = [
+        ("segment.bytes", bytes.as_str()),
+        ("retention.bytes", &bytes),
+    ];
     let compacted = [
         ("segment.bytes", bytes.as_str()),
         ("cleanup.policy", "compact"),
@@ -166,7 +178,10 @@ async fn endure(
         if said.elapsed() >= SAY_EVERY {
             said = Instant::now();
             let times = least * LARGE_BYTES / RETENTION_BYTES;
-            println!("{fault:?} for {:.0?}: {times} times the retention", since.elapsed());
+            println!(
+                "{fault:?} for {:.0?}: {times} times the retention",
+                since.elapsed()
+            );
         }
         if since.elapsed() >= duration && least >= RECORDS_PER_FAULT_MIN {
             break;
@@ -211,7 +226,13 @@ impl Watch {
                 let client = client.map_err(|e| format!("connect: {e}"))?;
                 let (shared, count) = (Arc::clone(&watch.shared), Arc::default());
                 watch.counts.push(Arc::clone(&count));
-                watch.clients.spawn(write_and_read(bench.clone(), client, partition, shared, count));
+                watch.clients.spawn(write_and_read(
+                    bench.clone(),
+                    client,
+                    partition,
+                    shared,
+                    count,
+                ));
             }
         }
         Ok(watch)
@@ -236,7 +257,10 @@ impl Watch {
             self.memory_bytes = self.memory_bytes.max(node.resident_bytes()?);
         }
         match self.memory_bytes > MEMORY_BYTES_MAX {
-            true => Err(format!("a node has {} MiB of memory", self.memory_bytes >> 20)),
+            true => Err(format!(
+                "a node has {} MiB of memory",
+                self.memory_bytes >> 20
+            )),
             false => Ok(()),
         }
     }
@@ -268,7 +292,10 @@ async fn write_and_read(
 ) -> Result<(), String> {
     let place = format!("{}-{partition}", bench.topic);
     let failed = |e| format!("read {place}: {e}");
-    let (mut writer, reader) = (Writer::new(bench.clone(), &client, Style::Idempotent, 0), bench.process());
+    let (mut writer, reader) = (
+        Writer::new(bench.clone(), &client, Style::Idempotent, 0),
+        bench.process(),
+    );
     let consumer = bench.assign(&client, reader, &[(partition, 0)]).await;
     let mut consumer: Consumer = consumer.map_err(failed)?;
     while !shared.is_over.load(Ordering::Relaxed) {
@@ -285,7 +312,13 @@ async fn write_and_read(
             }
         };
         let done = timeout(PAUSE_MAX, round).await;
-        let late = |_| format!("{place} stands still: {:?} {:?}", bench.errors(), client.trouble().since(since.into()));
+        let late = |_| {
+            format!(
+                "{place} stands still: {:?} {:?}",
+                bench.errors(),
+                client.trouble().since(since.into())
+            )
+        };
         done.map_err(late)?.map_err(failed)?;
         let took = since.elapsed();
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);

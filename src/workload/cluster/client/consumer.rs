@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::{Offset, ProducerId, Random};
-use corelog_record::{EndMarker, batches, records};
 use corelog_history::{Action, Key, Outcome, Process, Value, View};
+use corelog_record::{EndMarker, batches, records};
 use corelog_simkafka::{Answer, ErrorCode, Fetch, FetchPart, Fetched, Refusal};
 
 use super::sessions::Sessions;
@@ -30,7 +30,9 @@ impl Records {
         for batch in batches(&fetched.batches) {
             let (header, batch) = batch.expect("whole batches");
             all.next = header.next_offset().0;
-            while let Some((producer, _)) = named.next_if(|(_, first)| *first <= header.last_offset()) {
+            while let Some((producer, _)) =
+                named.next_if(|(_, first)| *first <= header.last_offset())
+            {
                 aborted.insert(*producer);
             }
             let marker = EndMarker::parse(&header, batch).expect("a sound marker");
@@ -94,7 +96,11 @@ async fn fetch(
 }
 
 /// None if nobody tells it now.
-pub(in crate::cluster) async fn log_start(shop: &Shop, key: Key, random: &mut Random) -> Option<i64> {
+pub(in crate::cluster) async fn log_start(
+    shop: &Shop,
+    key: Key,
+    random: &mut Random,
+) -> Option<i64> {
     let (node, mut sessions) = (shop.pick(key, random), Sessions::default());
     let asked = sessions.ask(shop, &node, |to| to.log_start(shop.partition(key)));
     Some(asked.await?.told.ok()?.0)
@@ -126,7 +132,9 @@ pub(in crate::cluster) async fn consume(
         });
         let polls: Vec<_> = polls.collect();
         let Some(answer) = fetch(&shop, &mut sessions, &asked, view, &mut random).await else {
-            polls.into_iter().for_each(|poll| shop.complete(poll, Outcome::Unknown));
+            polls
+                .into_iter()
+                .for_each(|poll| shop.complete(poll, Outcome::Unknown));
             shop.rest(&mut random).await;
             continue;
         };
@@ -142,7 +150,10 @@ pub(in crate::cluster) async fn consume(
             };
             shop.complete(poll, Outcome::Failed);
             let is_sound = code != ErrorCode::KAFKA_STORAGE_ERROR;
-            assert!(is_sound || shop.rots, "a sound disk is not read at {offset} of {key:?}");
+            assert!(
+                is_sound || shop.rots,
+                "a sound disk is not read at {offset} of {key:?}"
+            );
             // It may be beyond the end, too: a node that is alone may have lost that.
             if code == ErrorCode::OFFSET_OUT_OF_RANGE
                 && let Some(start) = log_start(&shop, key, &mut random).await

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use corelog_base::{Offset, Random};
+use corelog_history::{Action, Outcome, Process};
 use corelog_record::ProducerState;
 use corelog_rt::Runtime;
-use corelog_history::{Action, Outcome, Process};
 use corelog_simkafka::{Acks, ErrorCode, Produce, Refusal};
 
 use super::sender::random_shape;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, ProducerEpoch, ProducerId, Random};
+use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_record::ProducerState;
 use corelog_rt::{Runtime, timeout};
-use corelog_history::{Action, Key, OperationId, Outcome, Process, Transaction, Value};
-use corelog_simkafka::{Acks, Answer, ErrorCode, Produce, Refusal, Task, Transactional};
+use corelog_simkafka::{Acks, Call, ErrorCode, Produce, Refusal, Transactional};
 
 use super::lane::{Content, Fate, Habit, Lane, Said};
 use super::sessions::Sessions;
@@ -24,7 +24,7 @@ const WAITING_MAX: usize = 8;
 struct Flight {
     to: NodeId,
     batches: Vec<(Key, OperationId)>,
-    answer: Task<Option<Answer<Vec<Result<Offset, Refusal>>>>>,
+    answer: Call<Vec<Result<Offset, Refusal>>>,
 }
 
 pub(super) struct Sender {
@@ -191,7 +191,9 @@ impl Sender {
                 time,
             } = next.content;
             let batch = value_batch(&values, &kind, time, padding);
-            request.batches.push((self.shop.partition(key), batch.freeze()));
+            request
+                .batches
+                .push((self.shop.partition(key), batch.freeze()));
             batches.push((key, next.operation));
             to = Some(node.id);
             if self.random.chance(300) {

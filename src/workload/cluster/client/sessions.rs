@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
 use corelog_rt::timeout;
-use corelog_simkafka::{Answer, Connection, Task};
+use corelog_simkafka::{Answer, Call, Connection};
 
 use super::shop::{PATIENCE, Shop};
 use crate::cluster::node::Node;
@@ -19,8 +19,6 @@ pub(super) struct Session {
     /// Which start of the node that process came from.
     life: u64,
 }
-
-type Call<T> = Task<Option<Answer<T>>>;
 
 impl Sessions {
     pub(super) fn is_up(&self, node: NodeId) -> bool {

@@ -10,9 +10,9 @@ use corelog_coordinator::shares::{
     Verdicts,
 };
 use corelog_coordinator::{Error as Told, Kind, Reply as Answer, Request as Asked};
+use corelog_history::{Key, Process};
 use corelog_record::batches;
 use corelog_rt::Shared;
-use corelog_history::{Key, Process};
 
 use super::shop::{PATIENCE, Shop, is_passing};
 use crate::cluster::node::Handle;

@@ -8,11 +8,9 @@ use corelog_broker::{Isolation, OffsetPart, OffsetQuery, PartitionKey};
 use corelog_cluster::Durability;
 use corelog_coordinator::transactions::Partitions;
 use corelog_coordinator::{Error, Kind, Reply, Request};
+use corelog_history::{Action, History, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::SimRuntime;
-use corelog_history::{
-    Action, History, Key, OperationId, Outcome, Process, Transaction, Value,
-};
 use corelog_simkafka::Partition;
 
 use crate::cluster::node::{Handle, Node};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corelog_base::{Offset, Random};
-use corelog_rt::Runtime;
 use corelog_history::{Action, Outcome, Process};
+use corelog_rt::Runtime;
 
 use super::sessions::Sessions;
 use super::shop::{PATIENCE, Shop};
@@ -23,7 +23,9 @@ pub(in crate::cluster) async fn trim(shop: Shop, process: Process, mut random: R
         let before = random.below(sent.max(0) as u64 + 1) as i64;
         let id = shop.invoke(process, Action::Trim { key, before });
         let (node, partition) = (shop.pick(key, &mut random), shop.partition(key));
-        let asked = sessions.ask(&shop, &node, |to| to.delete_records(partition, Offset(before), PATIENCE));
+        let asked = sessions.ask(&shop, &node, |to| {
+            to.delete_records(partition, Offset(before), PATIENCE)
+        });
         let outcome = match asked.await.map(|answer| answer.told) {
             Some(Ok(())) => Outcome::Done,
             _ => Outcome::Unknown,

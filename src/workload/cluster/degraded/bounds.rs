@@ -37,7 +37,11 @@ pub(super) async fn watch_disks(rt: SimRuntime, nodes: Vec<Node>, largest: Share
                     }
                 };
                 let (id, now) = (node.id, rt.now().0 as f64 / 1e9);
-                assert!(bytes <= bytes_max, "node {id} has {bytes} bytes in {folder} at {now:.1} s: {:?}", files(node, &folder));
+                assert!(
+                    bytes <= bytes_max,
+                    "node {id} has {bytes} bytes in {folder} at {now:.1} s: {:?}",
+                    files(node, &folder)
+                );
             }
         }
     }
@@ -58,7 +62,8 @@ fn folders(node: &Node) -> BTreeMap<String, u64> {
 /// The name and the length of each file in one of these folders.
 fn files(node: &Node, folder: &str) -> Vec<(String, u64)> {
     let all = node.host.disk(|disk| disk.files()).into_iter();
-    let named = all.filter_map(|(path, bytes)| Some((path.to_str()?.split_once(folder)?.1.to_owned(), bytes)));
+    let named = all
+        .filter_map(|(path, bytes)| Some((path.to_str()?.split_once(folder)?.1.to_owned(), bytes)));
     named.collect()
 }
 
@@ -68,6 +73,10 @@ pub(super) fn kill_and_weigh(node: &Node, held_bytes: fn() -> isize) -> u64 {
     let before = held_bytes();
     node.kill();
     let bytes = u64::try_from(before - held_bytes()).unwrap_or(0) / cores;
-    assert!(bytes <= MEMORY_BYTES_MAX, "node {} holds {bytes} bytes per core", node.id);
+    assert!(
+        bytes <= MEMORY_BYTES_MAX,
+        "node {} holds {bytes} bytes per core",
+        node.id
+    );
     bytes
 }

@@ -16,7 +16,7 @@ use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerId, Random};
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::SimRuntime;
 use corelog_simkafka::{Acks, Connection, ErrorCode, Fetch, FetchPart, Fetched, Leader};
-use corelog_simkafka::{Answer, Partition, Produce, Refusal, Task};
+use corelog_simkafka::{Call, Partition, Produce, Refusal};
 
 /// Time for an election, and for a few requests that get no response.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -150,7 +150,11 @@ impl Client {
         .await
     }
 
-    async fn insist<T>(&mut self, what: &str, mut once: impl AsyncFnMut(&mut Self) -> Tried<T>) -> T {
+    async fn insist<T>(
+        &mut self,
+        what: &str,
+        mut once: impl AsyncFnMut(&mut Self) -> Tried<T>,
+    ) -> T {
         let since = self.rt.now();
         let mut reasons = BTreeMap::<String, u32>::new();
         loop {
@@ -176,7 +180,9 @@ impl Client {
 
     async fn leader(&mut self) -> Tried<SocketAddr> {
         self.refresh().await?;
-        let address = self.leader.and_then(|node| self.brokers.get(&node).copied());
+        let address = self
+            .leader
+            .and_then(|node| self.brokers.get(&node).copied());
         self.needs_metadata = address.is_none();
         let asked = self.connections.keys();
         address.ok_or_else(|| format!("{asked:?} name no leader"))
@@ -230,9 +236,13 @@ impl Client {
     async fn ask<T>(
         &mut self,
         address: SocketAddr,
-        request: impl FnOnce(&Connection) -> Task<Option<Answer<T>>>,
+        request: impl FnOnce(&Connection) -> Call<T>,
     ) -> Tried<T> {
-        if !self.connections.get(&address).is_some_and(Connection::is_up) {
+        if !self
+            .connections
+            .get(&address)
+            .is_some_and(Connection::is_up)
+        {
             let opening = Connection::open(&self.rt, address);
             let Ok(Ok(opened)) = timeout(&self.rt, CONNECT_TIMEOUT, opening).await else {
                 return Err(self.lost(address, "can't be reached"));
@@ -258,7 +268,11 @@ impl Client {
     }
 
     fn refused(&mut self, by: SocketAddr, code: ErrorCode) -> String {
-        assert!(code.is_retriable(), "{by} says {code} of {:?}", self.partition);
+        assert!(
+            code.is_retriable(),
+            "{by} says {code} of {:?}",
+            self.partition
+        );
         self.needs_metadata = true;
         format!("{by} says {code}")
     }

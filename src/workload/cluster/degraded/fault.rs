@@ -98,7 +98,11 @@ impl Victim {
                 let pace = (64 << 10) + random.below(128 << 10);
                 both.for_each(|(from, to)| rt.sim().links(|links| links.slow(from, to, pace)));
             }
-            Fault::Stutters => rt.spawn(stutter(rt.clone(), self.node.clone(), self.is_faulty.clone())),
+            Fault::Stutters => rt.spawn(stutter(
+                rt.clone(),
+                self.node.clone(),
+                self.is_faulty.clone(),
+            )),
             Fault::FullDisk => host.disk(|disk| {
                 let used: u64 = disk.files().iter().map(|(_, bytes)| bytes).sum();
                 let left = [0, 512 << 10, 1536 << 10][random.below(3) as usize];

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use corelog_base::{Offset, ProducerEpoch, ProducerId};
+use corelog_history::{Action, Key, Outcome, Process, View};
 use corelog_record::ProducerState;
 use corelog_rt::{Gate, Runtime, Shared};
-use corelog_history::{Action, Key, Outcome, Process, View};
 
 use super::client::Client;
 use crate::batch::{Kind, value_batch};
@@ -67,7 +67,8 @@ impl Load {
 
     /// How many records the old producer of each partition has written.
     pub(super) fn counts(&self) -> Vec<u64> {
-        self.progress.with(|all| all.iter().map(|one| one.count).collect())
+        self.progress
+            .with(|all| all.iter().map(|one| one.count).collect())
     }
 
     /// A new client bootstraps, writes a record, reads it, and commits its offset. Gives that offset.
@@ -77,9 +78,14 @@ impl Load {
         let offset = self.write(&mut producer, &mut client, 0).await;
         let behind = Offset(offset.0 + 1);
         // Not the connections of the producer: it would know a node that works.
-        self.read(producer.process, key, &mut self.client(key), offset..behind).await;
+        self.read(producer.process, key, &mut self.client(key), offset..behind)
+            .await;
         let group = format!("group {}", producer.process.0);
-        assert_eq!(self.client(key).commit(&group, behind).await, behind, "{group}");
+        assert_eq!(
+            self.client(key).commit(&group, behind).await,
+            behind,
+            "{group}"
+        );
         offset
     }
 
@@ -100,7 +106,8 @@ impl Load {
             self.spawn(&gate, async move {
                 load.visit(key).await;
             });
-            rt.sleep(Duration::from_millis(rt.random() % NEW_CLIENT_MS_MAX)).await;
+            rt.sleep(Duration::from_millis(rt.random() % NEW_CLIENT_MS_MAX))
+                .await;
         }
     }
 
@@ -130,7 +137,12 @@ impl Load {
     fn client(&self, key: Key) -> Client {
         let Shop { rt, nodes, .. } = &self.shop;
         let bootstrap = nodes.iter().map(Node::address).collect();
-        Client::new(rt, self.shop.partition(key), bootstrap, self.longest.clone())
+        Client::new(
+            rt,
+            self.shop.partition(key),
+            bootstrap,
+            self.longest.clone(),
+        )
     }
 
     fn process(&self) -> Process {
@@ -167,7 +179,14 @@ impl Load {
         producer.sequence += 1;
         let batch = value_batch(&values, &kind, shop.rt.wall(), bytes as usize);
         let within = None;
-        let send = shop.invoke(producer.process, Action::Send { key, values, within });
+        let send = shop.invoke(
+            producer.process,
+            Action::Send {
+                key,
+                values,
+                within,
+            },
+        );
         let base = client.write(batch.freeze()).await;
         shop.complete(send, Outcome::Sent { base: base.0 });
         base

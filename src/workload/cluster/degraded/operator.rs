@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use corelog_base::{Offset, Random};
 use corelog_broker::{Error, FetchPart, FetchRequest, Isolation, Source};
-use corelog_rt::{Runtime, timeout};
 use corelog_history::Key;
+use corelog_rt::{Runtime, timeout};
 use corelog_simkafka::{Task, is_healthy};
 
 use super::client::PAUSE_MAX;
@@ -71,10 +71,17 @@ impl Operator<'_> {
         for key in shop.all_keys() {
             let offset = self.load.visit(key).await;
             let replicas = replicas(&asked, self.load, key);
-            assert!(replicas.len() >= BOUNDED_REPLICAS, "{said}, and {key:?} lacks a replica");
+            assert!(
+                replicas.len() >= BOUNDED_REPLICAS,
+                "{said}, and {key:?} lacks a replica"
+            );
             for node in replicas {
                 let arrival = timeout(&shop.rt, PAUSE_MAX, self.arrival(&node, key, offset)).await;
-                assert!(arrival.is_ok(), "{said}, and node {} doesn't get {key:?}", node.id);
+                assert!(
+                    arrival.is_ok(),
+                    "{said}, and node {} doesn't get {key:?}",
+                    node.id
+                );
             }
         }
         true
@@ -129,8 +136,12 @@ fn replicas(of: &Node, load: &Load, key: Key) -> Vec<Node> {
     let key = load.shop.keys[key.0 as usize];
     let broker = of.broker(0).expect("it has just answered");
     broker.image(|image| {
-        let partition = image.topic(key.topic).and_then(|topic| topic.partition(key.partition));
-        let replicas = partition.into_iter().flat_map(|partition| &partition.replicas);
+        let partition = image
+            .topic(key.topic)
+            .and_then(|topic| topic.partition(key.partition));
+        let replicas = partition
+            .into_iter()
+            .flat_map(|partition| &partition.replicas);
         let node = |id: i32| load.shop.nodes[id as usize].clone();
         replicas.map(|replica| node(replica.node.0)).collect()
     })

@@ -49,7 +49,11 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
     let _logging = logging::if_asked(&sim);
     let nodes = if sim.fork_random().chance(250) { 5 } else { 3 };
     let (mut cluster, driver) = Cluster::new(&sim, &Setting::bounded(nodes));
-    let victim = Rc::new(Victim::choose(Fault::of(seed), &cluster.nodes, &mut cluster.random));
+    let victim = Rc::new(Victim::choose(
+        Fault::of(seed),
+        &cluster.nodes,
+        &mut cluster.random,
+    ));
     let directory = cluster.directory.clone();
     let run = endure(cluster, Rc::clone(&victim), held_bytes);
     let ended = catch_unwind(AssertUnwindSafe(|| sim.block_on(&driver, run)));
@@ -97,23 +101,24 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
     let mut memory_bytes = None;
     if random.chance(500) {
         clients.close().await;
-        memory_bytes = nodes.iter().map(|node| kill_and_weigh(node, held_bytes)).max();
+        memory_bytes = nodes
+            .iter()
+            .map(|node| kill_and_weigh(node, held_bytes))
+            .max();
         assert!(memory_bytes > Some(0), "no allocator counts");
     }
-    tracing::info!("the fault ends");
-    victim.heal(&rt);
-    // A start that has failed for a full disk is repeated, too.
-    for node in nodes.iter().filter(|node| !node.is_serving()) {
-        node.kill();
-        node.restart(&rt);
-    }
+    heal(&cluster, &victim);
     if clients.is_closed() {
         clients = load.start();
     }
     let until = rt.now() + AFTER;
     operator.work_until(|| rt.now() >= until).await;
     let said = timeout(&rt, HEALED_WITHIN, operator.wait_for_yes()).await;
-    assert!(said.is_ok(), "the answer stays 'no' after healing: {:?}", nodes[0].health());
+    assert!(
+        said.is_ok(),
+        "the answer stays 'no' after healing: {:?}",
+        nodes[0].health()
+    );
     clients.close().await;
     cluster.all_ready().await;
     cluster.judge(&load.shop, false).await;
@@ -121,10 +126,23 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
         trace_hash: 0,
         fault: victim.fault,
         nodes: nodes.len(),
-        acknowledged: load.shop.history.with(|history| history.counts().acknowledged),
+        acknowledged: load
+            .shop
+            .history
+            .with(|history| history.counts().acknowledged),
         longest: load.longest.with(|longest| *longest),
         replica_bytes: largest.with(|largest| *largest),
         memory_bytes,
         answers: operator.answers,
+    }
+}
+
+fn heal(cluster: &Cluster, victim: &Victim) {
+    tracing::info!("the fault ends");
+    victim.heal(&cluster.rt);
+    // A start that has failed for a full disk is repeated, too.
+    for node in cluster.nodes.iter().filter(|node| !node.is_serving()) {
+        node.kill();
+        node.restart(&cluster.rt);
     }
 }
