@@ -33,7 +33,7 @@ use crate::v1::{
 };
 use crate::v2::{GroupConfiguredV1, NodeV2, SnapshotV2, VotersV1};
 use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
-use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4};
+use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
 use crate::{ClusterId, Error, Kind};
 
 const FORMAT: u16 = 1;
@@ -58,6 +58,7 @@ mod kind {
     pub(super) const MOVED: u16 = 16;
     pub(super) const NODE_FILE: u16 = 17;
     pub(super) const CLUSTER_SETTINGS: u16 = 18;
+    pub(super) const TOPIC_PINNED: u16 = 19;
 }
 
 /// The data of one entry.
@@ -129,16 +130,12 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             let moved = MovedV1::new(*topic, *partition, replicas);
             (kind::MOVED, 1, bytes!(&moved))
         }
-        Record::ConfigsChanged(changed) => match &changed.scope {
-            ConfigScope::Group(group) => {
-                let configured = GroupConfiguredV1::new(group, &changed.changes);
-                (kind::GROUP_CONFIGURED, 1, bytes!(&configured))
-            }
-            _ => {
-                let changed = ConfigsChangedV1::from(changed);
-                (kind::CONFIGS_CHANGED, 1, bytes!(&changed))
-            }
-        },
+        Record::ConfigsChanged(changed) => archive_configs(changed),
+        Record::TopicPinned { topic, is_pinned } => {
+            let (topic, is_pinned) = (topic.0, *is_pinned);
+            let pinned = TopicPinnedV1 { topic, is_pinned };
+            (kind::TOPIC_PINNED, 1, bytes!(&pinned))
+        }
         Record::NodeFile(file) => (kind::NODE_FILE, 1, bytes!(&NodeFileV1::from(file))),
         Record::ClusterSettings(all) => (kind::CLUSTER_SETTINGS, 1, bytes!(&SettingsV1::new(all))),
         Record::ProducerIds { next } => {
@@ -153,6 +150,19 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             (kind::FEATURE, 1, bytes!(&feature))
         }
         Record::Snapshot(image) => archive_snapshot(image),
+    }
+}
+
+fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
+    match &changed.scope {
+        ConfigScope::Group(group) => {
+            let configured = GroupConfiguredV1::new(group, &changed.changes);
+            (kind::GROUP_CONFIGURED, 1, bytes!(&configured))
+        }
+        _ => {
+            let changed = ConfigsChangedV1::from(changed);
+            (kind::CONFIGS_CHANGED, 1, bytes!(&changed))
+        }
     }
 }
 
@@ -253,16 +263,13 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::GROUP_CONFIGURED, 1) => {
             Record::ConfigsChanged(value!(GroupConfiguredV1).into_changed())
         }
+        (kind::TOPIC_PINNED, 1) => value!(TopicPinnedV1).into(),
         (kind::NODE_FILE, 1) => Record::NodeFile(value!(NodeFileV1).into()),
         (kind::CLUSTER_SETTINGS, 1) => Record::ClusterSettings(value!(SettingsV1).into_configs()),
         (kind::PRODUCER_IDS, 1) => Record::ProducerIds {
             next: value!(ProducerIdsV1).next,
         },
-        (kind::FEATURE, 1) => {
-            let FeatureV1 { name, level } = value!(FeatureV1);
-            check_level(&name, level)?;
-            Record::Feature { name, level }
-        }
+        (kind::FEATURE, 1) => feature(value!(FeatureV1))?,
         (kind::SNAPSHOT, 1) => Record::Snapshot(Box::new(Snapshot::from(value!(SnapshotV1)))),
         (kind::SNAPSHOT, 2) => snapshot(Snapshot::try_from(value!(SnapshotV2))?)?,
         (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
@@ -278,6 +285,11 @@ fn unknown(kind: u16, version: u16) -> Error {
     ))
 }
 
+fn feature(FeatureV1 { name, level }: FeatureV1) -> Result<Record, Error> {
+    check_level(&name, level)?;
+    Ok(Record::Feature { name, level })
+}
+
 fn snapshot(image: Snapshot) -> Result<Record, Error> {
     for (name, level) in &image.features {
         check_level(name, *level)?;
@@ -291,7 +303,7 @@ fn check_level(feature: &str, level: u16) -> Result<(), Error> {
         return Ok(());
     }
     Err(malformed(format!(
-        "the cluster has reached level {level}, and this version of corelog knows levels up to \
+        "the cluster has reached feature level {level}, and this version of corelog knows levels up to \
          {LEVEL}: start a newer one"
     )))
 }

@@ -90,6 +90,7 @@ fn samples() -> Vec<Record> {
         admitted: Vec::new(),
         members_most: 3,
         topics: vec![topic.clone()],
+        pinned: Vec::new(),
         brokers: [("c".into(), "3".into())].into(),
         broker: [(NodeId(1), [("d".into(), "4".into())].into())].into(),
         groups: [("billing".into(), [("e".into(), "5".into())].into())].into(),
@@ -141,7 +142,11 @@ fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
     let settings = snapshot.brokers.clone();
     snapshot.features = [(LEVEL_FEATURE.into(), 5)].into();
     (snapshot.files, snapshot.cluster_settings) = (vec![file.clone()], Some(settings.clone()));
+    let topic = snapshot.topics[0].id;
+    snapshot.pinned = vec![topic];
+    let is_pinned = true;
     vec![
+        Record::TopicPinned { topic, is_pinned },
         Record::NodeFile(file),
         Record::ClusterSettings(settings),
         Record::Snapshot(Box::new(snapshot)),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What callers branch on. The Kafka door maps each to one of Kafka's codes.
+/// What callers branch on. The Kafka listener maps each to one of Kafka's codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// A topic's name is illegal or collides with another one's.

@@ -90,7 +90,7 @@ pub struct StreamsSettings {
     pub heartbeat: Duration,
     /// How long a new group waits for more members.
     pub initial_delay: Duration,
-    /// Copies of each task's state.
+    /// Standby replicas of each task's state.
     pub standbys: u32,
     /// How often members say how far they have restored the state of their tasks.
     pub offsets_interval: Duration,

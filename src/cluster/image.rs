@@ -1,9 +1,9 @@
 //! The metadata as it stands: all records so far, applied.
 
-mod alone;
 mod configs;
 mod files;
 mod members;
+mod recovery;
 mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 use self::configs::keep_durable;
 use crate::config::{Layers, Local};
 use crate::names::collision_key;
-use crate::place::{Load, Placing};
+use crate::placement::{Load, hosts};
 use crate::plan::LEVEL_FEATURE;
 use crate::record::{Admitted, Moving, Node, NodeFile, Partition, Record, TopicCreated};
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
@@ -25,7 +25,7 @@ pub(crate) type Configs = BTreeMap<String, String>;
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// A snapshot: look at everything anew.
+    /// A snapshot: look at everything again.
     Everything,
     TopicCreated {
         topic: TopicId,
@@ -60,6 +60,7 @@ pub struct Topic {
     partitions: Vec<Partition>,
     configs: Configs,
     settings: TopicSettings,
+    is_pinned: bool,
 }
 
 impl Topic {
@@ -89,6 +90,16 @@ impl Topic {
 
     pub fn settings(&self) -> &TopicSettings {
         &self.settings
+    }
+
+    /// Whether somebody has named nodes for its partitions.
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
+    /// Whether the planner moves its replicas for racks, disks and even shares.
+    pub fn is_balanced(&self) -> bool {
+        self.settings.balances && !self.is_pinned
     }
 }
 
@@ -194,7 +205,7 @@ impl Image {
         &self.learners
     }
 
-    /// Greater whenever the metadata's group is to have other members. 0 as long as they are the founders.
+    /// Greater whenever the metadata's group is to have other members. 0 as long as they are the initial ones.
     pub fn members_epoch(&self) -> u32 {
         self.members_epoch
     }
@@ -224,10 +235,10 @@ impl Image {
         })
     }
 
-    /// How many replicas a new partition may have: as many as there are nodes for it, with founders that have not
-    /// registered yet.
+    /// How many replicas a new partition may have: as many as there are nodes for it, with initial members that have
+    /// not registered yet.
     pub fn replicas_max(&self) -> usize {
-        Placing::new(self, &BTreeSet::new(), &[]).nodes()
+        hosts(self).count()
     }
 
     /// How many partitions each core leads and holds.
@@ -385,6 +396,7 @@ impl Image {
                 replicas,
             } => self.end_move(*topic, *partition, replicas),
             Record::ConfigsChanged(changed) => self.configure(changed),
+            Record::TopicPinned { topic, is_pinned } => self.pin(*topic, *is_pinned),
             Record::NodeFile(file) => self.note_file(file),
             Record::ClusterSettings(values) => self.record_settings(values),
             Record::ProducerIds { next } => {
@@ -416,6 +428,7 @@ impl Image {
             partitions: created.partitions.clone(),
             settings: TopicSettings::resolve(&configs, &self.layers()),
             configs,
+            is_pinned: false,
         };
         let taken = self.names.insert(created.name.as_str().into(), created.id);
         assert!(taken.is_none(), "a name belongs to one topic");

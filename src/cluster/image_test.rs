@@ -27,7 +27,7 @@ fn a_topic_comes_grows_and_goes() {
         total: 5,
         assignments: Vec::new(),
     };
-    let records = plan_add_partitions(&image, &crate::Silence::default(), &more).unwrap();
+    let records = plan_add_partitions(&image, &crate::Observed::default(), &more).unwrap();
     let change = apply(&mut image, &records);
     assert_eq!(change, Change::PartitionsAdded { topic });
     let found = image.topic(topic).unwrap();

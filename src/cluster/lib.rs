@@ -8,19 +8,22 @@
 //! ([`topic_definitions`], [`broker_definitions`]) and what they mean ([`TopicSettings`],
 //! [`BrokerSettings`]).
 //!
-//! It never knows where a log is, who leads, or which core it runs on.
+//! It never finds out by itself who can be reached or how full a disk is: the controller says so ([`Observed`]).
 
 mod codec;
 mod config;
 mod error;
+mod fit;
 mod groups;
 mod id;
 mod image;
 mod names;
-mod place;
+mod observed;
+mod placement;
 mod plan;
 mod record;
 mod settings;
+mod space;
 #[cfg(test)]
 mod testing;
 mod throttle;
@@ -39,11 +42,12 @@ pub use groups::{GroupSettings, ShareSettings, ShareStart, StreamsSettings};
 pub use id::ClusterId;
 pub use image::{Change, Image, Topic};
 pub use names::{check_topic_name, is_internal};
-pub use place::core_of;
+pub use observed::{DiskUsage, Observed, ReplicaSize};
+pub use placement::core_of;
 pub use plan::{
     Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, LEVEL_FEATURE,
     NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment,
-    Silence, Survivor, TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
+    Survivor, TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
     plan_copies, plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level,
     plan_moved, plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
     plan_survive, repeated,

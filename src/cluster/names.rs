@@ -41,10 +41,12 @@ pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
+pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
+
 /// Topics of the broker's own: compacted, and clients must not produce to them.
 pub(crate) const INTERNAL: [&str; 3] = [
     "__consumer_offsets",
-    "__transaction_state",
+    TRANSACTION_STATE,
     "__share_group_state",
 ];
 

@@ -16,10 +16,9 @@ pub enum Record {
     Cluster(ClusterId),
     /// A node has joined, or its addresses or cores have changed.
     Node(Node),
-    /// The replicas that decide about the metadata. The log of their group has the truth; this is what
-    /// the cluster wants.
+    /// The target of the controller quorum. The log of the metadata's group has its present voters.
     Voters(Vec<Member>),
-    /// All other replicas of the metadata's group: they follow, and decide nothing.
+    /// All other replicas of the metadata's group: they have no vote.
     Learners(Vec<Member>),
     /// A node may join. It is a learner of the metadata's group, and has not registered yet.
     Admitted(Admitted),
@@ -49,6 +48,11 @@ pub enum Record {
     NodeFile(NodeFile),
     /// All values that take the place of the nodes' files, by the names of broker configurations.
     ClusterSettings(BTreeMap<String, String>),
+    /// Somebody has named nodes for a topic's partitions, or lets the planner move them again. From level 5 on.
+    TopicPinned {
+        topic: TopicId,
+        is_pinned: bool,
+    },
     /// Every producer id below has been given out.
     ProducerIds {
         next: i64,
@@ -72,13 +76,13 @@ pub const LEVEL: u16 = 5;
 /// From this level on, nodes join and leave, and partitions move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
 
-/// From this level on, programs know that a partition can go on with one of its copies.
+/// From this level on, programs know that a partition can go on with one of its replicas.
 pub(crate) const LEVEL_OF_SURVIVORS: u16 = 4;
 
 /// From this level on, all nodes keep the rules of `docs/reliability.md` that need records or messages of their own.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 
-/// The levels in which this program can take part in a cluster of several nodes. A cluster is founded at the lowest
+/// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.
 pub const LEVELS: RangeInclusive<u16> = 2..=LEVEL;
 
@@ -213,13 +217,28 @@ impl Partition {
             .map_or(&self.replicas, |moving| &moving.target)
     }
 
+    /// The nodes of its present replicas.
+    pub fn replica_nodes(&self) -> Vec<NodeId> {
+        self.replicas.iter().map(|member| member.node).collect()
+    }
+
+    /// The nodes that it is on once nothing moves any more, the preferred leader first.
+    pub fn target_nodes(&self) -> Vec<NodeId> {
+        self.wished().iter().map(|member| member.node).collect()
+    }
+
+    /// Whether one of its present replicas is on a node.
+    pub fn has_replica_on(&self, node: NodeId) -> bool {
+        self.replicas.iter().any(|member| member.node == node)
+    }
+
     /// All that may be members of its group: one of a node at most.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         let stays = |replica: &&Member| self.heir(replica.node).is_none();
         self.replicas.iter().filter(stays).chain(self.newcomers())
     }
 
-    /// The member that a node's present replica becomes, because it goes on alone: the majority of its group is lost
+    /// The member that a node's present replica becomes, because it goes on alone: the quorum of its group is lost
     /// for good.
     pub fn heir(&self, node: NodeId) -> Option<&Member> {
         let is_here = |member: &&Member| member.node == node;
@@ -250,13 +269,13 @@ pub struct Moving {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MoveReason {
-    /// Somebody has asked for these nodes, or this number of copies.
+    /// Somebody has asked for these nodes, or this number of replicas.
     Asked,
     /// A node gives its partitions away.
     Drain,
-    /// The partition gets the copies that it should have: it has lost them, or began without them.
+    /// The partition gets the replicas that it should have: it has lost them, or began without them.
     Copies,
-    /// A node with few partitions takes its share.
+    /// The planner spreads replicas: over racks, disks or nodes.
     Balance,
 }
 
@@ -310,6 +329,8 @@ pub struct Snapshot {
     /// The most members that the cluster ever had.
     pub members_most: u32,
     pub topics: Vec<TopicCreated>,
+    /// The topics that are pinned.
+    pub pinned: Vec<TopicId>,
     pub brokers: BTreeMap<String, String>,
     pub broker: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// By the ids of groups.

@@ -107,9 +107,9 @@ pub struct BrokerSettings {
     pub replication_default: u16,
     /// A replica that has not caught up for this long is out of sync.
     pub replica_lag_time_max: Duration,
-    /// What this broker sends per second to copies that catch up, in bytes; None if that has no limit.
+    /// What this broker sends per second to replicas that catch up, in bytes; None if that has no limit.
     pub repair_bytes: Option<u64>,
-    /// Consumers that say where they are read from a copy in their rack.
+    /// Consumers that say where they are read from a replica in their rack.
     pub reads_nearest: bool,
     /// The largest request, in bytes.
     pub request_bytes_max: u32,

@@ -3,7 +3,7 @@
 use corelog_base::{Member, NodeId, TopicId};
 
 use crate::{
-    Change, ClusterId, ConfigChange, ConfigOperation, Image, Node, Record, Silence, TopicSpec,
+    Change, ClusterId, ConfigChange, ConfigOperation, Image, Node, Observed, Record, TopicSpec,
     plan_bootstrap, plan_create_topic, plan_level, plan_register_node,
 };
 
@@ -67,6 +67,6 @@ pub(crate) fn cluster(nodes: i32) -> Image {
 }
 
 pub(crate) fn create(image: &mut Image, topic: TopicId, spec: &TopicSpec) -> Change {
-    let records = plan_create_topic(image, &Silence::default(), spec, topic).unwrap();
+    let records = plan_create_topic(image, &Observed::default(), spec, topic).unwrap();
     apply(image, &records)
 }

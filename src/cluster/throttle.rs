@@ -1,4 +1,4 @@
-//! How fast copies may catch up: Kafka's throttles of replication, as far as the metadata says them.
+//! How fast replicas may catch up: Kafka's throttles of replication, as far as the metadata says them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Throttled {
 }
 
 impl Image {
-    /// What a node may be sent per second for copies that catch up there, in bytes: its
+    /// What a node may be sent per second for replicas that catch up there, in bytes: its
     /// `follower.replication.throttled.rate`. None if that has no limit.
     pub fn follower_rate(&self, node: NodeId) -> Option<u64> {
         let name = "follower.replication.throttled.rate";

@@ -282,6 +282,7 @@ impl From<SnapshotV1> for Snapshot {
             brokers: configs_in(image.brokers),
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: BTreeMap::new(),
+            pinned: Vec::new(),
             files: Vec::new(),
             cluster_settings: None,
             features: image

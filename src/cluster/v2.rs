@@ -245,6 +245,7 @@ impl TryFrom<SnapshotV2> for Snapshot {
             brokers: configs_in(image.brokers),
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: image.groups.into_iter().map(group).collect(),
+            pinned: Vec::new(),
             files: Vec::new(),
             cluster_settings: None,
             features: features.collect(),

@@ -9,7 +9,7 @@ use crate::v1::{ReplicaV1, members_in, members_out};
 use crate::v2::SnapshotV2;
 use crate::{Error, Kind};
 
-/// `reason` 1: asked for; 2: a node is drained; 3: an internal topic's copies; 4: balance.
+/// `reason` 1: asked for; 2: a node is drained; 3: an internal topic's replicas; 4: balance.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct MovingV1 {
     topic: [u8; 16],

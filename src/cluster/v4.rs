@@ -1,12 +1,12 @@
-//! What level 5 added to the records on disk: the cluster's settings. Frozen: a change is a new version beside it.
+//! What level 5 added to the records on disk: the cluster's settings, and pinned topics. Frozen: a change is a new version beside it.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, TopicId};
 
 use crate::Error;
 use crate::image::Configs;
-use crate::record::{NodeFile, Snapshot};
+use crate::record::{NodeFile, Record, Snapshot};
 use crate::v3::SnapshotV3;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -28,6 +28,14 @@ pub(crate) struct SnapshotV4 {
     before: SnapshotV3,
     files: Vec<NodeFileV1>,
     settings: Option<SettingsV1>,
+    /// The ids of topics.
+    pinned: Vec<[u8; 16]>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct TopicPinnedV1 {
+    pub(crate) topic: [u8; 16],
+    pub(crate) is_pinned: bool,
 }
 
 impl SettingsV1 {
@@ -39,6 +47,15 @@ impl SettingsV1 {
 
     pub(crate) fn into_configs(self) -> Configs {
         self.values.into_iter().collect()
+    }
+}
+
+impl From<TopicPinnedV1> for Record {
+    fn from(pinned: TopicPinnedV1) -> Self {
+        Self::TopicPinned {
+            topic: TopicId(pinned.topic),
+            is_pinned: pinned.is_pinned,
+        }
     }
 }
 
@@ -70,6 +87,7 @@ impl From<&Snapshot> for SnapshotV4 {
             before: SnapshotV3::from(image),
             files: image.files.iter().map(NodeFileV1::from).collect(),
             settings: image.cluster_settings.as_ref().map(SettingsV1::new),
+            pinned: image.pinned.iter().map(|topic| topic.0).collect(),
         }
     }
 }
@@ -81,6 +99,7 @@ impl TryFrom<SnapshotV4> for Snapshot {
         Ok(Self {
             files: image.files.into_iter().map(NodeFile::from).collect(),
             cluster_settings: image.settings.map(SettingsV1::into_configs),
+            pinned: image.pinned.into_iter().map(TopicId).collect(),
             ..Self::try_from(image.before)?
         })
     }

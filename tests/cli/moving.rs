@@ -38,7 +38,7 @@ fn nodes_are_drained_and_removed_while_a_producer_writes() {
     );
     let (code, _, error) = run(&["cluster", "remove", "1"]);
     assert_eq!(code, 1);
-    assert!(error.contains("topic orders has 3 copies"), "{error}");
+    assert!(error.contains("topic orders has 3 replicas"), "{error}");
     let written = writer.end();
     let (code, out, error) = run(&["consume", "orders", "-o", "start", "-e"]);
     assert_eq!(code, 0, "{error}");

@@ -43,7 +43,7 @@ const fn told(
 const DEFAULT_OF_TOPICS: &str = "The default of the topic configuration of the same meaning.";
 const NOT_READ: &str = "The default of a topic configuration that has no effect here.";
 
-/// Of Kafka's selectors, the one that reads from the nearest copy.
+/// Of Kafka's selectors, the one that reads from the nearest replica.
 pub(crate) const NEAREST: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const SELECTORS: &[&str] = &[
     "",
@@ -176,7 +176,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("9223372036854775807"),
         Check::Range(0, MAX),
         Dynamic,
-        "What this broker may be sent per second for its copies that catch up, in bytes: of all partitions, or of those that follower.replication.throttled.replicas of their topics names.",
+        "What this broker may be sent per second for its replicas that catch up, in bytes: of all partitions, or of those that follower.replication.throttled.replicas of their topics names.",
     ),
     row(
         "group.consumer.heartbeat.interval.ms",
@@ -440,7 +440,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("0"),
         Check::Range(0, INT_MAX),
         Dynamic,
-        "How many copies of the state of each task other instances of an application of Kafka Streams keep.",
+        "How many standby replicas of the state of each task other instances of an application of Kafka Streams keep.",
     ),
     row(
         "group.streams.session.timeout.ms",
@@ -462,7 +462,7 @@ static DEFINITIONS: &[Definition] = &[
         Some("9223372036854775807"),
         Check::Range(0, MAX),
         Dynamic,
-        "What this broker sends per second to copies that catch up, in bytes: of all partitions, or of those that leader.replication.throttled.replicas of their topics names.",
+        "What this broker sends per second to replicas that catch up, in bytes: of all partitions, or of those that leader.replication.throttled.replicas of their topics names.",
     ),
     told(
         "listener.security.protocol.map",
@@ -877,7 +877,7 @@ static DEFINITIONS: &[Definition] = &[
         None,
         Check::OneOf(SELECTORS),
         File,
-        "With Kafka's RackAwareReplicaSelector, consumers that set client.rack read from a copy in their rack.",
+        "With Kafka's RackAwareReplicaSelector, consumers that set client.rack read from a replica in their rack.",
     ),
     told(
         "request.timeout.ms",

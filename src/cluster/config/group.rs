@@ -178,14 +178,14 @@ static DEFINITIONS: &[Definition] = &[
         "0",
         Check::Range(0, INT_MAX),
         &[("group.streams.num.standby.replicas", 1)],
-        "How many copies of the state of each task other instances of the application keep.",
+        "How many standby replicas of the state of each task other instances of the application keep.",
     ),
     idle("streams.num.warmup.replicas", Int, "2", NO_WARMUPS),
     idle(
         "streams.rack.aware.assignment.tags",
         List,
         "",
-        "Accepted without effect: copies go to the instances with the least to do.",
+        "Accepted without effect: replicas go to the instances with the least to do.",
     ),
     row(
         "streams.session.timeout.ms",

@@ -21,7 +21,7 @@ pub(crate) struct Layers<'a> {
     pub(crate) members_most: u32,
 }
 
-/// How many copies a topic has by default, in a cluster that ever had as many members.
+/// How many replicas a topic has by default, in a cluster that ever had as many members.
 const REPLICATION: (u32, &str) = (3, "3");
 
 impl<'a> Layers<'a> {
@@ -55,14 +55,14 @@ impl<'a> Layers<'a> {
     }
 
     fn default(&self, definition: &'static Definition) -> Option<&'static str> {
-        let (members, copies) = REPLICATION;
+        let (members, replicas) = REPLICATION;
         match definition.name {
             "default.replication.factor"
             | "offsets.topic.replication.factor"
             | "transaction.state.log.replication.factor"
                 if self.members_most >= members =>
             {
-                Some(copies)
+                Some(replicas)
             }
             _ => definition.default,
         }

@@ -32,7 +32,7 @@ pub(super) const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "g
 pub(super) const POLICIES: &[&str] = &["delete", "compact"];
 pub(super) const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 pub(super) const DURABILITIES: &[&str] = &["disk", "written", "memory"];
-/// What the cluster sets itself once somebody has said where partitions are to be.
+/// Below level 5 the cluster sets it to pin a topic.
 pub(crate) const BALANCE: &str = "corelog.balance.enable";
 const NOT_TIERED: Check = Check::Only("false", "this broker has no tiered storage");
 
@@ -84,7 +84,7 @@ static DEFINITIONS: &[Definition] = &[
         "true",
         Check::OneOf(&["true", "false"]),
         &[],
-        "Whether partitions move by themselves to nodes that have less to do. Reassigning a partition by hand sets it to false.",
+        "Whether the cluster moves replicas by itself, to spread them over racks, disks and nodes. Naming nodes for a partition also stops these moves, until this is set to true.",
     ),
     row(
         "delete.retention.ms",
@@ -140,7 +140,7 @@ static DEFINITIONS: &[Definition] = &[
         "",
         Check::Throttled,
         &[],
-        "The copies for which follower.replication.throttled.rate holds, as partition:broker. If none is named, it holds for all.",
+        "The replicas for which follower.replication.throttled.rate holds, as partition:broker. If none is named, it holds for all.",
     ),
     row(
         "index.interval.bytes",

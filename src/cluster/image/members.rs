@@ -39,7 +39,7 @@ impl Image {
         Change::Nothing
     }
 
-    /// The founders are no change. Before this level there were no others.
+    /// The initial voters are no change. Before this level there were no others.
     fn change_metadata(&mut self) {
         if self.level() >= LEVEL_OF_MOVES {
             self.changes += 1;
@@ -73,6 +73,12 @@ impl Image {
             self.members_most = members;
             self.settings = BrokerSettings::resolve(&self.layers());
         }
+    }
+
+    pub(super) fn pin(&mut self, topic: TopicId, is_pinned: bool) -> Change {
+        let topic = self.topics.get_mut(&topic).expect("the topic is there");
+        Arc::make_mut(topic).is_pinned = is_pinned;
+        Change::Nothing
     }
 
     pub(super) fn begin_move(

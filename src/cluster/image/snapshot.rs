@@ -19,6 +19,7 @@ impl Image {
             partitions: topic.partitions.clone(),
             configs: topic.configs.clone(),
         };
+        let pinned = self.topics().filter(|topic| topic.is_pinned);
         Snapshot {
             cluster: self.cluster,
             nodes: self.nodes.values().cloned().collect(),
@@ -27,6 +28,7 @@ impl Image {
             admitted: self.admitted.values().cloned().collect(),
             members_most: self.members_most,
             topics: self.topics().map(topic).collect(),
+            pinned: pinned.map(|topic| topic.id).collect(),
             brokers: self.brokers.clone(),
             broker: self.broker.clone(),
             groups: self.groups.clone(),
@@ -70,6 +72,9 @@ impl Image {
         image.features = snapshot.features.clone();
         for topic in &snapshot.topics {
             image.insert(topic);
+        }
+        for topic in &snapshot.pinned {
+            let _ = image.pin(*topic, true);
         }
         assert!(
             image.next_group <= snapshot.next_group,

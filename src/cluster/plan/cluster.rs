@@ -5,7 +5,7 @@ use std::ops::Range;
 use corelog_base::{Member, succeeds};
 
 use super::files::plan_growth;
-use super::steps::Silence;
+use crate::Observed;
 use crate::record::{LEVEL, LEVEL_OF_MOVES, LEVELS, Node, Record};
 use crate::{ClusterId, Error, Image, Kind};
 
@@ -66,17 +66,21 @@ pub fn plan_level(image: &Image) -> Vec<Record> {
 ///
 /// # Errors
 /// `InvalidRequest`: what has to be done before.
-pub fn plan_finalize(image: &Image, silence: &Silence, wanted: u16) -> Result<Vec<Record>, Error> {
+pub fn plan_finalize(
+    image: &Image,
+    observed: &Observed,
+    wanted: u16,
+) -> Result<Vec<Record>, Error> {
     let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
     let reached = image.level();
     if wanted < reached {
         return refuse(format!(
-            "the cluster has reached level {reached}, and goes back to none"
+            "the cluster has reached feature level {reached}, which cannot be lowered"
         ));
     }
     if wanted > LEVEL {
         return refuse(format!(
-            "no version of corelog here knows level {wanted}: the highest is {LEVEL}"
+            "no version of corelog here knows feature level {wanted}: the highest is {LEVEL}"
         ));
     }
     let old = image.nodes().filter(|node| *node.versions.end() < wanted);
@@ -91,14 +95,14 @@ pub fn plan_finalize(image: &Image, silence: &Silence, wanted: u16) -> Result<Ve
     if wanted == reached {
         return Ok(Vec::new());
     }
-    for node in image.keepers().iter().map(|keeper| keeper.replica.node) {
+    for node in image.keepers().iter().map(|member| member.replica.node) {
         if image.node(node).is_none() {
             return refuse(format!(
                 "node {node} has not started yet, and may run an older version"
             ));
         }
         // Its process would end at the record of this level, and at each start again.
-        if silence.now.contains(&node) {
+        if observed.unreachable.contains(&node) {
             return refuse(format!(
                 "node {node} can't be reached, and may come back with an older version: start it, or remove it from \
                  the cluster first"
@@ -155,7 +159,7 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
     }
     if *node.versions.end() < image.level() {
         return refuse(format!(
-            "the cluster has reached level {}, and this node's version of corelog doesn't know it: start a \
+            "the cluster has reached feature level {}, and this node's version of corelog doesn't know it: start a \
              newer one",
             image.level()
         ));

@@ -12,7 +12,7 @@ fn refused(plan: Result<Vec<Record>, Error>, says: &str) {
 
 /// While all nodes are heard.
 fn finalize(image: &Image, wanted: u16) -> Result<Vec<Record>, Error> {
-    plan_finalize(image, &Silence::default(), wanted)
+    plan_finalize(image, &Observed::default(), wanted)
 }
 
 /// A cluster of two nodes that know levels up to 3, at that level.
@@ -100,15 +100,15 @@ fn a_node_that_is_alone_may_go_back_too() {
 fn no_level_is_finalized_while_a_node_is_away() {
     let mut image = at_level_3();
     let _ = apply(&mut image, &[0, 1].map(|n| Record::Node(knowing(n, 4))));
-    let silence = Silence {
-        now: [NodeId(1)].into(),
-        ..Silence::default()
+    let observed = Observed {
+        unreachable: [NodeId(1)].into(),
+        ..Observed::default()
     };
     refused(
-        plan_finalize(&image, &silence, 4),
+        plan_finalize(&image, &observed, 4),
         "node 1 can't be reached",
     );
-    assert_eq!(plan_finalize(&image, &silence, 3), Ok(Vec::new()));
+    assert_eq!(plan_finalize(&image, &observed, 3), Ok(Vec::new()));
     let learner = Record::Learners(vec![voter(2)]);
     let _ = apply(&mut image, &[learner]);
     refused(finalize(&image, 4), "node 2 has not started yet");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{NodeId, Unit};
 
+use super::pins::unpin;
 use crate::config::{
     Access, BALANCE, ConfigType, Contradiction, Definition, Layers, broker_definition,
     find_group_definition, find_topic_definition, group_definitions, nearest,
@@ -119,15 +120,20 @@ pub fn plan_configs(
         };
     }
     let contradictions = contradictions(image, &target, &wanted);
+    let unpinned = match target.scope {
+        ConfigScope::Topic(id) => image.topic(id).and_then(|t| unpin(t, changes, replace)),
+        _ => None,
+    };
     let changes = difference(target.current, wanted);
     if changes.is_empty() {
-        return Ok(Vec::new());
+        return Ok(unpinned.into_iter().collect());
     }
     refuse(contradictions, &changes)?;
-    Ok(vec![Record::ConfigsChanged(ConfigsChanged {
+    let changed = Record::ConfigsChanged(ConfigsChanged {
         scope: target.scope,
         changes,
-    })])
+    });
+    Ok([changed].into_iter().chain(unpinned).collect())
 }
 
 /// What would contradict itself if all of this were set.

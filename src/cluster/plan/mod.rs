@@ -3,31 +3,40 @@
 //! A plan changes nothing. Whoever plans several changes applies each one's records to a copy of
 //! the image before the next.
 
-mod admit;
+mod admission;
 mod cluster;
 mod configs;
+mod counts;
+mod disks;
+mod drain;
 mod files;
-mod hosts;
-mod keepers;
-mod leads;
+mod layout;
+mod leaders;
+mod membership;
 mod moves;
 mod partitions;
-mod steps;
-mod survive;
+mod pins;
+mod planner;
+mod quorum;
+mod racks;
+mod recovery;
+mod redirect;
+mod replication;
 mod topics;
 
-pub use admit::{Admission, Keeper, plan_admit};
+pub use admission::{Admission, Keeper, plan_admit};
 pub use cluster::{
     LEVEL_FEATURE, PRODUCER_IDS_A_BLOCK, plan_bootstrap, plan_finalize, plan_level,
     plan_producer_ids, plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
 pub use files::{FileReport, plan_file};
-pub use keepers::plan_node_state;
-pub use moves::{Reassignment, plan_copies, plan_moved, plan_reassign};
+pub use membership::plan_node_state;
+pub use moves::{Reassignment, plan_moved, plan_reassign};
 pub use partitions::{NewPartitions, plan_add_partitions};
-pub use steps::{Silence, plan_steps};
-pub use survive::{Survivor, plan_survive};
+pub use planner::plan_steps;
+pub use recovery::{Survivor, plan_survive};
+pub use replication::plan_copies;
 pub use topics::{
     PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, plan_create_topic, plan_delete_topic,
     repeated,
@@ -36,3 +45,9 @@ pub use topics::{
 #[cfg(test)]
 #[path = "plan_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "goals_test.rs"]
+mod goals_tests;
+#[cfg(test)]
+mod world;

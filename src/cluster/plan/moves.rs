@@ -3,14 +3,10 @@
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 
 use super::cluster::check_level;
-use super::hosts::{Hosts, can_decide};
-use super::steps::Silence;
+use super::pins::pin;
 use super::topics::check_assignments;
-use crate::config::BALANCE;
-use crate::record::{
-    ConfigScope, ConfigsChanged, MoveReason, Moving, NodeState, Partition, Record,
-};
-use crate::{Error, Image, Kind, Topic, is_internal};
+use crate::record::{MoveReason, Moving, Partition, Record};
+use crate::{Error, Image, Kind, Observed, Topic, is_internal};
 
 /// Where somebody wants a partition's replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,31 +19,27 @@ pub struct Reassignment {
 
 /// What stands against cancelling this move: the cluster would plan it again at once.
 fn comes_again(image: &Image, topic: &Topic, moving: &Moving, there: &[NodeId]) -> Option<String> {
-    let is_drained = |node: &&NodeId| {
-        let node = image.node(**node);
-        node.is_some_and(|node| node.state != NodeState::Active)
-    };
-    if let Some(node) = there.iter().find(is_drained) {
+    if let Some(node) = there.iter().find(|node| image.is_drained(**node)) {
         return Some(format!(
-            "broker {node} gives its partitions away: `corelog cluster undrain {node}` lets them stay"
+            "broker {node} is being drained: `corelog cluster undrain {node}` lets its replicas stay"
         ));
     }
     let is_due = moving.reason == MoveReason::Copies && is_internal(&topic.name);
     is_due.then(|| {
-        "the broker's own topics get as many copies as new topics: `corelog topic alter --replicas` changes that"
+        "the cluster gives internal topics the replicas that their replication factor asks for, so it would start this move again"
             .to_owned()
     })
 }
 
-/// The records that move a partition's replicas to other nodes, or back to where they are. From then on, the cluster
-/// doesn't move this topic's partitions by itself, unless it must. `keeps_count` refuses another number of replicas.
+/// The records that move a partition's replicas to other nodes, or back to where they are. That pins the
+/// topic. `keeps_count` refuses another number of replicas.
 ///
 /// # Errors
 /// `UnknownTopic`, also where the topic has no such partition; `NothingMoves`,
 /// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older version.
 pub fn plan_reassign(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     asked: &Reassignment,
     keeps_count: bool,
 ) -> Result<Vec<Record>, Error> {
@@ -57,7 +49,7 @@ pub fn plan_reassign(
         let why = format!("topic {name} has no partition {}", asked.partition.0);
         return Err(Error::new(Kind::UnknownTopic, why));
     };
-    let there: Vec<NodeId> = partition.replicas.iter().map(|r| r.node).collect();
+    let there: Vec<NodeId> = partition.replica_nodes();
     let nodes = match (&asked.nodes, &partition.moving) {
         (Some(nodes), _) => nodes,
         (None, Some(moving)) => match comes_again(image, topic, moving, &there) {
@@ -72,12 +64,9 @@ pub fn plan_reassign(
     if asked.nodes.is_some() {
         check_assignments(image, std::slice::from_ref(nodes), nodes.len())?;
     }
-    let drained = |node: &&NodeId| {
-        let node = image.node(**node).filter(|_| !there.contains(node));
-        node.is_some_and(|node| node.state != NodeState::Active)
-    };
+    let drained = |node: &&NodeId| image.is_drained(**node) && !there.contains(node);
     if let Some(node) = nodes.iter().find(drained) {
-        let why = format!("broker {node} gives its partitions away");
+        let why = format!("broker {node} is being drained, so it takes no new replicas");
         return Err(Error::new(Kind::InvalidReplicaAssignment, why));
     }
     if keeps_count && nodes.len() != there.len() {
@@ -85,12 +74,14 @@ pub fn plan_reassign(
         let why = format!("the partition has {have} replicas, and {want} are asked for");
         return Err(Error::new(Kind::InvalidReplicationFactor, why));
     }
-    let silent = nodes.iter().find(|node| silence.now.contains(node));
-    if let Some(node) = silent.filter(|_| asked.nodes.is_some() && !can_decide(nodes, &silence.now))
+    let silent = nodes
+        .iter()
+        .find(|node| observed.unreachable.contains(node));
+    if let Some(node) =
+        silent.filter(|_| asked.nodes.is_some() && !observed.reaches_majority(nodes))
     {
-        let why = format!(
-            "broker {node} can't be reached, and the others would be no majority without it"
-        );
+        let why =
+            format!("broker {node} can't be reached, and the others would be no quorum without it");
         return Err(Error::new(Kind::InvalidReplicaAssignment, why));
     }
     let mut ids = image.next_replica();
@@ -101,52 +92,11 @@ pub fn plan_reassign(
     }
     let is_balanced = |moving: &Moving| moving.reason == MoveReason::Balance;
     let is_named = asked.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balanced);
-    let stay = stays(topic).filter(|_| is_named);
-    Ok(record.into_iter().chain(stay).collect())
+    let pinned = pin(image, topic).filter(|_| is_named);
+    Ok(record.into_iter().chain(pinned).collect())
 }
 
-/// Somebody has named nodes for some of its partitions: none of them moves for balance any more. None if that is so.
-pub(super) fn stays(topic: &Topic) -> Option<Record> {
-    topic.settings().balances.then(|| {
-        Record::ConfigsChanged(ConfigsChanged {
-            scope: ConfigScope::Topic(topic.id),
-            changes: [(BALANCE.to_owned(), Some("false".to_owned()))].into(),
-        })
-    })
-}
-
-/// The records that give each partition of a topic so many copies. Those that it has stay where they are.
-///
-/// # Errors
-/// `UnknownTopic`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older version.
-pub fn plan_copies(
-    image: &Image,
-    silence: &Silence,
-    name: &str,
-    copies: u16,
-) -> Result<Vec<Record>, Error> {
-    check_level(image)?;
-    let topic = named(image, name)?;
-    let copies = usize::from(copies);
-    let have = image.replicas_max();
-    if copies == 0 || copies > have {
-        let why = format!("{copies} copies need as many brokers, and there are {have}");
-        return Err(Error::new(Kind::InvalidReplicationFactor, why));
-    }
-    let mut hosts = Hosts::new(image, &silence.now);
-    for partition in topic.partitions() {
-        hosts.copy(topic.id, partition, copies, MoveReason::Asked);
-    }
-    match hosts.refused() {
-        0 => Ok(hosts.into_records()),
-        count => {
-            let why = format!("too few brokers can be reached for {count} of its partitions");
-            Err(Error::new(Kind::InvalidReplicationFactor, why))
-        }
-    }
-}
-
-fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, Error> {
+pub(super) fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, Error> {
     let topic = image.topic_named(name);
     topic.ok_or_else(|| Error::new(Kind::UnknownTopic, format!("there is no topic {name}")))
 }
@@ -168,8 +118,7 @@ pub(super) fn toward(
     reason: MoveReason,
     next_id: &mut u64,
 ) -> Option<Moving> {
-    let wished = partition.wished().iter().map(|member| member.node);
-    if wished.eq(nodes.iter().copied()) {
+    if partition.target_nodes() == nodes {
         return None;
     }
     let mut member = |node: &NodeId| {

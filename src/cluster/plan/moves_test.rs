@@ -1,17 +1,20 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::NodeId;
 
 use super::*;
 use crate::testing::{apply, cluster, create, id, spec};
-use crate::{Change, MoveReason, Moving};
+use crate::{Change, NodeState, plan_copies};
 
-const HEARD: Silence = Silence {
-    now: BTreeSet::new(),
-    long: BTreeSet::new(),
-    votes: BTreeSet::new(),
-    moves: BTreeSet::new(),
+const HEARD: Observed = Observed {
+    unreachable: BTreeSet::new(),
+    lost: BTreeSet::new(),
+    needed_voters: BTreeSet::new(),
+    slow_moves: BTreeSet::new(),
     leaderless: BTreeSet::new(),
+    out_of_sync: BTreeSet::new(),
+    disks: BTreeMap::new(),
+    awaits_disks: false,
 };
 
 fn member(node: i32, id: u64) -> Member {
@@ -94,7 +97,7 @@ fn a_node_keeps_its_replica_and_nobody_is_dropped_before_the_group_says_so() {
     let moving = reassign(&mut image, Some(&[b, at]));
     assert_eq!(moving.target, [member(b, next), first[0]]);
     assert_eq!(moving.others, []);
-    // Another wish on the way: the first one may have made a member already.
+    // Another target on the way: the first one may have made a member already.
     let moving = reassign(&mut image, Some(&[c, d]));
     assert_eq!(moving.target, [member(c, next + 1), member(d, next + 2)]);
     assert_eq!(moving.others, [member(b, next)]);
@@ -135,7 +138,7 @@ fn what_nobody_can_have_is_refused() {
 }
 
 #[test]
-fn a_topic_gets_more_copies_and_fewer() {
+fn a_topic_gets_more_replicas_and_fewer() {
     let mut image = cluster(4);
     let _ = create(&mut image, id(1), &spec("t", 8));
     let leaders = |image: &Image| {
@@ -156,7 +159,7 @@ fn a_topic_gets_more_copies_and_fewer() {
                 .all(|p| p.wished().len() == usize::from(copies))
         );
         assert_eq!(leaders(&image), before);
-        let all = image.nodes().map(|node| image.load().of(node.id).copies);
+        let all = image.nodes().map(|node| image.load().of(node.id).replicas);
         let all: Vec<u32> = all.collect();
         assert!(all.iter().max().unwrap() - all.iter().min().unwrap() <= 3);
     }
@@ -169,20 +172,20 @@ fn a_partition_keeps_a_majority_that_is_there() {
     let mut wanted = spec("t", 6);
     wanted.replication = 3;
     let _ = create(&mut image, id(1), &wanted);
-    let lost = Silence {
-        now: [NodeId(2)].into(),
+    let lost = Observed {
+        unreachable: [NodeId(2)].into(),
         ..HEARD
     };
     let why = plan_reassign(&image, &lost, &asked(Some(&[2, 1])), false).unwrap_err();
     assert!(why.message.contains("2 can't be reached"), "{why}");
     assert!(plan_reassign(&image, &lost, &asked(Some(&[2, 0, 1])), false).is_ok());
-    // The copies on the lost node go, and not those that are there.
+    // The replicas on the lost node go, and not those that are there.
     let records = plan_copies(&image, &lost, "t", 2).unwrap();
     let _ = apply(&mut image, &records);
     let mut partitions = image.topic(id(1)).unwrap().partitions().iter();
     assert!(partitions.all(|p| p.wished().iter().all(|m| m.node != NodeId(2))));
-    let two_lost = Silence {
-        now: [NodeId(0), NodeId(1)].into(),
+    let two_lost = Observed {
+        unreachable: [NodeId(0), NodeId(1)].into(),
         ..HEARD
     };
     let why = plan_copies(&image, &two_lost, "t", 3).unwrap_err();
@@ -190,7 +193,7 @@ fn a_partition_keeps_a_majority_that_is_there() {
 }
 
 #[test]
-fn partitions_that_are_added_while_a_topic_gets_more_copies_have_as_many() {
+fn partitions_that_are_added_while_a_topic_gets_more_replicas_have_as_many() {
     let mut image = cluster(3);
     let _ = create(&mut image, id(1), &spec("t", 1));
     let records = plan_copies(&image, &HEARD, "t", 3).unwrap();

@@ -2,10 +2,10 @@
 
 use corelog_base::NodeId;
 
-use super::moves::stays;
-use super::steps::Silence;
-use super::topics::{begin, check_assignments, check_count, check_heard, why_there};
-use crate::place::Placing;
+use super::pins::pin;
+use super::topics::{begin, check_assignments, check_count, check_reachable, why_there};
+use crate::Observed;
+use crate::placement::Placer;
 use crate::record::Record;
 use crate::{Error, Image, Kind, is_internal};
 
@@ -26,7 +26,7 @@ pub struct NewPartitions {
 /// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `PolicyViolation`.
 pub fn plan_add_partitions(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     asked: &NewPartitions,
 ) -> Result<Vec<Record>, Error> {
     let name = &asked.topic;
@@ -50,9 +50,9 @@ pub fn plan_add_partitions(
         return Err(Error::new(Kind::InvalidPartitions, why));
     }
     check_count(image, name, have, total - have)?;
-    let mut placing = Placing::new(image, &silence.now, topic.partitions());
+    let mut placer = Placer::new(image, observed, topic.partitions());
     let placed = if asked.assignments.is_empty() {
-        placing.spread(total, total - have, topic.replication())?
+        placer.spread(total, total - have, topic.replication())?
     } else {
         let given = asked.assignments.len();
         if u32::try_from(given).ok() != Some(total - have) {
@@ -61,13 +61,13 @@ pub fn plan_add_partitions(
             return Err(Error::new(Kind::InvalidReplicaAssignment, why));
         }
         check_assignments(image, &asked.assignments, topic.replication())?;
-        check_heard(silence, &asked.assignments)?;
+        check_reachable(observed, &asked.assignments)?;
         let nodes = asked.assignments.iter();
-        nodes.map(|nodes| placing.assign(nodes)).collect()
+        nodes.map(|nodes| placer.assign(nodes)).collect()
     };
     let (partitions, later) = begin(
         image,
-        silence,
+        observed,
         (topic.id, have),
         placed,
         why_there(&asked.assignments),
@@ -76,6 +76,6 @@ pub fn plan_add_partitions(
         topic: topic.id,
         partitions,
     };
-    let stay = stays(topic).filter(|_| !asked.assignments.is_empty());
-    Ok([added].into_iter().chain(later).chain(stay).collect())
+    let pinned = pin(image, topic).filter(|_| !asked.assignments.is_empty());
+    Ok([added].into_iter().chain(later).chain(pinned).collect())
 }

@@ -9,11 +9,11 @@ use crate::{ClusterId, ConfigScope, Image, Kind, Local, Record, ShareStart};
 
 /// All nodes are heard.
 fn plan_create_topic(image: &Image, spec: &TopicSpec, id: TopicId) -> Plan {
-    super::plan_create_topic(image, &Silence::default(), spec, id)
+    super::plan_create_topic(image, &crate::Observed::default(), spec, id)
 }
 
 fn plan_add_partitions(image: &Image, more: &NewPartitions) -> Plan {
-    super::plan_add_partitions(image, &Silence::default(), more)
+    super::plan_add_partitions(image, &crate::Observed::default(), more)
 }
 
 type Plan = Result<Vec<Record>, crate::Error>;
@@ -33,7 +33,7 @@ fn nodes(all: &[i32]) -> Vec<NodeId> {
 /// The nodes of each partition of the one topic that the records make or extend.
 fn placed(records: &[Record]) -> Vec<(i32, Vec<i32>)> {
     let partitions = match records {
-        [Record::TopicCreated(created)] => &created.partitions,
+        [Record::TopicCreated(created), ..] => &created.partitions,
         [Record::PartitionsAdded { partitions, .. }, ..] => partitions,
         other => panic!("{other:?}"),
     };
@@ -219,7 +219,16 @@ fn partitions_are_added_where_the_topic_ends() {
     assert_eq!(placed(&given), [(2, vec![2, 1])]);
     // They stay where somebody wants them.
     assert!(
-        matches!(given[..], [_, Record::ConfigsChanged(_)]),
+        matches!(
+            given[..],
+            [
+                _,
+                Record::TopicPinned {
+                    is_pinned: true,
+                    ..
+                }
+            ]
+        ),
         "{given:?}"
     );
     refused(plan("none", 5, &[]), Kind::UnknownTopic, "none");
@@ -593,7 +602,7 @@ fn a_data_directory_takes_the_place_of_a_lost_one_and_not_the_other_way_round() 
 }
 
 #[test]
-fn topics_have_three_copies_once_there_were_three_members() {
+fn topics_have_three_replicas_once_there_were_three_members() {
     let copies = |image: &Image| {
         let broker = image.broker_settings();
         let internal = (
@@ -636,9 +645,9 @@ fn topics_have_three_copies_once_there_were_three_members() {
     assert_eq!(copies(&image), (2, 1, 4));
 }
 
-/// Nobody has asked for three copies, and topics can be made all the same.
+/// Nobody has asked for three replicas, and topics can be made all the same.
 #[test]
-fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_copies() {
+fn a_cluster_that_was_made_smaller_makes_topics_with_fewer_replicas() {
     let check = |mut image: Image, expected: Option<usize>| {
         let _ = image.apply(&Record::Voters(vec![voter(0)]));
         for node in [1, 2].map(NodeId) {

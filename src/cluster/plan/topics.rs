@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 
 use super::configs::{refuse, topic_config};
-use super::hosts::can_decide;
 use super::moves::record;
-use super::steps::Silence;
+use super::pins::has_pins;
+use crate::Observed;
 use crate::config::{BALANCE, ConfigSource, broker_definition};
 use crate::names::check_topic_name;
-use crate::place::{Placed, Placing};
+use crate::placement::{Placed, Placer};
 use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
 use crate::{Error, Image, Kind};
 
@@ -46,7 +46,7 @@ pub fn repeated<T: Ord + Copy>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
 /// `InvalidReplicaAssignment`, `InvalidConfig`, `InvalidRequest`, `PolicyViolation`.
 pub fn plan_create_topic(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     spec: &TopicSpec,
     id: TopicId,
 ) -> Result<Vec<Record>, Error> {
@@ -65,8 +65,8 @@ pub fn plan_create_topic(
         return Err(Error::new(Kind::InvalidTopic, why));
     }
     let replicas = match spec.assignments.is_empty() {
-        true => placed(image, silence, spec)?,
-        false => assigned(image, silence, spec)?,
+        true => placed(image, observed, spec)?,
+        false => assigned(image, observed, spec)?,
     };
     let count = u32::try_from(replicas.len()).unwrap_or(u32::MAX);
     check_count(image, name, 0, count)?;
@@ -79,13 +79,18 @@ pub fn plan_create_topic(
         }
     }
     refuse(image.layers().topic_contradictions(&configs), &configs)?;
-    if !spec.assignments.is_empty() {
-        let stays = || "false".to_owned();
-        configs.entry(BALANCE.to_owned()).or_insert_with(stays);
+    let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE);
+    if is_pinned && !has_pins(image) {
+        configs.insert(BALANCE.to_owned(), "false".to_owned());
     }
+    let pin = Record::TopicPinned {
+        topic: id,
+        is_pinned,
+    };
+    let pin = (is_pinned && has_pins(image)).then_some(pin);
     let (partitions, later) = begin(
         image,
-        silence,
+        observed,
         (id, 0),
         replicas,
         why_there(&spec.assignments),
@@ -96,7 +101,7 @@ pub fn plan_create_topic(
         partitions,
         configs,
     });
-    Ok([created].into_iter().chain(later).collect())
+    Ok([created].into_iter().chain(pin).chain(later).collect())
 }
 
 /// Within the bounds of a topic and of the cluster.
@@ -117,7 +122,7 @@ pub(super) fn check_count(image: &Image, name: &str, have: u32, more: u32) -> Re
 /// first one.
 pub(super) fn begin(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     (topic, first): (TopicId, u32),
     placed: Vec<Placed>,
     reason: MoveReason,
@@ -136,7 +141,7 @@ pub(super) fn begin(
             replicas: placed.nodes.iter().copied().map(&mut member).collect(),
             moving: None,
         };
-        if !can_decide(&placed.nodes, &silence.now) && image.level() >= LEVEL_OF_MOVES {
+        if !observed.reaches_majority(&placed.nodes) && image.level() >= LEVEL_OF_MOVES {
             let moving = Moving {
                 target: partition.replicas.clone(),
                 others: Vec::new(),
@@ -146,7 +151,7 @@ pub(super) fn begin(
             later.push(record(topic, &partition, moving));
             partition
                 .replicas
-                .retain(|m| !silence.now.contains(&m.node));
+                .retain(|m| !observed.unreachable.contains(&m.node));
         }
         partition
     });
@@ -161,7 +166,7 @@ pub(super) fn why_there<T>(assignments: &[T]) -> MoveReason {
     }
 }
 
-/// The built-in default asks for no more copies than there are nodes, because the cluster may have shrunk. What somebody
+/// The built-in default asks for no more replicas than there are nodes, because the cluster may have shrunk. What somebody
 /// has set counts as it is.
 fn default_replication(image: &Image) -> usize {
     let definition = broker_definition("default.replication.factor").expect("a name of the table");
@@ -176,7 +181,7 @@ fn default_replication(image: &Image) -> usize {
     }
 }
 
-fn placed(image: &Image, silence: &Silence, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+fn placed(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
     let count = match spec.partitions {
         -1 => image.broker_settings().partitions_default,
         count => u32::try_from(count).unwrap_or(0),
@@ -194,10 +199,10 @@ fn placed(image: &Image, silence: &Silence, spec: &TopicSpec) -> Result<Vec<Plac
         let why = "the replication factor must be positive, or -1 for the default";
         return Err(Error::new(Kind::InvalidReplicationFactor, why));
     }
-    Placing::new(image, &silence.now, &[]).spread(count, count, replication)
+    Placer::new(image, observed, &[]).spread(count, count, replication)
 }
 
-fn assigned(image: &Image, silence: &Silence, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
+fn assigned(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<Placed>, Error> {
     if spec.partitions != -1 || spec.replication != -1 {
         let why = "with assignments, the number of partitions and the replication factor are -1";
         return Err(Error::new(Kind::InvalidRequest, why));
@@ -213,9 +218,9 @@ fn assigned(image: &Image, silence: &Silence, spec: &TopicSpec) -> Result<Vec<Pl
     let replicas: Vec<Vec<NodeId>> = assignments.into_iter().map(|(_, nodes)| nodes).collect();
     let replication = replicas.first().map_or(0, Vec::len);
     check_assignments(image, &replicas, replication)?;
-    check_heard(silence, &replicas)?;
-    let mut placing = Placing::new(image, &silence.now, &[]);
-    Ok(replicas.iter().map(|nodes| placing.assign(nodes)).collect())
+    check_reachable(observed, &replicas)?;
+    let mut placer = Placer::new(image, observed, &[]);
+    Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())
 }
 
 /// Every partition has `replication` distinct replicas on nodes that exist.
@@ -247,8 +252,9 @@ pub(super) fn check_assignments(
 }
 
 /// Each new partition has a node that can begin with it.
-pub(super) fn check_heard(silence: &Silence, replicas: &[Vec<NodeId>]) -> Result<(), Error> {
-    let is_lost = |nodes: &&Vec<NodeId>| nodes.iter().all(|node| silence.now.contains(node));
+pub(super) fn check_reachable(observed: &Observed, replicas: &[Vec<NodeId>]) -> Result<(), Error> {
+    let is_lost =
+        |nodes: &&Vec<NodeId>| nodes.iter().all(|node| observed.unreachable.contains(node));
     match replicas.iter().find(is_lost) {
         None => Ok(()),
         Some(nodes) => {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::{apply, cluster, node, voter};
-use crate::{Node, Silence, plan_level, plan_node_state, plan_register_node};
+use crate::{Node, Observed, plan_level, plan_node_state, plan_register_node};
 
 fn asks(name: &str, incarnation: u64) -> Admission {
     Admission {
@@ -153,7 +153,7 @@ fn a_node_that_never_came_can_be_removed() {
     let mut image = cluster(3);
     let (node, _) = admit(&mut image, &asks("d:9292", 77));
     let leaving = NodeState::Leaving;
-    let records = plan_node_state(&image, &Silence::default(), NodeId(node), leaving).unwrap();
+    let records = plan_node_state(&image, &Observed::default(), NodeId(node), leaving).unwrap();
     let _ = apply(&mut image, &records);
     assert_eq!(image.admitted().count(), 0);
     assert!(

@@ -1,15 +1,15 @@
-//! A partition whose majority is lost for good goes on with one of its copies.
+//! A partition whose quorum is lost for good goes on with one of its replicas.
 
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 
 use super::cluster::check_level;
-use super::hosts::Hosts;
+use super::layout::{Layout, Origin, Role};
 use super::moves::record;
-use super::steps::Silence;
+use crate::Observed;
 use crate::record::{LEVEL_OF_SURVIVORS, MoveReason, Moving, Node, NodeState, Partition, Record};
 use crate::{Error, Image, Kind};
 
-/// The copy that a partition goes on with.
+/// The replica that a partition goes on with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Survivor {
     pub topic: TopicId,
@@ -23,24 +23,26 @@ impl Survivor {
     pub const EMPTY: u64 = 0;
 }
 
-/// The records that give up all copies of a partition but one. That one gets another id: see
-/// [`Partition::heir`](crate::Partition::heir). From it, as many copies are made as there were: on other nodes, and
+/// The records that give up all replicas of a partition but one. That one gets another id: see
+/// [`Partition::heir`](crate::Partition::heir). From it, as many replicas are made as there were: on other nodes, and
 /// if these are too few, on lost ones, once they are there again.
 ///
 /// # Errors
-/// `UnknownTopic`, also where there is no such partition or copy; `InvalidRequest` if the partition has a leader and all its nodes, or some node
+/// `UnknownTopic`, also where there is no such partition or replica; `InvalidRequest` if the partition has a leader and all its nodes, or some node
 /// runs an older version.
 pub fn plan_survive(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     asked: &Survivor,
 ) -> Result<Vec<Record>, Error> {
     check_level(image)?;
     let is_old = |node: &&Node| *node.versions.end() < LEVEL_OF_SURVIVORS;
-    let mut there = image.nodes().filter(|node| !silence.now.contains(&node.id));
+    let mut there = image
+        .nodes()
+        .filter(|node| !observed.unreachable.contains(&node.id));
     if let Some(node) = there.find(is_old) {
         let why = format!(
-            "node {} runs an older version of corelog, which would delete the copy that is left: start the newer version \
+            "node {} runs an older version of corelog, which would delete the replica that is left: start the newer version \
              there first",
             node.id
         );
@@ -58,14 +60,14 @@ pub fn plan_survive(
         let why = "the partition has changed: look at what is left of it again";
         return Err(Error::new(Kind::UnknownTopic, why));
     };
-    let is_lost = |node: &NodeId| silence.now.contains(node);
-    let is_offline = silence.leaderless.contains(&partition.group);
+    let is_lost = |node: &NodeId| observed.unreachable.contains(node);
+    let is_offline = observed.leaderless.contains(&partition.group);
     let lacks_node = !is_empty && partition.members().any(|member| is_lost(&member.node));
     if !is_offline && !lacks_node || is_lost(&replica.node) {
-        let why = "the copies of this partition are there: it gets a leader by itself";
+        let why = "the replicas of this partition are there: it gets a leader by itself";
         return Err(Error::new(Kind::InvalidRequest, why));
     }
-    let nodes = nodes_after(image, silence, partition, replica.node);
+    let nodes = nodes_after(image, observed, partition, replica.node);
     // An empty replica goes the same way, so that its term is above those of the lost ones.
     let mut ids = image.next_replica()..;
     let replica = match is_empty {
@@ -93,23 +95,23 @@ pub fn plan_survive(
 /// The nodes that a partition has its replicas on after a recovery, the survivor's first.
 fn nodes_after(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     partition: &Partition,
     first: NodeId,
 ) -> Vec<NodeId> {
-    let hosts = Hosts::new(image, &silence.now);
+    let layout = Layout::new(image, observed, Origin::Request);
     let before = partition.wished().iter().map(|member| member.node);
-    let copies = before.len();
+    let factor = before.len();
     let mut nodes = vec![first];
-    while nodes.len() < copies
-        && let Some(node) = hosts.best(partition, &nodes, false)
+    while nodes.len() < factor
+        && let Ok(node) = layout.best(partition, &nodes, Role::Follower)
     {
         nodes.push(node);
     }
     for node in before {
         let known = image.node(node);
         let stays = known.is_some_and(|node| node.state != NodeState::Leaving);
-        if nodes.len() < copies && stays && !nodes.contains(&node) {
+        if nodes.len() < factor && stays && !nodes.contains(&node) {
             nodes.push(node);
         }
     }
@@ -122,14 +124,14 @@ mod tests {
     use crate::testing::{apply, cluster, create, id, spec};
     use crate::{plan_moved, plan_steps};
 
-    fn lost(nodes: &[i32]) -> Silence {
-        Silence {
-            now: nodes.iter().copied().map(NodeId).collect(),
-            ..Silence::default()
+    fn lost(nodes: &[i32]) -> Observed {
+        Observed {
+            unreachable: nodes.iter().copied().map(NodeId).collect(),
+            ..Observed::default()
         }
     }
 
-    /// A topic with three copies, of which the first one is asked for.
+    /// A topic with three replicas, of which the first one is asked for.
     fn three(nodes: i32) -> (Image, Survivor) {
         let mut image = cluster(nodes);
         let mut wanted = spec("t", 1);
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_that_is_left_becomes_another_member_and_gets_others() {
+    fn the_replica_that_is_left_becomes_another_member_and_gets_others() {
         let (mut image, asked) = three(5);
         let there: Vec<NodeId> = {
             let partition = &image.topic(id(1)).unwrap().partitions()[0];
@@ -155,8 +157,8 @@ mod tests {
                 .map(|member| member.node)
                 .collect()
         };
-        let silence = lost(&[there[1].0, there[2].0]);
-        let records = plan_survive(&image, &silence, &asked).unwrap();
+        let observed = lost(&[there[1].0, there[2].0]);
+        let records = plan_survive(&image, &observed, &asked).unwrap();
         let _ = apply(&mut image, &records);
         let partition = image.topic(id(1)).unwrap().partitions()[0].clone();
         assert_eq!(partition.replicas, [asked.replica]);
@@ -167,8 +169,8 @@ mod tests {
         assert_eq!((members.len(), members[0]), (3, there[0]));
         assert!(!members.contains(&there[1]) && !members.contains(&there[2]));
         assert!(image.next_replica() > heir.id);
-        // Asked again, the copy is another one.
-        let again = plan_survive(&image, &silence, &asked).unwrap_err();
+        // Asked again, the replica is another one.
+        let again = plan_survive(&image, &observed, &asked).unwrap_err();
         assert!(again.message.contains("has changed"), "{again}");
 
         let moving = partition.moving.unwrap();
@@ -183,19 +185,19 @@ mod tests {
     }
 
     #[test]
-    fn copies_wait_for_lost_nodes_only_where_there_are_no_others() {
+    fn replicas_wait_for_lost_nodes_only_where_there_are_no_others() {
         let (mut image, asked) = three(3);
         let others = (0..3).filter(|node| *node != asked.replica.node.0);
-        let mut silence = lost(&others.collect::<Vec<_>>());
-        let records = plan_survive(&image, &silence, &asked).unwrap();
+        let mut observed = lost(&others.collect::<Vec<_>>());
+        let records = plan_survive(&image, &observed, &asked).unwrap();
         let _ = apply(&mut image, &records);
-        silence.long = silence.now.clone();
-        assert_eq!(plan_steps(&image, &silence), []);
+        observed.lost = observed.unreachable.clone();
+        assert_eq!(plan_steps(&image, &observed), []);
         for node in [3, 4] {
             let _ = image.apply(&Record::Node(crate::testing::node(node)));
         }
         for _ in 0..2 {
-            let records = plan_steps(&image, &silence);
+            let records = plan_steps(&image, &observed);
             let _ = apply(&mut image, &records);
         }
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
@@ -234,11 +236,11 @@ mod tests {
             let partition =
                 |image: &Image| image.topic(asked.topic).unwrap().partitions()[0].clone();
             assert!(plan_survive(&image, &lost(&[]), &asked).is_err());
-            let silence = Silence {
+            let observed = Observed {
                 leaderless: [partition(&image).group].into(),
-                ..Silence::default()
+                ..Observed::default()
             };
-            let records = plan_survive(&image, &silence, &asked).unwrap();
+            let records = plan_survive(&image, &observed, &asked).unwrap();
             let _ = apply(&mut image, &records);
             let partition = partition(&image);
             assert_eq!(partition.replicas[0].id >= before, id.is_some());
@@ -248,9 +250,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_given_up_while_all_copies_are_there() {
+    fn nothing_is_given_up_while_all_replicas_are_there() {
         let (image, asked) = three(3);
-        let refused = plan_survive(&image, &Silence::default(), &asked).unwrap_err();
+        let refused = plan_survive(&image, &Observed::default(), &asked).unwrap_err();
         assert!(refused.message.contains("by itself"), "{refused}");
         let refused = plan_survive(&image, &lost(&[asked.replica.node.0]), &asked).unwrap_err();
         assert!(refused.message.contains("by itself"), "{refused}");

@@ -1,8 +1,11 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Member, PartitionIndex};
+use corelog_base::{Member, NodeId, PartitionIndex};
 
 use super::*;
+use crate::NodeState;
+use crate::names::INTERNAL;
+use crate::plan::drain::cancel_drain;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 use crate::{
     NewPartitions, Node, Reassignment, plan_add_partitions, plan_copies, plan_create_topic,
@@ -22,7 +25,7 @@ fn set_state(image: &mut Image, n: i32, state: NodeState) {
     let _ = image.apply(&Record::Node(node));
 }
 
-/// All groups reach what is wanted of them. How many copies were made for it.
+/// All groups reach what is wanted of them. How many replicas were made for it.
 fn arrive(image: &mut Image) -> usize {
     let moves = image.moves();
     let new = moves.map(|(_, partition, moving)| {
@@ -40,12 +43,12 @@ fn arrive(image: &mut Image) -> usize {
     copied
 }
 
-/// Goes on until there is nothing to do; how many copies were made. Never too many partitions move at a time.
+/// Goes on until there is nothing to do; how many replicas were made. Never too many partitions move at a time.
 #[track_caller]
-fn settle(image: &mut Image, silence: &Silence) -> usize {
+fn settle(image: &mut Image, observed: &Observed) -> usize {
     let mut moved = 0;
     for _ in 0..1_000 {
-        let records = plan_steps(image, silence);
+        let records = plan_steps(image, observed);
         if records.is_empty() {
             return moved;
         }
@@ -60,7 +63,7 @@ fn held(image: &Image) -> BTreeMap<i32, (u32, u32)> {
     let tasks = |node: &Node| image.load().of(node.id);
     let nodes = image.nodes();
     nodes
-        .map(|node| (node.id.0, (tasks(node).leads, tasks(node).copies)))
+        .map(|node| (node.id.0, (tasks(node).leads, tasks(node).replicas)))
         .collect()
 }
 
@@ -85,7 +88,7 @@ fn a_cluster_that_is_in_order_moves_nothing() {
         for replication in 1..=nodes.min(3) {
             let mut image = filled(nodes, replication as i16);
             assert_eq!(
-                settle(&mut image, &Silence::default()),
+                settle(&mut image, &Observed::default()),
                 0,
                 "{nodes} {replication}"
             );
@@ -98,14 +101,14 @@ fn undrain(image: &mut Image, drained: &[i32], silent: &[i32]) {
     for n in drained {
         set_state(image, *n, NodeState::Draining);
     }
-    let records = moves(image, &Silence::default());
+    let records = plan_moves(image, &Observed::default());
     let _ = apply(image, &records);
     assert!(leaving(image, 2) > 0);
-    let silence = Silence {
-        now: silent.iter().copied().map(NodeId).collect(),
-        ..Silence::default()
+    let observed = Observed {
+        unreachable: silent.iter().copied().map(NodeId).collect(),
+        ..Observed::default()
     };
-    let records = plan_node_state(image, &silence, NodeId(2), NodeState::Active).unwrap();
+    let records = plan_node_state(image, &observed, NodeId(2), NodeState::Active).unwrap();
     let _ = apply(image, &records);
 }
 
@@ -131,7 +134,7 @@ fn an_undrained_node_keeps_what_was_on_its_way() {
     undrain(&mut image, &[1, 2], &[]);
     assert_eq!(leaving(&image, 2), 0);
     assert!(leaving(&image, 1) > 0);
-    // Partitions of a node that is away need their new copies.
+    // Partitions of a node that is away need their new replicas.
     let mut image = filled(4, 3);
     undrain(&mut image, &[2], &[2]);
     assert_eq!(leaving(&image, 2), MOVES_MAX);
@@ -143,11 +146,11 @@ fn a_drained_node_gives_everything_away_and_gets_its_share_back() {
         let mut image = filled(4, replication);
         let before = held(&image)[&2].1;
         set_state(&mut image, 2, NodeState::Draining);
-        let moved = settle(&mut image, &Silence::default());
+        let moved = settle(&mut image, &Observed::default());
         assert_eq!(moved, before as usize, "each partition moves once");
         assert_eq!(held(&image)[&2], (0, 0));
         set_state(&mut image, 2, NodeState::Active);
-        settle(&mut image, &Silence::default());
+        settle(&mut image, &Observed::default());
         let after = held(&image);
         let mean = after.values().map(|(_, copies)| copies).sum::<u32>() / 4;
         for (leads, copies) in after.values() {
@@ -172,10 +175,10 @@ fn each_node_leads_its_share_whatever_came_before() {
     };
     let mut image = filled(3, 3);
     set_state(&mut image, 1, NodeState::Draining);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     assert_eq!(held(&image)[&1].0, 0);
     set_state(&mut image, 1, NodeState::Active);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     check(&image, "a node that was drained");
     // One node becomes three.
     let mut image = filled(1, 1);
@@ -183,11 +186,11 @@ fn each_node_leads_its_share_whatever_came_before() {
     add(&mut image, 2);
     let names: Vec<String> = image.topics().map(|topic| topic.name.clone()).collect();
     for name in &names {
-        let records = plan_copies(&image, &Silence::default(), name, 3).unwrap();
+        let records = plan_copies(&image, &Observed::default(), name, 3).unwrap();
         let _ = apply(&mut image, &records);
     }
     arrive(&mut image);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     check(&image, "a node that has grown");
     for topic in image.topics().filter(|topic| topic.partition_count() == 12) {
         let mut first = BTreeMap::new();
@@ -200,9 +203,9 @@ fn each_node_leads_its_share_whatever_came_before() {
         );
     }
     // One that is away for a moment keeps what it leads.
-    let away = Silence {
-        now: [NodeId(2)].into(),
-        ..Silence::default()
+    let away = Observed {
+        unreachable: [NodeId(2)].into(),
+        ..Observed::default()
     };
     assert!(plan_steps(&image, &away).is_empty());
 }
@@ -211,13 +214,13 @@ fn each_node_leads_its_share_whatever_came_before() {
 fn what_has_no_other_place_stays_and_is_led_elsewhere() {
     let mut image = filled(3, 3);
     set_state(&mut image, 1, NodeState::Draining);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     let (leads, copies) = held(&image)[&1];
     assert_eq!(leads, 0);
     assert_eq!(u64::from(copies), image.partition_count());
     // Once there is another node, they go.
     add(&mut image, 3);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     assert_eq!(held(&image)[&1], (0, 0));
 }
 
@@ -226,7 +229,7 @@ fn a_new_node_takes_its_share_of_each_topic() {
     for replication in 1..=3 {
         let mut image = filled(3, replication);
         add(&mut image, 3);
-        let moved = settle(&mut image, &Silence::default());
+        let moved = settle(&mut image, &Observed::default());
         let (_, copies) = held(&image)[&3];
         assert_eq!(moved, copies as usize, "nothing moves but to the new node");
         let all = image.partition_count() as u32 * replication as u32;
@@ -238,8 +241,8 @@ fn a_new_node_takes_its_share_of_each_topic() {
             let on_it = topic
                 .partitions()
                 .iter()
-                .filter(|p| nodes_of(p).contains(&NodeId(3)));
-            assert!(on_it.count() <= share(topic, 4));
+                .filter(|p| p.target_nodes().contains(&NodeId(3)));
+            assert!(on_it.count() <= (topic.partitions().len() * replication as usize).div_ceil(4));
         }
     }
 }
@@ -251,7 +254,7 @@ fn what_was_placed_by_hand_stays_there() {
     let mut emptied = Vec::new();
     for topic in image.topics() {
         for partition in topic.partitions() {
-            if nodes_of(partition) == [NodeId(2)] {
+            if partition.target_nodes() == [NodeId(2)] {
                 emptied.push(Reassignment {
                     topic: topic.name.clone(),
                     partition: partition.index,
@@ -261,17 +264,18 @@ fn what_was_placed_by_hand_stays_there() {
         }
     }
     for asked in &emptied {
-        let records = plan_reassign(&image, &Silence::default(), asked, true).unwrap();
+        let records = plan_reassign(&image, &Observed::default(), asked, true).unwrap();
         let _ = apply(&mut image, &records);
     }
     arrive(&mut image);
-    settle(&mut image, &Silence::default());
-    let topics = image.topics().filter(|topic| !topic.settings().balances);
+    settle(&mut image, &Observed::default());
+    assert!(image.topics().any(|topic| topic.is_pinned()));
+    let topics = image.topics().filter(|topic| topic.is_pinned());
     let mut by_hand = topics.flat_map(|topic| topic.partitions());
-    assert!(by_hand.all(|partition| nodes_of(partition) != [NodeId(2)]));
+    assert!(by_hand.all(|partition| partition.target_nodes() != [NodeId(2)]));
 }
 
-/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a copy in each.
+/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a replica in each.
 fn two_racks() -> Image {
     let mut image = cluster(0);
     for (n, rack) in (0..).zip(["a", "a", "b", "b"]) {
@@ -286,18 +290,18 @@ fn two_racks() -> Image {
 }
 
 #[test]
-fn an_undrained_node_takes_the_place_of_the_new_copy_in_its_rack() {
+fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
     for back in [0, 2] {
         let mut image = two_racks();
         set_state(&mut image, 0, NodeState::Draining);
         set_state(&mut image, 2, NodeState::Draining);
-        let silence = Silence::default();
-        let records = moves(&image, &silence);
+        let observed = Observed::default();
+        let records = plan_moves(&image, &observed);
         let _ = apply(&mut image, &records);
-        let records = take_back(&image, &silence, NodeId(back));
+        let records = cancel_drain(&image, &observed, NodeId(back));
         let _ = apply(&mut image, &records);
         for partition in image.topic(id(1)).unwrap().partitions() {
-            let nodes = nodes_of(partition);
+            let nodes = partition.target_nodes();
             assert_ne!(nodes[0].0 / 2, nodes[1].0 / 2, "{nodes:?}");
         }
     }
@@ -307,15 +311,15 @@ fn an_undrained_node_takes_the_place_of_the_new_copy_in_its_rack() {
 fn racks_are_kept() {
     let mut image = two_racks();
     set_state(&mut image, 0, NodeState::Draining);
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     for partition in image.topic(id(1)).unwrap().partitions() {
-        let nodes = nodes_of(partition);
+        let nodes = partition.target_nodes();
         assert!(nodes.contains(&NodeId(1)), "{nodes:?}");
     }
 }
 
 #[test]
-fn internal_topics_get_their_copies() {
+fn internal_topics_get_their_replicas() {
     let mut image = cluster(0);
     add(&mut image, 0);
     for (n, name) in (0..).zip(INTERNAL) {
@@ -325,7 +329,7 @@ fn internal_topics_get_their_copies() {
     for n in 1..5 {
         add(&mut image, n);
     }
-    settle(&mut image, &Silence::default());
+    settle(&mut image, &Observed::default());
     for topic in image.topics() {
         let copies = if topic.id == id(9) { 1 } else { 3 };
         assert!(
@@ -341,12 +345,12 @@ fn internal_topics_get_their_copies() {
 fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
     let mut image = filled(4, 1);
     set_state(&mut image, 2, NodeState::Draining);
-    let records = plan_steps(&image, &Silence::default());
+    let records = plan_steps(&image, &Observed::default());
     let _ = apply(&mut image, &records);
-    let lost = Silence {
-        now: [NodeId(3)].into(),
-        long: [NodeId(3)].into(),
-        ..Silence::default()
+    let lost = Observed {
+        unreachable: [NodeId(3)].into(),
+        lost: [NodeId(3)].into(),
+        ..Observed::default()
     };
     let targets = |image: &Image| {
         let moves = image
@@ -370,7 +374,7 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
         partition: PartitionIndex(0),
         nodes: Some(vec![NodeId(3), NodeId(0)]),
     };
-    let records = plan_reassign(&image, &Silence::default(), &asked, false).unwrap();
+    let records = plan_reassign(&image, &Observed::default(), &asked, false).unwrap();
     let _ = apply(&mut image, &records);
     let records = plan_steps(&image, &lost);
     let mut moved = records.iter().filter_map(|record| match record {
@@ -383,10 +387,10 @@ fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
 /// A topic is made while one of its nodes is away. Whoever has named that node gets it.
 #[test]
 fn new_partitions_wait_for_nodes_that_somebody_has_named() {
-    let lost = Silence {
-        now: [NodeId(3)].into(),
-        long: [NodeId(3)].into(),
-        ..Silence::default()
+    let lost = Observed {
+        unreachable: [NodeId(3)].into(),
+        lost: [NodeId(3)].into(),
+        ..Observed::default()
     };
     let mut image = filled(4, 2);
     let mut wanted = spec("named", -1);
@@ -405,7 +409,11 @@ fn new_partitions_wait_for_nodes_that_somebody_has_named() {
         let _ = apply(&mut image, &records);
     }
     let topic = image.topic(id(99)).unwrap();
-    let wished: Vec<Vec<NodeId>> = topic.partitions().iter().map(nodes_of).collect();
+    let wished: Vec<Vec<NodeId>> = topic
+        .partitions()
+        .iter()
+        .map(Partition::target_nodes)
+        .collect();
     assert_eq!(wished, [[1, 3].map(NodeId), [3, 2].map(NodeId)]);
 }
 
@@ -415,7 +423,7 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     let mut wanted = spec("a", 4 * 2 * MOVES_MAX as i32);
     wanted.replication = 1;
     let _ = create(&mut image, id(99), &wanted);
-    let is_on = |partition: &Partition| nodes_of(partition).contains(&NodeId(3));
+    let is_on = |partition: &Partition| partition.target_nodes().contains(&NodeId(3));
     let left = |image: &Image| {
         let topics = image.topics().filter(|topic| topic.id != id(99));
         let partitions = topics.flat_map(|topic| topic.partitions().to_vec());
@@ -428,12 +436,12 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     assert!(left(&image) > 0 && stuck(&image) > MOVES_MAX);
     // These were planned before the node was lost.
     set_state(&mut image, 3, NodeState::Leaving);
-    let records = plan_steps(&image, &Silence::default());
+    let records = plan_steps(&image, &Observed::default());
     let _ = apply(&mut image, &records);
     assert_eq!(image.moves().count(), MOVES_MAX);
-    let lost = Silence {
-        now: [NodeId(3)].into(),
-        ..Silence::default()
+    let lost = Observed {
+        unreachable: [NodeId(3)].into(),
+        ..Observed::default()
     };
     let before = stuck(&image);
     for _ in 0..100 {
@@ -449,18 +457,18 @@ fn partitions_that_nobody_can_move_keep_no_others_waiting() {
     assert_eq!((left(&image), stuck(&image)), (0, before));
 }
 
-/// Some wait for what never comes, such as a record that is damaged in the only copy.
+/// Some wait for what never comes, such as a record that is corrupt in the only replica.
 #[test]
 fn moves_that_never_end_keep_others_waiting_for_a_while_only() {
     let mut image = filled(4, 1);
     set_state(&mut image, 3, NodeState::Draining);
-    let mut silence = Silence::default();
-    let records = plan_steps(&image, &silence);
+    let mut observed = Observed::default();
+    let records = plan_steps(&image, &observed);
     let _ = apply(&mut image, &records);
     assert_eq!(image.moves().count(), MOVES_MAX);
-    assert!(plan_steps(&image, &silence).is_empty());
-    silence.moves = image.moves().map(|(_, _, moving)| moving.epoch).collect();
-    let records = plan_steps(&image, &silence);
+    assert!(plan_steps(&image, &observed).is_empty());
+    observed.slow_moves = image.moves().map(|(_, _, moving)| moving.epoch).collect();
+    let records = plan_steps(&image, &observed);
     assert!(!records.is_empty());
 }
 
@@ -469,16 +477,16 @@ fn moves_that_never_end_keep_others_waiting_for_a_while_only() {
 fn a_drain_waits_for_no_newcomer_that_is_away() {
     let mut image = filled(4, 2);
     add(&mut image, 4);
-    let records = plan_steps(&image, &Silence::default());
+    let records = plan_steps(&image, &Observed::default());
     let _ = apply(&mut image, &records);
     let on_way = |image: &Image| {
         let targets = image.moves().flat_map(|(_, _, moving)| &moving.target);
         targets.filter(|member| member.node == NodeId(4)).count()
     };
     assert!(on_way(&image) > 0);
-    let away = Silence {
-        now: [NodeId(4)].into(),
-        ..Silence::default()
+    let away = Observed {
+        unreachable: [NodeId(4)].into(),
+        ..Observed::default()
     };
     set_state(&mut image, 0, NodeState::Draining);
     for _ in 0..100 {

@@ -24,9 +24,9 @@ pub struct Admission {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Keeper {
     pub replica: Member,
-    /// Where other nodes reach it: `HOST:PORT`. Empty for a founder that has not registered yet.
+    /// Where other nodes reach it: `HOST:PORT`. Empty for an initial member that has not registered yet.
     pub name: String,
-    /// 0 for a founder that has not registered yet.
+    /// 0 for an initial member that has not registered yet.
     pub incarnation: u64,
 }
 
@@ -41,10 +41,10 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     if asked.incarnation == 0 || asked.name.is_empty() || asked.node.is_some_and(|id| id.0 < 0) {
         return refuse(format!("{asked:?} is no node that could join"));
     }
-    let keepers = image.keepers();
-    if keepers
+    let members = image.keepers();
+    if members
         .iter()
-        .any(|keeper| keeper.incarnation == asked.incarnation)
+        .any(|member| member.incarnation == asked.incarnation)
     {
         return Ok(Vec::new());
     }
@@ -53,13 +53,13 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     let before = waiting.find(|admitted| admitted.name == asked.name);
     let before = before.map(|admitted| admitted.node);
     let is_before = |node: NodeId| Some(node) == before;
-    let mut others = keepers.iter().filter(|k| !is_before(k.replica.node));
+    let mut others = members.iter().filter(|k| !is_before(k.replica.node));
     // A node that leaves and has lost its directory doesn't come back: another one gets its name.
-    let stays = |keeper: &&Keeper| {
-        let node = image.node(keeper.replica.node);
+    let stays = |member: &&Keeper| {
+        let node = image.node(member.replica.node);
         node.is_none_or(|node| node.state != NodeState::Leaving)
     };
-    let mut same = others.clone().filter(|keeper| keeper.name == asked.name);
+    let mut same = others.clone().filter(|member| member.name == asked.name);
     if let Some(other) = same.find(stays) {
         let (node, name) = (other.replica.node, &asked.name);
         return refuse(format!(
@@ -71,7 +71,7 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
         return refuse(format!("a cluster has at most {MEMBERS_MAX} nodes"));
     }
     let node = asked.node.unwrap_or(image.next_node());
-    if image.node(node).is_some() || others.any(|keeper| keeper.replica.node == node) {
+    if image.node(node).is_some() || others.any(|member| member.replica.node == node) {
         return refuse(format!("this cluster has a node {node} already"));
     }
     let mut records: Vec<Record> = before.map(Record::NodeRemoved).into_iter().collect();
@@ -93,7 +93,7 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
 impl Image {
     /// All nodes with a replica of the metadata, the voters first.
     pub fn keepers(&self) -> Vec<Keeper> {
-        let keeper = |replica: &Member| {
+        let member = |replica: &Member| {
             let node = self.node(replica.node);
             let registered = node.map(|node| {
                 let name = node.peers.as_ref().map(ToString::to_string);
@@ -109,10 +109,10 @@ impl Image {
             }
         };
         let all = self.voters().iter().chain(self.learners());
-        all.map(keeper).collect()
+        all.map(member).collect()
     }
 }
 
 #[cfg(test)]
-#[path = "admit_test.rs"]
+#[path = "admission_test.rs"]
 mod tests;

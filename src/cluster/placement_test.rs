@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::testing::{cluster, create, id, node, spec};
-use crate::{Record, Silence};
+use crate::{Observed, Record};
 
 #[test]
 fn the_core_of_a_group() {
@@ -52,7 +52,7 @@ fn no_core_has_much_more_to_do_than_others() {
         for replication in 1..=3 {
             let mut image = with_cores(&[cores; 3]);
             fill(&mut image, 120, replication);
-            let copies = peak(image.load().0.values().flatten().map(|core| core.copies));
+            let copies = peak(image.load().0.values().flatten().map(|core| core.replicas));
             let leads = leads(&image);
             assert!(leads < 1.2, "{cores} cores, {replication} copies: {leads}");
             assert!(
@@ -70,9 +70,9 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
         fill(&mut image, 200, 3);
         let found = leads(&image);
         assert!(found < 1.2, "{cores:?}: {found}");
-        // Each node has a copy of all. Its cores share them.
+        // Each node has a replica of all. Its cores share them.
         for tasks in image.load().0.values() {
-            let copies = peak(tasks.iter().map(|core| core.copies));
+            let copies = peak(tasks.iter().map(|core| core.replicas));
             assert!(copies < 1.2, "{cores:?}: {copies}");
         }
     }
@@ -126,10 +126,11 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
         let _ = image.apply(&Record::Node(other));
         let mut wanted = spec("t", 4);
         wanted.replication = replication;
-        let records = crate::plan_create_topic(&image, &crate::Silence::default(), &wanted, id(1))?;
+        let records =
+            crate::plan_create_topic(&image, &crate::Observed::default(), &wanted, id(1))?;
         let _ = crate::testing::apply(&mut image, &records);
         Ok::<_, Error>(image.load().0[&NodeId(1)].iter().fold((0, 0), |sum, core| {
-            (sum.0 + core.leads, sum.1 + core.copies)
+            (sum.0 + core.leads, sum.1 + core.replicas)
         }))
     };
     assert_eq!(place(NodeState::Draining, 2), Ok((0, 0)));
@@ -139,10 +140,10 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
     assert!(refused.message.contains("there are 2"), "{refused}");
 }
 
-fn silent(nodes: &[i32]) -> Silence {
-    Silence {
-        now: nodes.iter().copied().map(NodeId).collect(),
-        ..Silence::default()
+fn silent(nodes: &[i32]) -> Observed {
+    Observed {
+        unreachable: nodes.iter().copied().map(NodeId).collect(),
+        ..Observed::default()
     }
 }
 
@@ -168,7 +169,7 @@ fn nodes_that_are_away_get_what_has_no_other_place() {
             assert_eq!(nodes.len(), replication as usize);
             assert!(!lost.contains(&nodes[0]), "{nodes:?}");
         }
-        assert_eq!(image.load().of(NodeId(3)).copies, holds);
+        assert_eq!(image.load().of(NodeId(3)).replicas, holds);
     }
 }
 
@@ -178,18 +179,18 @@ fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
     assert_eq!(begun, vec![[0]; 4]);
     let held = |image: &Image| {
         (0..4)
-            .map(|n| image.load().of(NodeId(n)).copies)
+            .map(|n| image.load().of(NodeId(n)).replicas)
             .sum::<u32>()
     };
     assert_eq!((image.moves().count(), held(&image)), (4, 8));
     // They wait for these nodes, or for others where these stay away.
     let mut lost = silent(&[1, 2, 3]);
-    lost.long = lost.now.clone();
+    lost.lost = lost.unreachable.clone();
     assert_eq!(crate::plan_steps(&image, &lost), []);
     let _ = image.apply(&Record::Node(node(4)));
     let records = crate::plan_steps(&image, &lost);
     let _ = crate::testing::apply(&mut image, &records);
-    assert_eq!(image.load().of(NodeId(4)).copies, 4);
+    assert_eq!(image.load().of(NodeId(4)).replicas, 4);
     // Nobody could begin with these.
     let mut wanted = spec("u", -1);
     wanted.assignments = vec![(corelog_base::PartitionIndex(0), vec![NodeId(1), NodeId(2)])];
@@ -201,7 +202,7 @@ fn a_partition_begins_without_those_that_would_keep_it_from_beginning() {
 }
 
 #[test]
-fn founders_that_have_not_registered_yet_are_counted_on() {
+fn initial_members_that_have_not_registered_yet_are_counted_on() {
     let mut image = Image::default();
     let voters: Vec<_> = (0..3).map(crate::testing::voter).collect();
     let _ = image.apply(&Record::Voters(voters));

@@ -3,12 +3,14 @@
 //! A group's core follows from its id, so a new partition gets an id that falls on the core that has
 //! least to do. Ids that are passed over are never used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use corelog_base::{CoreId, GroupId, NodeId};
 
+use crate::fit::Fit;
 use crate::record::{NodeState, Partition};
-use crate::{Error, Image, Kind};
+use crate::space::{Fill, Space};
+use crate::{Error, Image, Kind, Observed};
 
 /// The core of a node with `cores` cores that owns a group. The metadata group is on core 0.
 /// With another number of cores the answer changes: the node keeps the number with an epoch, and
@@ -28,7 +30,7 @@ pub(crate) struct Tasks {
     /// Partitions whose preferred leader is there.
     pub(crate) leads: u32,
     /// Partitions of which a replica is there, with those that it leads.
-    pub(crate) copies: u32,
+    pub(crate) replicas: u32,
 }
 
 /// What each core of each registered node has to do.
@@ -70,7 +72,7 @@ impl Load {
         let mut sum = Tasks::default();
         for core in self.0.get(&node).into_iter().flatten() {
             sum.leads += core.leads;
-            sum.copies += core.copies;
+            sum.replicas += core.replicas;
         }
         sum
     }
@@ -94,7 +96,7 @@ fn count(tasks: &mut [Tasks], node: NodeId, partition: &Partition, by: fn(&mut u
     let place = partition.wished().iter().position(|r| r.node == node);
     let core = tasks.get_mut(core_at(partition.group.0, tasks.len()));
     if let (Some(place), Some(core)) = (place, core) {
-        by(&mut core.copies);
+        by(&mut core.replicas);
         if place == 0 {
             by(&mut core.leads);
         }
@@ -116,20 +118,35 @@ pub(crate) struct Placed {
     pub(crate) nodes: Vec<NodeId>,
 }
 
+/// The nodes that new partitions may have replicas on. The initial members of a cluster register one after the other, and
+/// a topic may be created in between, so they count before they have registered.
+pub(crate) fn hosts(image: &Image) -> impl Iterator<Item = NodeId> {
+    let staying = image.nodes().filter(|n| n.state != NodeState::Leaving);
+    staying.map(|node| node.id).chain(unregistered(image))
+}
+
+fn unregistered(image: &Image) -> impl Iterator<Item = NodeId> {
+    let voters = image.voters().iter().map(|voter| voter.node);
+    voters.filter(|node| image.node(*node).is_none())
+}
+
 /// Places the new partitions of one topic, each with those before it in mind.
-pub(crate) struct Placing {
-    spots: Vec<Spot>,
+pub(crate) struct Placer<'a> {
+    image: &'a Image,
+    observed: &'a Observed,
+    space: Space<'a>,
+    hosts: Vec<Host>,
     /// The lowest group id that was never given out.
     next: u64,
 }
 
 /// A node.
-struct Spot {
+struct Host {
     node: NodeId,
-    rack: Option<String>,
-    state: NodeState,
-    /// It can't be reached.
-    is_silent: bool,
+    /// It is active and can be reached.
+    may_lead: bool,
+    /// For one more replica.
+    fill: Fill,
     tasks: Vec<Tasks>,
     /// How many partitions of this topic each core leads.
     own: Vec<u32>,
@@ -139,51 +156,48 @@ struct Spot {
 /// one is enough, for each of them gives the same cores.
 const IDS_TRIED: u64 = 8;
 
-impl Placing {
-    /// `silent` nodes can't be reached. `present` are the partitions that the topic has already.
-    pub(crate) fn new(image: &Image, silent: &BTreeSet<NodeId>, present: &[Partition]) -> Self {
-        let mut load = image.load().clone();
-        let registered = image
-            .nodes()
-            .map(|node| (node.id, node.rack.clone(), node.state));
-        let mut spots: Vec<_> = registered.collect();
-        // The founders of a cluster register one after the other, and a topic may come in between. They
-        // are as large as the first until they say otherwise.
-        let missing = image.voters().iter().map(|voter| voter.node);
-        for node in missing.filter(|node| image.node(*node).is_none()) {
+impl<'a> Placer<'a> {
+    /// `present` are the partitions that the topic has already.
+    pub(crate) fn new(image: &'a Image, observed: &'a Observed, present: &[Partition]) -> Self {
+        let (mut load, space) = (image.load().clone(), Space::reported(image, observed));
+        // They are as large as the first node until they say otherwise.
+        for node in unregistered(image) {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
             load.set(node, cores, image.topics().flat_map(|t| t.partitions()));
-            spots.push((node, None, NodeState::Active));
         }
-        let spot = |(node, rack, state)| {
+        let host = |node: NodeId| {
+            let fill = space.fill_for_empty(node, load.of(node).replicas);
             let tasks = load.0.remove(&node).unwrap_or_default();
             let mut own = vec![0; tasks.len()];
             let led = |p: &&Partition| p.wished().first().is_some_and(|r| r.node == node);
             for partition in present.iter().filter(led) {
                 own[core_at(partition.group.0, tasks.len())] += 1;
             }
-            Spot {
+            Host {
                 node,
-                rack,
-                state,
-                is_silent: silent.contains(&node),
+                may_lead: !image.is_drained(node) && observed.is_reachable(node),
+                fill,
                 tasks,
                 own,
             }
         };
+        let nodes = image.nodes().map(|node| node.id).chain(unregistered(image));
         Self {
-            spots: spots.into_iter().map(spot).collect(),
+            image,
+            observed,
+            hosts: nodes.map(host).collect(),
+            space,
             next: image.next_group().0,
         }
     }
 
     /// Chooses nodes and cores for as many partitions as bring the topic to `total`.
     ///
-    /// A core leads no more of them than its share, rounded up, and nor does a node. So a topic is spread
-    /// even while some node has hardly any other partitions.
+    /// Nodes are chosen by their [`Fit`]. So a node that is draining, full or unreachable gets replicas only where there
+    /// are too few others, and a node that is leaving gets none.
     ///
-    /// A node that is leaving gets none. A draining one, and one that can't be reached, gets copies where there are
-    /// not enough other nodes. These come last.
+    /// Among equals, a core leads no more of these partitions than its share, rounded up, and nor does a node. So a topic
+    /// is spread even while some node has hardly any other partitions.
     ///
     /// # Errors
     /// `InvalidReplicationFactor`: there are fewer nodes than replicas, or none that could lead.
@@ -193,20 +207,18 @@ impl Placing {
         new: u32,
         replication: usize,
     ) -> Result<Vec<Placed>, Error> {
-        let have = self.nodes();
-        self.spots.retain(Spot::stays);
+        let staying: Vec<NodeId> = hosts(self.image).collect();
+        self.hosts.retain(|host| staying.contains(&host.node));
+        let have = staying.len();
         if replication > have {
             let why = format!("{replication} replicas need as many brokers, and there are {have}");
             return Err(Error::new(Kind::InvalidReplicationFactor, why));
         }
-        let leading = || self.spots.iter().filter(|spot| spot.leads());
-        let cores: usize = leading().map(|spot| spot.tasks.len()).sum();
-        if cores == 0 {
+        if !self.hosts.iter().any(|host| host.may_lead) {
             let why = "no broker takes partitions: all are draining, leaving, or can't be reached";
             return Err(Error::new(Kind::InvalidReplicationFactor, why));
         }
-        let share = |of: usize| (total as usize * of).div_ceil(cores);
-        let mut sizes = self.spots.iter().map(|spot| spot.tasks.len());
+        let mut sizes = self.hosts.iter().map(|host| host.tasks.len());
         let first = sizes.next();
         let tried = if sizes.all(|size| Some(size) == first) {
             1
@@ -215,14 +227,14 @@ impl Placing {
         };
         let mut placed = Vec::new();
         for _ in 0..new {
-            let (leader, group) = self.lead(&share);
-            let step = self.spots[leader].tasks.len() as u64;
+            let (leader, group) = self.choose_leader(&self.leaders(replication), total);
+            let step = self.hosts[leader].tasks.len() as u64;
             let ids = (0..tried).map(|i| group + i * step);
             let (_, group, all) = ids
                 .map(|group| {
-                    let all = self.follow(leader, group, replication);
-                    let copies = |spot: &usize| u64::from(self.spots[*spot].at(group).copies);
-                    (all.iter().map(copies).sum::<u64>(), group, all)
+                    let all = self.complete(vec![leader], group, replication);
+                    let replicas = |at: &usize| u64::from(self.hosts[*at].at(group).replicas);
+                    (all.iter().map(replicas).sum::<u64>(), group, all)
                 })
                 .min()
                 .expect("one id at least");
@@ -231,62 +243,83 @@ impl Placing {
         Ok(placed)
     }
 
-    /// How many nodes there are to choose from.
-    pub(crate) fn nodes(&self) -> usize {
-        self.spots.iter().filter(|spot| spot.stays()).count()
-    }
-
     /// Gives a partition whose nodes somebody else chose to their least loaded cores.
     ///
     /// # Panics
     /// If a node is not registered.
     pub(crate) fn assign(&mut self, nodes: &[NodeId]) -> Placed {
-        let spot = |node: &NodeId| self.spots.iter().position(|spot| spot.node == *node);
-        let all: Option<Vec<usize>> = nodes.iter().map(spot).collect();
+        let host = |node: &NodeId| self.hosts.iter().position(|host| host.node == *node);
+        let all: Option<Vec<usize>> = nodes.iter().map(host).collect();
         let all = all.expect("assignments are checked");
-        let (_, distance) = self.spots[all[0]]
+        let (_, distance) = self.hosts[all[0]]
             .quietest(self.next, u32::MAX)
             .expect("no bound");
         self.take(self.next + distance, &all)
     }
 
-    /// The node that leads next, and the lowest group id on its core.
-    fn lead(&self, share: &impl Fn(usize) -> usize) -> (usize, u64) {
-        let at_most = u32::try_from(share(1)).unwrap_or(u32::MAX);
-        let free = |spot: &Spot| {
-            spot.leads() && (spot.own.iter().sum::<u32>() as usize) < share(spot.tasks.len())
+    fn fit(&self, at: usize, beside: &[NodeId]) -> Fit {
+        let Host { node, fill, .. } = self.hosts[at];
+        Fit::new(self.image, self.observed, (node, fill), beside)
+    }
+
+    fn nodes(&self, all: &[usize]) -> Vec<NodeId> {
+        all.iter().map(|at| self.hosts[*at].node).collect()
+    }
+
+    /// The hosts that may lead the next partition. Leaders are the lowest goal, so these are the hosts that belong to
+    /// some best choice of nodes: each fits as well as a node of one such choice, in that node's place.
+    fn leaders(&self, replication: usize) -> Vec<usize> {
+        let able = (0..self.hosts.len()).filter(|at| self.hosts[*at].may_lead);
+        let able: Vec<usize> = able.collect();
+        if able.iter().all(|at| self.hosts[*at].fill == Fill::Even) {
+            return able;
+        }
+        let best = self.complete(Vec::new(), self.next, replication);
+        let fits_as_well = |other: &usize| {
+            best.contains(other)
+                || best.iter().any(|at| {
+                    let mut rest = self.nodes(&best);
+                    rest.retain(|node| *node != self.hosts[*at].node);
+                    self.fit(*other, &rest) <= self.fit(*at, &rest)
+                })
         };
-        let best = |(at, spot): (usize, &Spot)| {
-            let (tasks, distance) = spot.quietest(self.next, at_most)?;
-            let leads: u64 = spot.tasks.iter().map(|core| u64::from(core.leads)).sum();
+        let fitting: Vec<usize> = able.iter().copied().filter(fits_as_well).collect();
+        match fitting.is_empty() {
+            true => able,
+            false => fitting,
+        }
+    }
+
+    /// Which of these hosts leads next in a topic of `total` partitions, and the lowest group id on its core.
+    fn choose_leader(&self, leaders: &[usize], total: u32) -> (usize, u64) {
+        let cores: usize = leaders.iter().map(|at| self.hosts[*at].tasks.len()).sum();
+        let share = |of: usize| (total as usize * of).div_ceil(cores);
+        let core_share = u32::try_from(share(1)).unwrap_or(u32::MAX);
+        let ranked = leaders.iter().filter_map(|at| {
+            let host = &self.hosts[*at];
+            let is_free = (host.own.iter().sum::<u32>() as usize) < share(host.tasks.len());
+            let (tasks, distance) = host.quietest(self.next, core_share).filter(|_| is_free)?;
+            let leads: u64 = host.tasks.iter().map(|core| u64::from(core.leads)).sum();
             // By core, in thousandths.
-            let leads = leads * 1000 / spot.tasks.len() as u64;
-            Some((tasks.leads, leads, tasks.copies, distance, at))
-        };
-        let spots = self.spots.iter().enumerate();
-        let chosen = spots.filter(|(_, spot)| free(spot)).filter_map(best).min();
+            let leads = leads * 1000 / host.tasks.len() as u64;
+            Some((tasks.leads, leads, tasks.replicas, distance, *at))
+        });
         // The shares, rounded up, have room for all.
-        let (_, _, _, distance, leader) = chosen.expect("some core has not had its share");
+        let (.., distance, leader) = ranked.min().expect("some core has not had its share");
         (leader, self.next + distance)
     }
 
-    /// The leader and its followers: on nodes that are there, in other racks where there are some, then where there
-    /// is least.
-    fn follow(&self, leader: usize, group: u64, replication: usize) -> Vec<usize> {
-        let mut all = vec![leader];
+    /// Adds the hosts that fit best, and of equals those whose core has the fewest replicas.
+    fn complete(&self, mut all: Vec<usize>, group: u64, replication: usize) -> Vec<usize> {
         while all.len() < replication {
+            let beside = self.nodes(&all);
             let rank = |at: &usize| {
-                let spot = &self.spots[*at];
-                let near =
-                    |other: &&usize| spot.rack.is_some() && self.spots[**other].rack == spot.rack;
-                // Followers of one node's partitions are spread over all others: that is what the last
-                // part is for.
-                let near = all.iter().filter(near).count();
-                let copies = spot.at(group).copies;
-                let is_late = (spot.is_silent, !spot.leads());
-                (is_late, near, copies, mix(group, spot.node), *at)
+                let host = &self.hosts[*at];
+                // The hash spreads the followers of one node's partitions over all others.
+                let hash = mix(group, host.node);
+                (self.fit(*at, &beside), host.at(group).replicas, hash, *at)
             };
-            let others = (0..self.spots.len()).filter(|at| !all.contains(at));
+            let others = (0..self.hosts.len()).filter(|at| !all.contains(at));
             all.push(others.min_by_key(rank).expect("as many nodes as replicas"));
         }
         all
@@ -294,32 +327,25 @@ impl Placing {
 
     fn take(&mut self, group: u64, all: &[usize]) -> Placed {
         for (place, at) in all.iter().enumerate() {
-            let spot = &mut self.spots[*at];
-            let core = core_at(group, spot.tasks.len());
-            spot.tasks[core].copies += 1;
+            let host = &mut self.hosts[*at];
+            let core = core_at(group, host.tasks.len());
+            host.tasks[core].replicas += 1;
             if place == 0 {
-                spot.tasks[core].leads += 1;
-                spot.own[core] += 1;
+                host.tasks[core].leads += 1;
+                host.own[core] += 1;
             }
+            let replicas = host.tasks.iter().map(|core| core.replicas).sum();
+            host.fill = self.space.fill_for_empty(host.node, replicas);
         }
         self.next = group + 1;
         Placed {
             group: GroupId(group),
-            nodes: all.iter().map(|at| self.spots[*at].node).collect(),
+            nodes: self.nodes(all),
         }
     }
 }
 
-impl Spot {
-    fn stays(&self) -> bool {
-        self.state != NodeState::Leaving
-    }
-
-    /// Whether new partitions may be led here.
-    fn leads(&self) -> bool {
-        self.state == NodeState::Active && !self.is_silent
-    }
-
+impl Host {
     fn at(&self, group: u64) -> Tasks {
         self.tasks[core_at(group, self.tasks.len())]
     }
@@ -332,8 +358,8 @@ impl Spot {
         let cores = self.tasks.iter().zip(&self.own).enumerate();
         cores
             .filter(|(_, (_, own))| **own < own_max)
-            .map(|(core, (tasks, _))| (tasks.leads, tasks.copies, ahead(core), tasks))
-            .min_by_key(|(leads, copies, ahead, _)| (*leads, *copies, *ahead))
+            .map(|(core, (tasks, _))| (tasks.leads, tasks.replicas, ahead(core), tasks))
+            .min_by_key(|(leads, replicas, ahead, _)| (*leads, *replicas, *ahead))
             .map(|(_, _, ahead, tasks)| (*tasks, ahead as u64))
     }
 }
@@ -347,5 +373,5 @@ pub(crate) fn mix(group: u64, node: NodeId) -> u64 {
 }
 
 #[cfg(test)]
-#[path = "place_test.rs"]
+#[path = "placement_test.rs"]
 mod tests;

@@ -23,20 +23,20 @@ fn set_state(image: &mut Image, n: i32, state: NodeState) {
 }
 
 #[track_caller]
-fn check(image: &mut Image, silence: &Silence, voters: &[i32]) {
-    let records = plan_keepers(image, silence);
+fn check(image: &mut Image, observed: &Observed, voters: &[i32]) {
+    let records = plan_members(image, observed);
     let _ = apply(image, &records);
     let found: Vec<i32> = image.voters().iter().map(|voter| voter.node.0).collect();
     assert_eq!(found, voters);
-    assert_eq!(plan_keepers(image, silence), [], "it stays so");
+    assert_eq!(plan_members(image, observed), [], "it stays so");
 }
 
-fn silent(now: &[i32], long: &[i32]) -> Silence {
+fn silent(now: &[i32], long: &[i32]) -> Observed {
     let set = |nodes: &[i32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-    Silence {
-        now: set(now),
-        long: set(long),
-        ..Silence::default()
+    Observed {
+        unreachable: set(now),
+        lost: set(long),
+        ..Observed::default()
     }
 }
 
@@ -113,11 +113,11 @@ fn the_only_voter_of_two_nodes_may_leave() {
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);
     let mut known = silent(&[], &[]);
-    known.votes.insert(NodeId(0));
-    // Its vote is wished away, and the group still needs it.
+    known.needed_voters.insert(NodeId(0));
+    // Its vote is planned away, and the group still needs it.
     check(&mut image, &known, &[1]);
     assert!(image.node(NodeId(0)).is_some());
-    known.votes = [NodeId(1)].into();
+    known.needed_voters = [NodeId(1)].into();
     check(&mut image, &known, &[1]);
     assert!(image.node(NodeId(0)).is_none());
     // The other one can't be reached: nobody could decide.
@@ -127,8 +127,8 @@ fn the_only_voter_of_two_nodes_may_leave() {
 }
 
 #[track_caller]
-fn refused(image: &Image, silence: &Silence, n: i32, state: NodeState, says: &str) {
-    let why = plan_node_state(image, silence, NodeId(n), state).unwrap_err();
+fn refused(image: &Image, observed: &Observed, n: i32, state: NodeState, says: &str) {
+    let why = plan_node_state(image, observed, NodeId(n), state).unwrap_err();
     assert!(why.message.contains(says), "{why}");
 }
 
@@ -139,7 +139,13 @@ fn a_node_that_is_needed_stays() {
     let mut wanted = spec("t", 1);
     wanted.replication = 3;
     let _ = create(&mut image, id(1), &wanted);
-    refused(&image, &none, 1, NodeState::Leaving, "topic t has 3 copies");
+    refused(
+        &image,
+        &none,
+        1,
+        NodeState::Leaving,
+        "topic t has 3 replicas",
+    );
     wanted.name = "u".into();
     let _ = create(&mut image, id(2), &wanted);
     let narrow = "`corelog topic alter --replicas 2 t u`";

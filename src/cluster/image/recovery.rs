@@ -15,7 +15,7 @@ const PRODUCER_IDS_UNHEARD: i64 = 1_000_000;
 impl Image {
     /// The same topics and configurations, as one record, in a cluster that has another id and this member only.
     /// Each partition has one replica, which is here: the one whose log `replica_of` knows, or a new one.
-    /// No member of any group followed a wish with an epoch above `epoch`.
+    /// No member of any group followed a target with an epoch above `epoch`.
     pub fn alone(
         &self,
         cluster: ClusterId,
@@ -40,7 +40,7 @@ impl Image {
         }
         all.admitted.clear();
         (all.voters, all.learners) = (vec![me], Vec::new());
-        // New topics get as many copies as there are nodes.
+        // New topics get as many replicas as there are nodes.
         all.members_most = 1;
         all.features.insert(LEVEL_FEATURE.into(), LEVEL);
         all.changes = all.changes.max(epoch) + 1;
@@ -95,7 +95,7 @@ mod tests {
             ..node(1)
         };
         let _ = apply(&mut image, &[Record::Node(leaving)]);
-        // It had this copy before the partition was there with another id.
+        // It had this replica before the partition was there with another id.
         let record = image.alone(other, me, 70, |asked| (asked == group).then_some(90));
         let mut alone = image.clone();
         let _ = alone.apply(&record);

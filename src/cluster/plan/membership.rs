@@ -1,21 +1,18 @@
-//! Which nodes decide about the metadata, and which ones leave the cluster.
-
-use std::cmp::Reverse;
+//! Nodes are drained, come back and leave, and the members of the metadata's group follow.
 
 use corelog_base::{Member, NodeId};
 
 use super::cluster::check_level;
-use super::steps::{Silence, take_back};
+use super::drain::cancel_drain;
+use super::quorum::{choose_voters, is_same};
 use crate::record::{Node, NodeState, Record};
-use crate::{Error, Image, Kind};
+use crate::{Error, Image, Kind, Observed};
 
-/// More would make each change slower, and none safer.
-const VOTERS_MAX: usize = 5;
 /// So many topics are named in a refusal.
 const NAMED_MAX: usize = 20;
 
 /// The records that choose the metadata's voters, and let nodes go that have given everything away.
-pub(super) fn plan_keepers(image: &Image, silence: &Silence) -> Vec<Record> {
+pub(super) fn plan_members(image: &Image, observed: &Observed) -> Vec<Record> {
     let mut all: Vec<Member> = image
         .voters()
         .iter()
@@ -23,10 +20,11 @@ pub(super) fn plan_keepers(image: &Image, silence: &Silence) -> Vec<Record> {
         .copied()
         .collect();
     all.sort_by_key(|member| member.node);
-    let chosen = choose(image, silence, &all);
+    all.dedup();
+    let chosen = choose_voters(image, observed, &all);
     let gone: Vec<NodeId> = image
         .nodes()
-        .filter(|node| !silence.votes.contains(&node.id) && may_go(image, node, &chosen))
+        .filter(|node| !observed.needed_voters.contains(&node.id) && may_go(image, node, &chosen))
         .map(|n| n.id)
         .collect();
     let learners = all
@@ -44,60 +42,6 @@ pub(super) fn plan_keepers(image: &Image, silence: &Silence) -> Vec<Record> {
     records
 }
 
-fn is_same(one: &[Member], other: &[Member]) -> bool {
-    one.len() == other.len() && one.iter().all(|member| other.contains(member))
-}
-
-/// An odd number of nodes, in different racks where there are some. A voter stays one as long as nobody is better.
-fn choose(image: &Image, silence: &Silence, all: &[Member]) -> Vec<Member> {
-    let is_voter = |member: &Member| image.voters().contains(member);
-    let may_vote = |member: &&Member| {
-        let node = image.node(member.node);
-        let stays = node.is_some_and(|node| node.state != NodeState::Leaving);
-        stays && (is_voter(member) || !silence.now.contains(&member.node))
-    };
-    let mut rest: Vec<&Member> = all.iter().filter(may_vote).collect();
-    let count = match rest.len() {
-        // Two voters need each other. So a cluster of two keeps what it has, unless its only voter leaves.
-        0..=2 => {
-            let voters = rest.iter().filter(|member| is_voter(member)).count();
-            voters.max(rest.len().min(1))
-        }
-        count => count.min(VOTERS_MAX).div_ceil(2) * 2 - 1,
-    };
-    if count == 0 {
-        return image.voters().to_vec();
-    }
-    let mut chosen: Vec<Member> = Vec::new();
-    while chosen.len() < count {
-        let rack = |node: NodeId| image.node(node).and_then(|node| node.rack.as_ref());
-        let rank = |member: &&Member| {
-            let node = image.node(member.node);
-            let is_active = node.is_some_and(|node| node.state == NodeState::Active);
-            let is_there = is_active && !silence.long.contains(&member.node);
-            let own = rack(member.node);
-            let near = chosen
-                .iter()
-                .filter(|m| own.is_some() && rack(m.node) == own)
-                .count();
-            (
-                Reverse(is_there),
-                near,
-                Reverse(is_voter(member)),
-                member.node,
-            )
-        };
-        let best = rest
-            .iter()
-            .enumerate()
-            .min_by_key(|(_, member)| rank(member));
-        let (at, _) = best.expect("there are as many");
-        chosen.push(*rest.remove(at));
-    }
-    chosen.sort_by_key(|member| member.node);
-    chosen
-}
-
 /// Whether a node that leaves has nothing any more that others need.
 fn may_go(image: &Image, node: &Node, voters: &[Member]) -> bool {
     let votes = |members: &[Member]| members.iter().any(|member| member.node == node.id);
@@ -109,7 +53,7 @@ fn may_go(image: &Image, node: &Node, voters: &[Member]) -> bool {
     node.state == NodeState::Leaving
         && !votes(voters)
         && !votes(image.voters())
-        && image.load().of(node.id).copies == 0
+        && image.load().of(node.id).replicas == 0
         && moves().all(|member| member.node != node.id)
 }
 
@@ -119,7 +63,7 @@ fn may_go(image: &Image, node: &Node, voters: &[Member]) -> bool {
 /// `InvalidRequest`, with what stands against it.
 pub fn plan_node_state(
     image: &Image,
-    silence: &Silence,
+    observed: &Observed,
     id: NodeId,
     state: NodeState,
 ) -> Result<Vec<Record>, Error> {
@@ -148,21 +92,21 @@ pub fn plan_node_state(
         ));
     }
     if state == NodeState::Leaving {
-        let copies = |topic: &&crate::Topic| {
+        let factor = |topic: &&crate::Topic| {
             let partitions = topic.partitions().iter();
             partitions.map(|p| p.wished().len()).max().unwrap_or(0)
         };
-        let wide = image.topics().filter(|topic| copies(topic) > stay);
+        let wide = image.topics().filter(|topic| factor(topic) > stay);
         let wide: Vec<&crate::Topic> = wide.collect();
         if let Some(topic) = wide.first() {
             let names: Vec<&str> = wide.iter().take(NAMED_MAX).map(|t| &*t.name).collect();
             let more = if wide.len() > NAMED_MAX { " …" } else { "" };
             return refuse(format!(
-                "topic {} has {} copies on as many nodes, and without node {id} only {stay} would take them: {undrain}add a \
+                "topic {} has {} replicas on as many nodes, and without node {id} only {stay} would take them: {undrain}add a \
                  node first. Or run `corelog cluster drain {id}`, then `corelog topic alter --replicas {stay} {}{more}`, and \
                  remove the node then",
                 topic.name,
-                copies(topic),
+                factor(topic),
                 names.join(" ")
             ));
         }
@@ -172,25 +116,25 @@ pub fn plan_node_state(
             .map(|voter| voter.node)
             .filter(|voter| *voter != id);
         let (silent, heard): (Vec<NodeId>, Vec<NodeId>) =
-            rest.partition(|n| silence.now.contains(n));
+            rest.partition(|n| observed.unreachable.contains(n));
         if !silent.is_empty() && heard.len() <= silent.len() {
             let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
             return refuse(format!(
-                "the cluster needs node {id} for its decisions while node {} can't be reached",
+                "the controller quorum needs node {id} while node {} can't be reached",
                 silent.join(" and ")
             ));
         }
     }
-    Ok(set_state(image, silence, node, state))
+    Ok(set_state(image, observed, node, state))
 }
 
-fn set_state(image: &Image, silence: &Silence, node: &Node, state: NodeState) -> Vec<Record> {
+fn set_state(image: &Image, observed: &Observed, node: &Node, state: NodeState) -> Vec<Record> {
     let mut records = vec![Record::Node(Node {
         state,
         ..node.clone()
     })];
     if state == NodeState::Active {
-        records.extend(take_back(image, silence, node.id));
+        records.extend(cancel_drain(image, observed, node.id));
     }
     records
 }
@@ -203,5 +147,5 @@ fn give_up(image: &Image, id: NodeId) -> Vec<Record> {
 }
 
 #[cfg(test)]
-#[path = "keepers_test.rs"]
+#[path = "membership_test.rs"]
 mod tests;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
 
-use super::hosts::Hosts;
-use super::steps::{Silence, nodes_of};
+use super::layout::Layout;
 use crate::record::{MoveReason, Node};
-use crate::{Image, Topic, is_internal};
+use crate::{Topic, is_internal};
 
 /// What a node leads.
 #[derive(Clone, Copy, Default)]
@@ -33,31 +32,25 @@ impl Leads {
     }
 }
 
-/// Nodes with much to lead give some of it to nodes that have a copy already. Only the order of a partition's copies
+/// Nodes with much to lead give some of it to nodes that have a replica in sync. Only the order of a partition's replicas
 /// changes, so nothing is copied.
 ///
 /// It ends: each step makes the weighted sum of the squares of what the nodes lead, by their cores, smaller, of each topic
 /// and of all together.
-pub(super) fn spread_leaders(hosts: &mut Hosts<'_>, image: &Image, silence: &Silence, room: usize) {
+pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
+    let (image, observed) = (layout.image(), layout.observed());
     // A node that restarts gets back what it led.
-    let is_away = |node: &Node| silence.now.contains(&node.id) && !silence.long.contains(&node.id);
+    let is_away =
+        |node: &Node| !observed.is_reachable(node.id) && !observed.lost.contains(&node.id);
     if image.nodes().any(is_away) {
         return;
     }
-    let takers = hosts.takers().map(|node| {
-        let leads = Leads {
-            cores: u64::from(node.cores),
-            all: u64::from(hosts.tasks(node.id).leads),
-            own: 0,
-        };
-        (node.id, leads)
-    });
-    let mut takers: BTreeMap<NodeId, Leads> = takers.collect();
+    let mut takers = leads_of_takers(layout);
     let cores: u64 = takers.values().map(|leads| leads.cores).sum();
     let leads: u64 = takers.values().map(|leads| leads.all).sum();
-    let topics = image.topics().filter(|topic| topic.settings().balances);
+    let topics = image.topics().filter(|topic| topic.is_balanced());
     let mut topics: Vec<&Topic> = topics.collect();
-    // Coordinators load anew when they move.
+    // Coordinators load their state again when they move.
     topics.sort_by_key(|topic| is_internal(&topic.name));
     for topic in topics {
         takers.values_mut().for_each(|leads| leads.own = 0);
@@ -69,7 +62,7 @@ pub(super) fn spread_leaders(hosts: &mut Hosts<'_>, image: &Image, silence: &Sil
             }
         }
         for partition in topic.partitions() {
-            if hosts.planned() >= room {
+            if !layout.has_slot() {
                 return;
             }
             let [first, others @ ..] = partition.wished() else {
@@ -81,6 +74,7 @@ pub(super) fn spread_leaders(hosts: &mut Hosts<'_>, image: &Image, silence: &Sil
             };
             let known = others
                 .iter()
+                .filter(|member| observed.is_in_sync(partition.group, member.node))
                 .filter_map(|member| Some((member.node, *takers.get(&member.node)?)));
             let least = known.min_by_key(|(_, to)| to.with_one_more() * 1000 / to.cores);
             let Some((node, _)) = least.filter(|(_, to)| {
@@ -88,14 +82,16 @@ pub(super) fn spread_leaders(hosts: &mut Hosts<'_>, image: &Image, silence: &Sil
                 let evens_own = (to.own + 1) * from.cores < (from.own - 1) * to.cores;
                 // More than a tenth above its share: less is not worth a change.
                 let is_busy = from.all * cores * 10 > leads * from.cores * 11;
-                partition.moving.is_none() && evens_all && (evens_own || is_busy)
+                layout.is_movable(partition) && evens_all && (evens_own || is_busy)
             }) else {
                 continue;
             };
-            let mut nodes = nodes_of(partition);
+            let mut nodes = partition.target_nodes();
             nodes.retain(|other| *other != node);
             nodes.insert(0, node);
-            hosts.go(topic.id, partition, &nodes, MoveReason::Balance);
+            if !layout.try_move(topic.id, partition, &nodes, MoveReason::Balance) {
+                continue;
+            }
             for (node, by) in [(first.node, -1), (node, 1)] {
                 let leads = takers.get_mut(&node).expect("both are takers");
                 leads.all = leads.all.saturating_add_signed(by);
@@ -103,4 +99,16 @@ pub(super) fn spread_leaders(hosts: &mut Hosts<'_>, image: &Image, silence: &Sil
             }
         }
     }
+}
+
+fn leads_of_takers(layout: &Layout<'_>) -> BTreeMap<NodeId, Leads> {
+    let takers = layout.takers().map(|node| {
+        let leads = Leads {
+            cores: u64::from(node.cores),
+            all: u64::from(layout.tasks(node.id).leads),
+            own: 0,
+        };
+        (node.id, leads)
+    });
+    takers.collect()
 }

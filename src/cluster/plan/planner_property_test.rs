@@ -1,0 +1,348 @@
+//! The planner on random clusters with random histories: racks, disks of different sizes, dead and lagging nodes.
+//!
+//! Properties: it ends; no round makes a higher goal worse; at its end no goal is left that a move could serve. The goals
+//! are measured here from the world's own numbers, without the planner's code.
+
+use corelog_base::{NodeId, Random};
+
+use super::plan_steps;
+use crate::plan::world::World;
+use crate::record::{MoveReason, NodeState, Partition, Record};
+use crate::testing::spec;
+
+const SEEDS: u64 = 100;
+const EVENTS: usize = 25;
+const NODES_MAX: usize = 7;
+const ROUNDS_MAX: usize = 400;
+/// Sums of floats differ by that much with the order of their terms.
+const EPSILON: f64 = 1e-10;
+
+struct Case {
+    seed: u64,
+    random: Random,
+    world: World,
+    racks: &'static [&'static str],
+    /// How many moves were planned for balance.
+    balanced: usize,
+}
+
+#[test]
+fn the_planner_ends_keeps_higher_goals_and_reaches_what_it_can() {
+    let mut balanced = 0;
+    for seed in 0..SEEDS {
+        let mut case = Case::new(seed);
+        for _ in 0..EVENTS {
+            case.event();
+            case.round();
+            let random = &mut case.random;
+            case.world.arrive(|| random.chance(600));
+            // Otherwise the planner works with reports from before these moves ended.
+            if case.random.chance(700) {
+                case.world.measure();
+            }
+        }
+        case.finish();
+        case.check_voters();
+        for partition in case.world.partitions() {
+            case.check_partition(partition);
+        }
+        balanced += case.balanced;
+    }
+    assert!(balanced > 5 * SEEDS as usize, "{balanced} moves");
+}
+
+impl Case {
+    fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let racks: [&[&str]; 4] = [
+            &[""],
+            &["a", "b"],
+            &["a", "b", "c"],
+            &["a", "a", "b", "c", ""],
+        ];
+        let racks = racks[random.below(4) as usize];
+        let mut case = Self {
+            seed,
+            random,
+            world: World::new(&racks[..1]),
+            racks,
+            balanced: 0,
+        };
+        case.world.capacities.insert(NodeId(0), 20_000);
+        for _ in 0..1 + case.random.below(4) {
+            case.add_node();
+        }
+        case
+    }
+
+    fn add_node(&mut self) {
+        let rack = self.racks[self.random.below(self.racks.len() as u64) as usize];
+        let capacity = [3_000, 10_000, 20_000, 60_000][self.random.below(4) as usize];
+        self.world.add_node(rack, capacity);
+    }
+
+    /// What operators ask for may be refused.
+    fn event(&mut self) {
+        let nodes = self.world.capacities.len();
+        let node = NodeId(self.random.below(nodes as u64) as i32);
+        let topic = format!("t{}", self.random.below(4));
+        let factor = [1, 2, 3, 3, 4][self.random.below(5) as usize];
+        let observed = &mut self.world.observed;
+        match self.random.below(12) {
+            0 if nodes < NODES_MAX => self.add_node(),
+            1 => drop(self.world.set_state(node, NodeState::Draining)),
+            2 | 3 => drop(self.world.set_state(node, NodeState::Active)),
+            4 if observed.unreachable.len() < nodes / 2 => {
+                observed.unreachable.insert(node);
+                if self.random.chance(500) {
+                    observed.lost.insert(node);
+                }
+            }
+            5 => {
+                observed.unreachable.remove(&node);
+                observed.lost.remove(&node);
+                observed.out_of_sync.clear();
+            }
+            6 => {
+                let here = self.world.partitions().filter(|p| p.has_replica_on(node));
+                self.world.observed.out_of_sync = here.map(|p| (p.group, node)).collect();
+            }
+            7 => {
+                let before: Vec<Partition> = self.world.partitions().cloned().collect();
+                if self.world.set_factor(&topic, factor).is_ok() {
+                    self.check_quorums(&before);
+                }
+            }
+            8 | 9 => self.grow(),
+            _ => {
+                let mut spec = spec(&topic, 1 + self.random.below(8) as i32);
+                spec.replication = factor as i16;
+                if self.world.create(&spec).is_ok() {
+                    self.grow();
+                }
+            }
+        }
+    }
+
+    /// Producers write, as far as the disks have room.
+    fn grow(&mut self) {
+        for partition in self.world.partitions().cloned().collect::<Vec<_>>() {
+            let more = self.random.below(30).pow(2);
+            let mut nodes = partition.members().map(|member| member.node);
+            if nodes.all(|node| self.peak(node, more) <= 0.94) {
+                *self.world.bytes.entry(partition.group).or_default() += more;
+            }
+        }
+        self.world.measure();
+    }
+
+    fn usage(&self, node: NodeId, more: u64) -> f64 {
+        (self.world.target_bytes(node) + more + 1) as f64
+            / (self.world.capacities[&node] + 1) as f64
+    }
+
+    /// The usage while no replica that leaves has left yet.
+    fn peak(&self, node: NodeId, more: u64) -> f64 {
+        let here = self.world.partitions();
+        let here = here.filter(|p| p.members().any(|member| member.node == node));
+        let bytes: u64 = here.map(|partition| self.world.bytes_of(partition)).sum();
+        (bytes + more + 1) as f64 / (self.world.capacities[&node] + 1) as f64
+    }
+
+    /// The nodes that are active and not lost.
+    fn staying(&self) -> Vec<NodeId> {
+        let nodes = self.world.image.nodes();
+        let active = nodes.filter(|node| node.state == NodeState::Active);
+        let active = active.map(|node| node.id);
+        let lost = &self.world.observed.lost;
+        active.filter(|node| !lost.contains(node)).collect()
+    }
+
+    fn mean(&self) -> f64 {
+        let nodes = self.staying();
+        let bytes: u64 = nodes.iter().map(|n| self.world.target_bytes(*n)).sum();
+        let capacity: u64 = nodes.iter().map(|n| self.world.capacities[n]).sum();
+        (bytes + 1) as f64 / (capacity + 1) as f64
+    }
+
+    /// How far racks, free space, bytes and replica counts are from their goals, after the moves under way.
+    fn distance(&self) -> [f64; 4] {
+        let (world, mean) = (&self.world, self.mean());
+        let pairs = world
+            .partitions()
+            .map(|p| world.rack_pairs(&p.target_nodes()));
+        let mut distance = [pairs.sum::<usize>() as f64, 0.0, 0.0, 0.0];
+        for node in self.staying() {
+            let (usage, capacity) = (self.usage(node, 0), world.capacities[&node] as f64);
+            distance[1] += (usage - 0.8).max(0.0) * capacity;
+            distance[2] += (usage - mean - 0.05).max(0.0).powi(2) * capacity;
+            distance[3] += f64::from(world.image.load().of(node).replicas).powi(2);
+        }
+        distance
+    }
+
+    /// One round of the planner. False if it has planned nothing.
+    fn round(&mut self) -> bool {
+        let seed = self.seed;
+        let before: Vec<Partition> = self.world.partitions().cloned().collect();
+        let peaks = self.world.capacities.keys().map(|n| (*n, self.peak(*n, 0)));
+        let peaks: Vec<(NodeId, f64)> = peaks.collect();
+        let (distance, voters) = (self.distance(), self.world.voters());
+        let records = plan_steps(&self.world.image, &self.world.observed);
+        // Other moves serve the quorum or an operator, which come before racks.
+        let balances = records.iter().filter(|record| match record {
+            Record::Moving {
+                topic,
+                partition,
+                moving,
+            } => {
+                let topic = self.world.image.topic(*topic).unwrap();
+                let is_new = topic.partition(*partition).unwrap().moving.is_none();
+                is_new && moving.reason == MoveReason::Balance
+            }
+            _ => false,
+        });
+        let balances = balances.count();
+        self.balanced += balances;
+        self.world.apply(&records);
+        self.check_quorums(&before);
+        for (node, before) in peaks {
+            let peak = self.peak(node, 0);
+            assert!(
+                peak <= before.max(0.9),
+                "seed {seed}: node {node} at {peak}"
+            );
+        }
+        if self.world.voters() != voters {
+            let observed = &self.world.observed;
+            assert!(
+                observed.reaches_majority(&self.world.voters()),
+                "seed {seed}"
+            );
+        }
+        if balances > 0 {
+            let after = self.distance();
+            let mut goals = distance.iter().zip(after);
+            let first = goals.find(|(before, after)| (*before - after).abs() > EPSILON);
+            let is_better = first.is_none_or(|(before, after)| after < *before);
+            assert!(is_better, "seed {seed}: from {distance:?} to {after:?}");
+        }
+        !records.is_empty()
+    }
+
+    /// Each partition that had a quorum, and has got another target, has one there.
+    fn check_quorums(&self, before: &[Partition]) {
+        for (before, after) in before.iter().zip(self.world.partitions()) {
+            let nodes = after.target_nodes();
+            // Replicas that are only added vote once they have caught up.
+            let only_adds = after.replicas.iter().all(|m| nodes.contains(&m.node));
+            let is_kept = before == after || only_adds || self.world.has_quorum(after, &nodes);
+            assert!(is_kept, "seed {}: {after:?}", self.seed);
+        }
+    }
+
+    /// Nothing more happens: the dead stay dead, and those that lag go on lagging.
+    fn finish(&mut self) {
+        self.world.observed.lost = self.world.observed.unreachable.clone();
+        for _ in 0..ROUNDS_MAX {
+            let has_arrived = self.world.arrive(|| true);
+            self.world.measure();
+            let stuck = self.world.image.moves().map(|(.., moving)| moving.epoch);
+            self.world.observed.slow_moves = stuck.collect();
+            if !self.round() && !has_arrived {
+                return;
+            }
+        }
+        panic!("seed {}: the planner never ends", self.seed);
+    }
+
+    /// If any three or five living nodes could lose a whole rack, the voters can.
+    fn check_voters(&self) {
+        let living = self.staying();
+        let survives = |voters: &[NodeId]| {
+            living.iter().all(|dead| {
+                let goes_on = |voter: &&NodeId| {
+                    let is_mate = self.world.rack_pairs(&[**voter, *dead]) > 0;
+                    *voter != dead && !is_mate && !self.world.observed.lost.contains(voter)
+                };
+                2 * voters.iter().filter(goes_on).count() > voters.len()
+            })
+        };
+        let mut choices = subsets(&living, 3).chain(subsets(&living, 5));
+        let (could, voters) = (choices.any(|c| survives(&c)), self.world.voters());
+        assert!(
+            !could || survives(&voters),
+            "seed {}: {voters:?}",
+            self.seed
+        );
+    }
+
+    /// No move of this partition would serve a goal without harming a higher one.
+    fn check_partition(&self, partition: &Partition) {
+        let (world, nodes) = (&self.world, partition.target_nodes());
+        if partition.moving.is_some() || !world.has_quorum(partition, &nodes) {
+            return;
+        }
+        let (staying, bytes) = (self.staying(), world.bytes_of(partition));
+        let mut takers = staying.clone();
+        takers.retain(|node| !nodes.contains(node) && self.peak(*node, bytes) <= 0.9);
+        let check = |is_reached: bool, goal: &str| {
+            assert!(is_reached, "seed {}: {goal}: {partition:?}", self.seed);
+        };
+        let is_drained = nodes.iter().any(|node| world.image.is_drained(*node));
+        check(!is_drained || takers.is_empty(), "drain");
+        let pairs = world.rack_pairs(&nodes);
+        let all = [nodes.clone(), takers.clone()].concat();
+        let mut choices = subsets(&all, nodes.len());
+        check(choices.all(|c| world.rack_pairs(&c) >= pairs), "racks");
+        let mut members = nodes.iter();
+        let is_in_sync = members.all(|node| world.observed.is_in_sync(partition.group, *node));
+        for (at, from) in nodes.iter().enumerate() {
+            for to in takers.iter().filter(|_| staying.contains(from)) {
+                let mut after = nodes.clone();
+                after[at] = *to;
+                if world.rack_pairs(&after) > pairs || self.usage(*to, bytes) > 0.75 {
+                    continue;
+                }
+                check(bytes == 0 || self.usage(*from, 0) <= 0.8, "free space");
+                let replicas = |node: NodeId| u64::from(world.image.load().of(node).replicas);
+                let is_large = bytes > 0 && bytes * replicas(*from) >= world.target_bytes(*from);
+                let band = self.mean() + 0.05;
+                let evens = self.usage(*from, 0) > band && self.usage(*to, bytes) <= band;
+                check(!(is_in_sync && is_large && evens), "bytes");
+                let is_idle = replicas(*to) == 0 && replicas(*from) >= 2 * staying.len() as u64;
+                let has_room = self.usage(*to, bytes) <= self.mean()
+                    && world.capacities[to] >= world.capacities.values().sum::<u64>() / 4;
+                check(!(is_in_sync && is_idle && has_room), "replicas");
+            }
+        }
+        check(!self.has_better_leader(partition), "leaders");
+    }
+
+    /// The leader leads over a tenth more than its share, and a replica in sync leads clearly less, also of this topic.
+    fn has_better_leader(&self, partition: &Partition) -> bool {
+        let (image, staying) = (&self.world.image, self.staying());
+        let leads = |node: NodeId| image.load().of(node).leads as usize;
+        let mut topics = image.topics();
+        let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();
+        let led = topic.partitions().iter().map(|p| p.wished()[0].node);
+        let own = |node: NodeId| led.clone().filter(|leader| *leader == node).count();
+        let all: usize = staying.iter().map(|node| leads(*node)).sum();
+        let nodes = partition.target_nodes();
+        let from = nodes[0];
+        let is_better = |to: &NodeId| {
+            let is_fit = self.world.observed.is_in_sync(partition.group, *to);
+            is_fit && staying.contains(to) && leads(*to) + 2 <= leads(from) && own(*to) < own(from)
+        };
+        let is_busy = staying.contains(&from) && leads(from) * staying.len() * 10 > all * 11;
+        is_busy && nodes.iter().any(is_better)
+    }
+}
+
+fn subsets(nodes: &[NodeId], size: usize) -> impl Iterator<Item = Vec<NodeId>> {
+    let masks = (0u32..1 << nodes.len()).filter(move |mask| mask.count_ones() as usize == size);
+    masks.map(move |mask| {
+        let chosen = (0..).zip(nodes).filter(|(at, _)| mask >> at & 1 == 1);
+        chosen.map(|(_, node)| *node).collect()
+    })
+}

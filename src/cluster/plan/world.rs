@@ -1,0 +1,200 @@
+//! For tests of the planner: a cluster with racks and disks, whose moves arrive when the test says so.
+
+use std::collections::BTreeMap;
+
+use corelog_base::{GroupId, Member, NodeId, TopicId};
+
+use crate::record::Partition;
+use crate::testing::{apply, cluster, id, node, spec, voter};
+use crate::{
+    DiskUsage, Error, Image, Node, NodeState, Observed, Record, ReplicaSize, TopicSpec,
+    plan_copies, plan_create_topic, plan_level, plan_moved, plan_node_state, plan_steps,
+};
+
+/// A disk that no test fills.
+pub(super) const LARGE: u64 = 1 << 40;
+
+pub(super) struct World {
+    pub(super) image: Image,
+    pub(super) observed: Observed,
+    pub(super) capacities: BTreeMap<NodeId, u64>,
+    /// Of each replica of a partition.
+    pub(super) bytes: BTreeMap<GroupId, u64>,
+    topics: u8,
+}
+
+impl World {
+    /// A node with a large disk in each of these racks, from id 0 on. An empty name is no rack.
+    pub(super) fn new(racks: &[&str]) -> Self {
+        let mut world = Self {
+            image: cluster(0),
+            observed: Observed::default(),
+            capacities: BTreeMap::new(),
+            bytes: BTreeMap::new(),
+            topics: 0,
+        };
+        world.observed.awaits_disks = true;
+        for rack in racks {
+            world.add_node(rack, LARGE);
+        }
+        world.apply(&plan_level(&world.image));
+        world.settle();
+        world
+    }
+
+    pub(super) fn apply(&mut self, records: &[Record]) {
+        let _ = apply(&mut self.image, records);
+    }
+
+    pub(super) fn add_node(&mut self, rack: &str, capacity_bytes: u64) -> NodeId {
+        let n = i32::try_from(self.capacities.len()).unwrap();
+        if n > 0 {
+            let learners = self.image.learners().iter().copied();
+            let id = self.image.next_replica();
+            let learners = learners.chain([Member { id, ..voter(n) }]);
+            self.apply(&[Record::Learners(learners.collect())]);
+        }
+        let rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
+        self.apply(&[Record::Node(Node { rack, ..node(n) })]);
+        self.capacities.insert(NodeId(n), capacity_bytes);
+        self.measure();
+        NodeId(n)
+    }
+
+    /// Each node reports its disk.
+    pub(super) fn measure(&mut self) {
+        for (node, capacity_bytes) in self.capacities.clone() {
+            let here = self.partitions().filter(|p| p.has_replica_on(node));
+            let sizes = here.map(|partition| ReplicaSize {
+                group: partition.group,
+                bytes: self.bytes_of(partition),
+                is_complete: true,
+            });
+            let sizes: Vec<ReplicaSize> = sizes.collect();
+            let used: u64 = sizes.iter().map(|size| size.bytes).sum();
+            let usage = DiskUsage::new(capacity_bytes.saturating_sub(used), &sizes);
+            self.observed.disks.insert(node, usage);
+        }
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.image.topics().flat_map(|topic| topic.partitions())
+    }
+
+    pub(super) fn bytes_of(&self, partition: &Partition) -> u64 {
+        self.bytes.get(&partition.group).copied().unwrap_or(0)
+    }
+
+    /// What a node holds after the moves under way.
+    pub(super) fn target_bytes(&self, node: NodeId) -> u64 {
+        let here = self.partitions();
+        let here = here.filter(|p| p.wished().iter().any(|m| m.node == node));
+        here.map(|partition| self.bytes_of(partition)).sum()
+    }
+
+    pub(super) fn create(&mut self, spec: &TopicSpec) -> Result<TopicId, Error> {
+        self.topics += 1;
+        let records = plan_create_topic(&self.image, &self.observed, spec, id(self.topics))?;
+        self.apply(&records);
+        Ok(id(self.topics))
+    }
+
+    /// A topic whose partitions have so many bytes each.
+    pub(super) fn topic(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        factor: i16,
+        bytes: u64,
+    ) -> TopicId {
+        let spec = TopicSpec {
+            replication: factor,
+            ..spec(name, partitions)
+        };
+        let id = self.create(&spec).unwrap();
+        for partition in self.image.topic(id).unwrap().partitions() {
+            self.bytes.insert(partition.group, bytes);
+        }
+        self.measure();
+        id
+    }
+
+    pub(super) fn set_state(&mut self, node: NodeId, state: NodeState) -> Result<(), Error> {
+        let records = plan_node_state(&self.image, &self.observed, node, state)?;
+        self.apply(&records);
+        Ok(())
+    }
+
+    pub(super) fn set_factor(&mut self, topic: &str, factor: u16) -> Result<(), Error> {
+        let records = plan_copies(&self.image, &self.observed, topic, factor)?;
+        self.apply(&records);
+        Ok(())
+    }
+
+    /// Whether a majority of these nodes can acknowledge records of a partition, once new replicas have caught up.
+    pub(super) fn has_quorum(&self, partition: &Partition, nodes: &[NodeId]) -> bool {
+        let works = |node: &&NodeId| {
+            let lags = self
+                .observed
+                .out_of_sync
+                .contains(&(partition.group, **node));
+            !self.observed.unreachable.contains(node) && !(lags && partition.has_replica_on(**node))
+        };
+        2 * nodes.iter().filter(works).count() > nodes.len()
+    }
+
+    /// Ends the moves that `is_due` chooses, if they can end. True if one has ended.
+    pub(super) fn arrive(&mut self, mut is_due: impl FnMut() -> bool) -> bool {
+        let mut records = Vec::new();
+        for (topic, partition, moving) in self.image.moves() {
+            let nodes = partition.target_nodes();
+            let comes = |node: &NodeId| {
+                partition.has_replica_on(*node) || !self.observed.unreachable.contains(node)
+            };
+            let can_end = nodes.iter().all(comes)
+                && self.has_quorum(partition, &nodes)
+                && self.has_quorum(partition, &partition.replica_nodes());
+            if can_end && is_due() {
+                let (index, target) = (partition.index, &moving.target);
+                records.extend(plan_moved(
+                    &self.image,
+                    topic.id,
+                    index,
+                    target,
+                    moving.epoch,
+                ));
+            }
+        }
+        self.apply(&records);
+        !records.is_empty()
+    }
+
+    /// Lets the planner work until it has nothing to do.
+    #[track_caller]
+    pub(super) fn settle(&mut self) {
+        for _ in 0..1_000 {
+            let records = plan_steps(&self.image, &self.observed);
+            self.apply(&records);
+            let has_arrived = self.arrive(|| true);
+            self.measure();
+            if records.is_empty() && !has_arrived {
+                return;
+            }
+        }
+        panic!("the planner never ends");
+    }
+
+    /// How many pairs of these nodes share a rack.
+    pub(super) fn rack_pairs(&self, nodes: &[NodeId]) -> usize {
+        let rack = |node: &NodeId| self.image.node(*node).and_then(|node| node.rack.as_ref());
+        let pairs = nodes.iter().enumerate().map(|(at, one)| {
+            let is_mate = |other: &&NodeId| rack(one).is_some() && rack(one) == rack(other);
+            nodes[..at].iter().filter(is_mate).count()
+        });
+        pairs.sum()
+    }
+
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        self.image.voters().iter().map(|voter| voter.node).collect()
+    }
+}
