@@ -22,10 +22,9 @@ use rkyv::util::AlignedVec;
 
 use corelog_base::{NodeId, TopicId};
 
-use crate::plan::LEVEL_FEATURE;
 use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node, Record,
-    Snapshot, TopicCreated,
+    ConfigScope, ConfigsChanged, LEVEL, LEVEL_FEATURE, LEVEL_OF_MOVES, LEVEL_OF_SAFETY_RULES, Node,
+    Record, Snapshot, TopicCreated,
 };
 use crate::v1::{
     ClusterV1, ConfigsChangedV1, FeatureV1, NodeV1, PartitionsAddedV1, ProducerIdsV1, SnapshotV1,

@@ -1,6 +1,8 @@
 //! The metadata as it stands: all records so far, applied.
 
 mod configs;
+mod describe;
+mod doubts;
 mod files;
 mod members;
 mod recovery;
@@ -12,14 +14,14 @@ use std::sync::Arc;
 use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 
 use self::configs::keep_durable;
-use crate::config::{Layers, Local};
+pub use self::describe::{ConfigSynonym, DescribedConfig};
+use crate::config::{Configs, Layers, Local};
+use crate::load::Load;
 use crate::names::collision_key;
-use crate::placement::{Load, hosts};
-use crate::plan::LEVEL_FEATURE;
-use crate::record::{Admitted, Moving, Node, NodeFile, Partition, Record, TopicCreated};
+use crate::record::{
+    Admitted, LEVEL_FEATURE, Moving, Node, NodeFile, Partition, Record, TopicCreated,
+};
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
-
-pub(crate) type Configs = BTreeMap<String, String>;
 
 /// What a record changed, for whoever keeps groups, logs and connections.
 #[must_use]
@@ -238,7 +240,7 @@ impl Image {
     /// How many replicas a new partition may have: as many as there are nodes for it, with initial members that have
     /// not registered yet.
     pub fn replicas_max(&self) -> usize {
-        hosts(self).count()
+        self.hosts().count()
     }
 
     /// How many partitions each core leads and holds.

@@ -17,6 +17,7 @@ mod fit;
 mod groups;
 mod id;
 mod image;
+mod load;
 mod names;
 mod observed;
 mod placement;
@@ -34,28 +35,28 @@ mod v4;
 
 pub use codec::{decode, encode};
 pub use config::{
-    Access, Check, ConfigSource, ConfigSynonym, ConfigType, Definition, DescribedConfig, Local,
-    broker_definitions, group_definitions, nearest, topic_definitions,
+    Access, Check, ConfigSource, ConfigType, Definition, Local, ShareStart, broker_definitions,
+    group_definitions, nearest, topic_definitions,
 };
 pub use error::{Error, Kind};
-pub use groups::{GroupSettings, ShareSettings, ShareStart, StreamsSettings};
+pub use groups::{GroupSettings, ShareSettings, StreamsSettings};
 pub use id::ClusterId;
-pub use image::{Change, Image, Topic};
+pub use image::{Change, ConfigSynonym, DescribedConfig, Image, Topic};
+pub use load::core_of;
 pub use names::{check_topic_name, is_internal};
 pub use observed::{DiskUsage, Observed, ReplicaSize};
-pub use placement::core_of;
 pub use plan::{
-    Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, LEVEL_FEATURE,
-    NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment,
-    Survivor, TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
-    plan_copies, plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level,
-    plan_moved, plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
+    Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, NewPartitions,
+    PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment, Survivor,
+    TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_copies,
+    plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level, plan_moved,
+    plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
     plan_survive, repeated,
 };
 pub use record::{
-    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_OF_SAFETY_RULES, LEVELS,
-    ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState, Partition, Record, Snapshot,
-    TopicCreated,
+    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES,
+    LEVELS, ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState, Partition, Record,
+    Snapshot, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, Cleanup, Compaction, Compression, Durability, GroupLimits, TopicSettings,

@@ -1,114 +1,15 @@
-//! Where replicas go: on which nodes, and on which core of a node.
+//! Where new partitions go: on which nodes, and on which core of a node.
 //!
 //! A group's core follows from its id, so a new partition gets an id that falls on the core that has
 //! least to do. Ids that are passed over are never used.
 
-use std::collections::BTreeMap;
-
-use corelog_base::{CoreId, GroupId, NodeId};
+use corelog_base::{GroupId, NodeId};
 
 use crate::fit::Fit;
-use crate::record::{NodeState, Partition};
+use crate::load::{Tasks, core_at};
+use crate::record::Partition;
 use crate::space::{Fill, Space};
 use crate::{Error, Image, Kind, Observed};
-
-/// The core of a node with `cores` cores that owns a group. The metadata group is on core 0.
-/// With another number of cores the answer changes: the node keeps the number with an epoch, and
-/// moves what must move before it serves.
-///
-/// # Panics
-/// If `cores` is 0.
-pub fn core_of(group: GroupId, cores: u16) -> CoreId {
-    assert!(cores > 0);
-    let core = group.0 % u64::from(cores);
-    CoreId(u16::try_from(core).expect("less than a u16"))
-}
-
-/// What one core has to do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Tasks {
-    /// Partitions whose preferred leader is there.
-    pub(crate) leads: u32,
-    /// Partitions of which a replica is there, with those that it leads.
-    pub(crate) replicas: u32,
-}
-
-/// What each core of each registered node has to do.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Load(BTreeMap<NodeId, Vec<Tasks>>);
-
-impl Load {
-    /// A node has come, or has another number of cores: `partitions` are all that there are.
-    pub(crate) fn set<'a>(
-        &mut self,
-        node: NodeId,
-        cores: u16,
-        partitions: impl Iterator<Item = &'a Partition>,
-    ) {
-        let mut tasks = vec![Tasks::default(); usize::from(cores)];
-        for partition in partitions {
-            count(&mut tasks, node, partition, |count| *count += 1);
-        }
-        self.0.insert(node, tasks);
-    }
-
-    pub(crate) fn add(&mut self, partition: &Partition) {
-        self.change(partition, |count| *count += 1);
-    }
-
-    pub(crate) fn remove(&mut self, partition: &Partition) {
-        self.change(partition, |count| *count -= 1);
-    }
-
-    /// What the core of a node that owns a group has to do.
-    pub(crate) fn at(&self, node: NodeId, group: GroupId) -> Tasks {
-        let cores = self.0.get(&node).map_or(&[][..], Vec::as_slice);
-        let core = cores.get(core_at(group.0, cores.len()));
-        core.copied().unwrap_or_default()
-    }
-
-    /// What all cores of a node have to do.
-    pub(crate) fn of(&self, node: NodeId) -> Tasks {
-        let mut sum = Tasks::default();
-        for core in self.0.get(&node).into_iter().flatten() {
-            sum.leads += core.leads;
-            sum.replicas += core.replicas;
-        }
-        sum
-    }
-
-    /// The node has left.
-    pub(crate) fn forget(&mut self, node: NodeId) {
-        self.0.remove(&node);
-    }
-
-    fn change(&mut self, partition: &Partition, by: fn(&mut u32)) {
-        for replica in partition.wished() {
-            if let Some(tasks) = self.0.get_mut(&replica.node) {
-                count(tasks, replica.node, partition, by);
-            }
-        }
-    }
-}
-
-/// Takes a partition into account on one node, if it has a replica there once nothing moves any more.
-fn count(tasks: &mut [Tasks], node: NodeId, partition: &Partition, by: fn(&mut u32)) {
-    let place = partition.wished().iter().position(|r| r.node == node);
-    let core = tasks.get_mut(core_at(partition.group.0, tasks.len()));
-    if let (Some(place), Some(core)) = (place, core) {
-        by(&mut core.replicas);
-        if place == 0 {
-            by(&mut core.leads);
-        }
-    }
-}
-
-fn core_at(group: u64, cores: usize) -> usize {
-    match u16::try_from(cores) {
-        Ok(cores) if cores > 0 => usize::from(core_of(GroupId(group), cores).0),
-        _ => 0,
-    }
-}
 
 /// Where one partition goes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -116,18 +17,6 @@ pub(crate) struct Placed {
     pub(crate) group: GroupId,
     /// The preferred leader first.
     pub(crate) nodes: Vec<NodeId>,
-}
-
-/// The nodes that new partitions may have replicas on. The initial members of a cluster register one after the other, and
-/// a topic may be created in between, so they count before they have registered.
-pub(crate) fn hosts(image: &Image) -> impl Iterator<Item = NodeId> {
-    let staying = image.nodes().filter(|n| n.state != NodeState::Leaving);
-    staying.map(|node| node.id).chain(unregistered(image))
-}
-
-fn unregistered(image: &Image) -> impl Iterator<Item = NodeId> {
-    let voters = image.voters().iter().map(|voter| voter.node);
-    voters.filter(|node| image.node(*node).is_none())
 }
 
 /// Places the new partitions of one topic, each with those before it in mind.
@@ -161,13 +50,13 @@ impl<'a> Placer<'a> {
     pub(crate) fn new(image: &'a Image, observed: &'a Observed, present: &[Partition]) -> Self {
         let (mut load, space) = (image.load().clone(), Space::reported(image, observed));
         // They are as large as the first node until they say otherwise.
-        for node in unregistered(image) {
+        for node in image.unregistered() {
             let cores = image.nodes().next().map_or(1, |first| first.cores);
             load.set(node, cores, image.topics().flat_map(|t| t.partitions()));
         }
         let host = |node: NodeId| {
             let fill = space.fill_for_empty(node, load.of(node).replicas);
-            let tasks = load.0.remove(&node).unwrap_or_default();
+            let tasks = load.cores(node).to_vec();
             let mut own = vec![0; tasks.len()];
             let led = |p: &&Partition| p.wished().first().is_some_and(|r| r.node == node);
             for partition in present.iter().filter(led) {
@@ -181,7 +70,10 @@ impl<'a> Placer<'a> {
                 own,
             }
         };
-        let nodes = image.nodes().map(|node| node.id).chain(unregistered(image));
+        let nodes = image
+            .nodes()
+            .map(|node| node.id)
+            .chain(image.unregistered());
         Self {
             image,
             observed,
@@ -207,7 +99,7 @@ impl<'a> Placer<'a> {
         new: u32,
         replication: usize,
     ) -> Result<Vec<Placed>, Error> {
-        let staying: Vec<NodeId> = hosts(self.image).collect();
+        let staying: Vec<NodeId> = self.image.hosts().collect();
         self.hosts.retain(|host| staying.contains(&host.node));
         let have = staying.len();
         if replication > have {

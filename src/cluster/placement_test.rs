@@ -1,7 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use corelog_base::CoreId;
+
 use super::*;
 use crate::testing::{cluster, create, id, node, spec};
+use crate::{NodeState, core_of};
 use crate::{Observed, Record};
 
 #[test]
@@ -42,8 +45,12 @@ fn peak(counts: impl Iterator<Item = u32>) -> f64 {
     f64::from(most) * counts.len() as f64 / f64::from(counts.iter().sum::<u32>())
 }
 
+fn cores_of(image: &Image) -> impl Iterator<Item = &[Tasks]> {
+    image.nodes().map(|node| image.load().cores(node.id))
+}
+
 fn leads(image: &Image) -> f64 {
-    peak(image.load().0.values().flatten().map(|core| core.leads))
+    peak(cores_of(image).flatten().map(|core| core.leads))
 }
 
 #[test]
@@ -52,7 +59,7 @@ fn no_core_has_much_more_to_do_than_others() {
         for replication in 1..=3 {
             let mut image = with_cores(&[cores; 3]);
             fill(&mut image, 120, replication);
-            let copies = peak(image.load().0.values().flatten().map(|core| core.replicas));
+            let copies = peak(cores_of(&image).flatten().map(|core| core.replicas));
             let leads = leads(&image);
             assert!(leads < 1.2, "{cores} cores, {replication} copies: {leads}");
             assert!(
@@ -71,7 +78,7 @@ fn nodes_of_different_sizes_lead_by_their_cores() {
         let found = leads(&image);
         assert!(found < 1.2, "{cores:?}: {found}");
         // Each node has a replica of all. Its cores share them.
-        for tasks in image.load().0.values() {
+        for tasks in cores_of(&image) {
             let copies = peak(tasks.iter().map(|core| core.replicas));
             assert!(copies < 1.2, "{cores:?}: {copies}");
         }
@@ -129,9 +136,15 @@ fn nodes_that_give_partitions_away_get_few_new_ones() {
         let records =
             crate::plan_create_topic(&image, &crate::Observed::default(), &wanted, id(1))?;
         let _ = crate::testing::apply(&mut image, &records);
-        Ok::<_, Error>(image.load().0[&NodeId(1)].iter().fold((0, 0), |sum, core| {
-            (sum.0 + core.leads, sum.1 + core.replicas)
-        }))
+        Ok::<_, Error>(
+            image
+                .load()
+                .cores(NodeId(1))
+                .iter()
+                .fold((0, 0), |sum, core| {
+                    (sum.0 + core.leads, sum.1 + core.replicas)
+                }),
+        )
     };
     assert_eq!(place(NodeState::Draining, 2), Ok((0, 0)));
     assert_eq!(place(NodeState::Draining, 3), Ok((0, 4)));

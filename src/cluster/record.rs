@@ -66,6 +66,9 @@ pub enum Record {
     Snapshot(Box<Snapshot>),
 }
 
+/// The feature whose level says which records and peer messages the cluster may use.
+pub const LEVEL_FEATURE: &str = "corelog.version";
+
 /// The highest level of records and of messages between nodes that this program knows. What a cluster
 /// writes follows from the level that it has reached: see [`Image::level`](crate::Image::level).
 ///

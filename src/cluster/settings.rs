@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::GroupSettings;
-use crate::config::{BALANCE, Layers, NEAREST, broker_definition, topic_definition};
-use crate::image::Configs;
+use crate::config::{BALANCE, Configs, Layers, NEAREST, broker_definition, topic_definition};
 use crate::throttle::{self, Throttled};
 
 /// When a record counts as stored. The choice of a topic.

@@ -5,9 +5,6 @@ use std::sync::Arc;
 
 use corelog_base::{NodeId, PartitionIndex};
 
-use crate::Image;
-use crate::config::{Layers, broker_definition};
-
 /// Which replicas of a topic a rate holds for: `leader.replication.throttled.replicas` and that of followers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Throttled(Option<Arc<BTreeSet<(u32, u32)>>>);
@@ -26,20 +23,6 @@ impl Throttled {
     pub fn has(&self, partition: PartitionIndex, node: NodeId) -> bool {
         let pair = (partition.0.unsigned_abs(), node.0.unsigned_abs());
         self.0.as_ref().is_none_or(|named| named.contains(&pair))
-    }
-}
-
-impl Image {
-    /// What a node may be sent per second for replicas that catch up there, in bytes: its
-    /// `follower.replication.throttled.rate`. None if that has no limit.
-    pub fn follower_rate(&self, node: NodeId) -> Option<u64> {
-        let name = "follower.replication.throttled.rate";
-        let layers = Layers {
-            broker: self.broker_configs(node),
-            ..self.layers()
-        };
-        let value = layers.broker_value(broker_definition(name)?)?;
-        bytes(value.parse().ok()?)
     }
 }
 

@@ -5,7 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use corelog_base::{NodeId, TopicId};
 
 use crate::Error;
-use crate::image::Configs;
+use crate::config::Configs;
 use crate::record::{NodeFile, Record, Snapshot};
 use crate::v3::SnapshotV3;
 

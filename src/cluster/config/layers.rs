@@ -1,8 +1,29 @@
 //! The layers through which a configuration is found.
 
-use super::describe::ConfigSource;
+use std::collections::BTreeMap;
+
 use super::{Access, Definition, Local, broker_definition, is_shared};
-use crate::image::Configs;
+
+/// Values by the names of their configurations.
+pub(crate) type Configs = BTreeMap<String, String>;
+
+/// Where a value comes from. The names and the order are Kafka's.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ConfigSource {
+    /// Set on the topic.
+    DynamicTopic,
+    /// Set on the group.
+    DynamicGroup,
+    /// Set on this broker while it runs.
+    DynamicBroker,
+    /// Set on all brokers while they run.
+    DynamicDefaultBroker,
+    /// From the node's configuration file or command line.
+    StaticBroker,
+    Default,
+    /// The level of a logger: Kafka's tools show those of this source alone.
+    DynamicBrokerLogger,
+}
 
 /// What lies below a topic's own configurations, for this node: the broker's dynamic ones, those
 /// of all brokers, the configuration file, and the defaults. For a setting that belongs to the cluster, the cluster's

@@ -1,7 +1,7 @@
 //! Configurations that contradict each other.
 
+use super::Configs;
 use super::{ConfigSource, Layers, broker_definition, find_group_definition, topic_definition};
-use crate::image::Configs;
 
 /// Two configurations of one unit: the first must not be above the second.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! The broker configurations that belong to the cluster, because they decide what is kept or acknowledged.
 
+use super::Configs;
 use super::layers::scale;
 use super::{Layers, broker_definition};
-use crate::image::Configs;
 
 /// One thing that the cluster decides. It may have several names.
 pub(crate) struct Shared {

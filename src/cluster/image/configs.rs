@@ -2,12 +2,27 @@
 
 use std::sync::Arc;
 
+use corelog_base::NodeId;
+
 use super::{Change, Configs, Image, Topic};
+use crate::config::{Layers, broker_definition};
 use crate::names::is_internal;
 use crate::record::{ConfigScope, ConfigsChanged};
-use crate::{BrokerSettings, Durability, TopicSettings};
+use crate::{BrokerSettings, Durability, TopicSettings, throttle};
 
 impl Image {
+    /// What a node may be sent per second for replicas that catch up there, in bytes: its
+    /// `follower.replication.throttled.rate`. None if that has no limit.
+    pub fn follower_rate(&self, node: NodeId) -> Option<u64> {
+        let name = "follower.replication.throttled.rate";
+        let layers = Layers {
+            broker: self.broker_configs(node),
+            ..self.layers()
+        };
+        let value = layers.broker_value(broker_definition(name)?)?;
+        throttle::bytes(value.parse().ok()?)
+    }
+
     pub(super) fn configure(&mut self, changed: &ConfigsChanged) -> Change {
         let change = |configs: &mut Configs| {
             for (name, value) in &changed.changes {

@@ -6,9 +6,21 @@ use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 
 use super::{Change, Image};
 use crate::BrokerSettings;
-use crate::record::{Admitted, LEVEL_OF_MOVES, Moving, Node, Partition};
+use crate::record::{Admitted, LEVEL_OF_MOVES, Moving, Node, NodeState, Partition};
 
 impl Image {
+    /// The nodes that new partitions may have replicas on. The initial members of a cluster register one after the other,
+    /// and a topic may be created in between, so they count before they have registered.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = NodeId> {
+        let staying = self.nodes().filter(|n| n.state != NodeState::Leaving);
+        staying.map(|node| node.id).chain(self.unregistered())
+    }
+
+    pub(crate) fn unregistered(&self) -> impl Iterator<Item = NodeId> {
+        let voters = self.voters.iter().map(|voter| voter.node);
+        voters.filter(|node| self.node(*node).is_none())
+    }
+
     pub(super) fn choose_voters(&mut self, voters: &[Member]) -> Change {
         self.voters = voters.to_vec();
         self.know(voters);

@@ -5,8 +5,7 @@ use corelog_base::{GroupId, Member};
 use super::Image;
 use crate::ClusterId;
 use crate::config::is_shared;
-use crate::plan::LEVEL_FEATURE;
-use crate::record::{LEVEL, NodeState, Record};
+use crate::record::{LEVEL, LEVEL_FEATURE, NodeState, Record};
 
 /// The lost nodes may have given out producer ids of which this one has not heard: more than a million would take
 /// them a thousand blocks.

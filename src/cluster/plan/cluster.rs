@@ -6,14 +6,11 @@ use corelog_base::{Member, succeeds};
 
 use super::files::plan_growth;
 use crate::Observed;
-use crate::record::{LEVEL, LEVEL_OF_MOVES, LEVELS, Node, Record};
+use crate::record::{LEVEL, LEVEL_FEATURE, LEVEL_OF_MOVES, LEVELS, Node, Record};
 use crate::{ClusterId, Error, Image, Kind};
 
 /// How many producer ids one record hands out.
 pub const PRODUCER_IDS_A_BLOCK: i64 = 1000;
-
-/// The feature whose level says which records and peer messages the cluster may use.
-pub const LEVEL_FEATURE: &str = "corelog.version";
 
 /// The first records of a cluster, as far as it does not have them. `voters` decide about its metadata.
 /// A cluster that an earlier version made gets what that one did not know.
@@ -87,7 +84,7 @@ pub fn plan_finalize(
     let old: Vec<String> = old.map(|node| node.id.to_string()).collect();
     if !old.is_empty() {
         return refuse(format!(
-            "these nodes run an older version of corelog, which doesn't know level {wanted}: {}. Start the newer \
+            "these nodes run an older version of corelog, which doesn't know feature level {wanted}: {}. Start the newer \
              version there first",
             old.join(", ")
         ));

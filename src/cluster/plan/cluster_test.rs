@@ -56,7 +56,7 @@ fn a_cluster_with_new_versions_stays_at_its_level_until_that_is_finalized() {
     let _ = apply(&mut image, &records);
     assert_eq!(image.level(), 4);
     assert_eq!(finalize(&image, 4), Ok(Vec::new()));
-    refused(finalize(&image, 3), "goes back");
+    refused(finalize(&image, 3), "cannot be lowered");
     refused(finalize(&image, LEVEL + 1), &format!("highest is {LEVEL}"));
     let plan = plan_register_node(&image, &knowing(1, 3));
     refused(plan, "start a newer one");

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::NodeId;
 
 use crate::Image;
+use crate::config::Configs;
 use crate::config::{Layers, SHARED, Shared};
-use crate::image::Configs;
 use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, NodeFile, Record};
 
 /// What the file of a node that has started says about the settings that belong to the cluster.

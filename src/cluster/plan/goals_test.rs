@@ -244,3 +244,31 @@ fn below_level_5_a_pin_is_still_a_setting() {
         assert_eq!(topic.configs()[BALANCE], "false");
     }
 }
+
+/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a replica in each.
+fn two_racks() -> World {
+    let mut world = World::new(&["a", "a", "b", "b"]);
+    world.topic("t", 12, 2, 0);
+    world
+}
+
+#[test]
+fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
+    for back in [0, 2] {
+        let mut world = two_racks();
+        world.set_state(NodeId(0), NodeState::Draining).unwrap();
+        world.set_state(NodeId(2), NodeState::Draining).unwrap();
+        world.apply(&plan_steps(&world.image, &world.observed));
+        assert!(world.image.moves().count() > 0);
+        world.set_state(NodeId(back), NodeState::Active).unwrap();
+        assert_eq!(crowded(&world), 0);
+    }
+}
+
+#[test]
+fn a_drain_keeps_the_racks() {
+    let mut world = two_racks();
+    world.set_state(NodeId(0), NodeState::Draining).unwrap();
+    world.settle();
+    assert!(world.partitions().all(|p| p.has_replica_on(NodeId(1))));
+}

@@ -8,7 +8,8 @@ use corelog_base::{GroupId, NodeId, TopicId};
 
 use super::moves::{record, toward};
 use crate::fit::Fit;
-use crate::placement::{Load, Tasks, mix};
+use crate::load::{Load, Tasks};
+use crate::placement::mix;
 use crate::record::{MoveReason, Node, NodeState, Partition, Record};
 use crate::space::{Fill, Space};
 use crate::{Image, Observed};

@@ -26,8 +26,8 @@ mod topics;
 
 pub use admission::{Admission, Keeper, plan_admit};
 pub use cluster::{
-    LEVEL_FEATURE, PRODUCER_IDS_A_BLOCK, plan_bootstrap, plan_finalize, plan_level,
-    plan_producer_ids, plan_register_node,
+    PRODUCER_IDS_A_BLOCK, plan_bootstrap, plan_finalize, plan_level, plan_producer_ids,
+    plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
 pub use files::{FileReport, plan_file};
@@ -50,4 +50,5 @@ mod tests;
 #[path = "goals_test.rs"]
 mod goals_tests;
 #[cfg(test)]
+#[path = "world_test.rs"]
 mod world;

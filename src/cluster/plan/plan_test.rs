@@ -556,7 +556,7 @@ fn a_cluster_of_the_first_release_gets_what_it_lacks() {
         ..node(1)
     };
     let level = |level| Record::Feature {
-        name: LEVEL_FEATURE.into(),
+        name: crate::LEVEL_FEATURE.into(),
         level,
     };
     let first = [

@@ -5,7 +5,6 @@ use corelog_base::{Member, NodeId, PartitionIndex};
 use super::*;
 use crate::NodeState;
 use crate::names::INTERNAL;
-use crate::plan::drain::cancel_drain;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 use crate::{
     NewPartitions, Node, Reassignment, plan_add_partitions, plan_copies, plan_create_topic,
@@ -273,49 +272,6 @@ fn what_was_placed_by_hand_stays_there() {
     let topics = image.topics().filter(|topic| topic.is_pinned());
     let mut by_hand = topics.flat_map(|topic| topic.partitions());
     assert!(by_hand.all(|partition| partition.target_nodes() != [NodeId(2)]));
-}
-
-/// Nodes 0 and 1 are in one rack, 2 and 3 in another one. A topic has a replica in each.
-fn two_racks() -> Image {
-    let mut image = cluster(0);
-    for (n, rack) in (0..).zip(["a", "a", "b", "b"]) {
-        add(&mut image, n);
-        let rack = Some(rack.to_owned());
-        let _ = image.apply(&Record::Node(Node { rack, ..node(n) }));
-    }
-    let mut wanted = spec("t", 12);
-    wanted.replication = 2;
-    let _ = create(&mut image, id(1), &wanted);
-    image
-}
-
-#[test]
-fn an_undrained_node_takes_the_place_of_the_new_replica_in_its_rack() {
-    for back in [0, 2] {
-        let mut image = two_racks();
-        set_state(&mut image, 0, NodeState::Draining);
-        set_state(&mut image, 2, NodeState::Draining);
-        let observed = Observed::default();
-        let records = plan_moves(&image, &observed);
-        let _ = apply(&mut image, &records);
-        let records = cancel_drain(&image, &observed, NodeId(back));
-        let _ = apply(&mut image, &records);
-        for partition in image.topic(id(1)).unwrap().partitions() {
-            let nodes = partition.target_nodes();
-            assert_ne!(nodes[0].0 / 2, nodes[1].0 / 2, "{nodes:?}");
-        }
-    }
-}
-
-#[test]
-fn racks_are_kept() {
-    let mut image = two_racks();
-    set_state(&mut image, 0, NodeState::Draining);
-    settle(&mut image, &Observed::default());
-    for partition in image.topic(id(1)).unwrap().partitions() {
-        let nodes = partition.target_nodes();
-        assert!(nodes.contains(&NodeId(1)), "{nodes:?}");
-    }
 }
 
 #[test]

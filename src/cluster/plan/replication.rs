@@ -60,7 +60,8 @@ pub fn plan_copies(
 }
 
 impl Image {
-    /// The replication factor with which an internal topic is created now.
+    /// The replication factor with which an internal topic is created now. No group works without such a topic, so a
+    /// setting that asks for more replicas than there are nodes gets as many as there are.
     pub fn internal_replication(&self, name: &str) -> usize {
         let nodes = self.replicas_max();
         tolerant(configured(self, name)).min(nodes).max(1)

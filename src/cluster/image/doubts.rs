@@ -1,8 +1,7 @@
 //! What stands in the metadata and would be refused today.
 
-use super::{Definition, broker_definition, find_topic_definition};
-use crate::Image;
-use crate::image::Configs;
+use super::Image;
+use crate::config::{Configs, Definition, broker_definition, find_topic_definition};
 
 /// A log is for reading: more of them say nothing new.
 const DOUBTS_MAX: usize = 32;

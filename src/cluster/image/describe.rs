@@ -2,30 +2,11 @@
 
 use corelog_base::NodeId;
 
-use super::{
-    Access, ConfigType, Definition, Layers, broker_definitions, group_definitions,
-    topic_definitions,
+use super::{Image, Topic};
+use crate::config::{
+    Access, ConfigSource, ConfigType, Configs, Definition, Layers, broker_definitions,
+    group_definitions, topic_definitions,
 };
-use crate::image::Configs;
-use crate::{Image, Topic};
-
-/// Where a value comes from. The names and the order are Kafka's.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum ConfigSource {
-    /// Set on the topic.
-    DynamicTopic,
-    /// Set on the group.
-    DynamicGroup,
-    /// Set on this broker while it runs.
-    DynamicBroker,
-    /// Set on all brokers while they run.
-    DynamicDefaultBroker,
-    /// From the node's configuration file or command line.
-    StaticBroker,
-    Default,
-    /// The level of a logger: Kafka's tools show those of this source alone.
-    DynamicBrokerLogger,
-}
 
 /// One of the values that count for a configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
