@@ -35,6 +35,8 @@ pub(crate) enum Job {
     /// All segments of a replica are read and verified.
     Scrub(GroupId),
     Confirm(ConfirmJob),
+    /// The core probes its links to other nodes, and says how it is.
+    Report(ReplyTo),
 }
 
 /// Another node will delete a log that ends there, if this replica has the same records on its disk.

@@ -11,7 +11,7 @@
 //! | `handle` | what the listeners call |
 //! | `core` | loops, effects and jobs; messages to other cores and nodes |
 //! | `shard` | owns the state of a core, and routes each event to the part that it concerns |
-//! | `health` | derives findings from that state |
+//! | `health` | derives findings from that state, and the verdicts from all nodes' reports |
 //! | `repair` | block repair, snapshots, forced reconfiguration |
 //! | `replication` | catch-up, throttle, ISR, leader transfer, reassignment |
 //! | `metadata`, `coordinators` | the controller and the start of a core; group, transaction and share coordinators |
@@ -38,6 +38,7 @@ mod remote;
 mod repair;
 mod replica;
 mod replication;
+mod report;
 mod shard;
 mod site;
 mod status;
@@ -56,6 +57,7 @@ pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};
 pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
 pub use handle::{Broker, Stats, SubmittedProduce};
+pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::Leaderless;
 pub use repair::recovery::{Left, Remains};
 pub use shard::aside_files;

@@ -18,11 +18,11 @@ use crate::api::{
     Acks, CopyLeft, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, OffsetFound,
     OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
 };
-use crate::findings::Summary;
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
 };
 use crate::remote::{Answer, Question, SegmentPart, SegmentPiece};
+use crate::report::Report;
 use crate::status::IsrNews;
 use crate::status::Reached;
 use crate::{Outcomes, Result};
@@ -123,7 +123,7 @@ pub(crate) enum Request {
     Markers(Vec<MarkerItem>),
     Standings(Vec<StandingItem>),
     Sizes,
-    Findings,
+    Report,
     /// For the metadata's core.
     Quorum,
     Admin(AdminRequest),
@@ -182,7 +182,7 @@ pub(crate) enum Reply {
     Standings(Outcomes<Standing>),
     Sizes(Vec<PartitionSize>),
     /// Of a core, or of another node.
-    Findings(Vec<Summary>),
+    Report(Box<Report>),
     Quorum(Result<Quorum>),
     Admin(Result<AdminReply>),
     /// Whether this node has the entry that was asked for.

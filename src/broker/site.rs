@@ -18,6 +18,8 @@ pub(crate) struct Site<R: Runtime> {
     pub(crate) cores: u16,
     /// Where this node's data are.
     pub(crate) dir: PathBuf,
+    /// The free space of the data directory's disk that records must leave.
+    pub(crate) disk_reserve_bytes: u64,
 }
 
 impl<R: Runtime> Site<R> {

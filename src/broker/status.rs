@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{GroupId, Monotonic, NodeId, PartitionIndex, TimestampMs};
-use corelog_cluster::{Image, Node, Partition, Topic, is_internal};
+use corelog_cluster::{Image, MoveReason, Moving, Node, Partition, Topic, is_internal};
 
 use crate::api::Leadership;
 use crate::findings::METADATA_NAME;
@@ -35,7 +35,7 @@ pub(crate) struct Reached {
     pub(crate) at: Monotonic,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ClusterStatus {
     behind: BTreeMap<GroupId, Vec<Behind>>,
     nodes: BTreeMap<NodeId, Reached>,
@@ -173,8 +173,8 @@ impl ClusterStatus {
         missing
     }
 
-    /// Fewer replicas acknowledge records than a majority of those that the partition should have, or than
-    /// `min.insync.replicas`. Its leader says which ones have no vote yet.
+    /// Replicas that the partition has lost, or has started without, have no vote yet. Where somebody has raised its
+    /// replication factor, that only counts while the voters are no majority or below `min.insync.replicas`.
     fn has_few_votes(&self, topic: &Topic, partition: &Partition) -> bool {
         let all = partition.wished();
         let is_new = |behind: &&Behind| {
@@ -184,7 +184,8 @@ impl ClusterStatus {
         let new = self.behind(partition.group).iter().filter(is_new).count();
         let least = topic.settings().min_insync_replicas as usize;
         let least = least.min(all.len()).max(all.len() / 2 + 1);
-        new > 0 && all.len() - new < least
+        let are_missing = |moving: &Moving| moving.reason == MoveReason::Copies;
+        new > 0 && (partition.moving.as_deref().is_some_and(are_missing) || all.len() - new < least)
     }
 
     pub(crate) fn report(

@@ -1,6 +1,6 @@
 use corelog_base::{LeaderEpoch, TopicId};
 use corelog_cluster::{
-    ClusterId, MoveReason, Moving, Record, Silence, TopicSpec, plan_bootstrap, plan_create_topic,
+    ClusterId, MoveReason, Moving, Observed, Record, TopicSpec, plan_bootstrap, plan_create_topic,
     plan_register_node,
 };
 
@@ -33,7 +33,7 @@ fn cluster() -> Image {
         replication: 3,
         ..TopicSpec::default()
     };
-    let created = plan_create_topic(&image, &Silence::default(), &spec, TopicId([1; 16])).unwrap();
+    let created = plan_create_topic(&image, &Observed::default(), &spec, TopicId([1; 16])).unwrap();
     take(created, &mut image);
     image
 }
@@ -127,7 +127,7 @@ fn nobody_leads_without_a_majority() {
 
 /// A partition goes on with one replica, and two others are made.
 #[test]
-fn a_partition_lacks_something_until_as_many_copies_acknowledge_as_are_asked_for() {
+fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     let (mut status, mut image) = (ClusterStatus::default(), cluster());
     let topic = image.topic_named("orders").unwrap();
     let (topic, partition) = (topic.id, topic.partitions()[0].clone());
@@ -159,6 +159,6 @@ fn a_partition_lacks_something_until_as_many_copies_acknowledge_as_are_asked_for
         health.under_replicated
     };
     assert_eq!(lacks(&[behind(one), behind(other)]), 1);
-    assert_eq!(lacks(&[behind(other)]), 0, "two of three agree, as always");
+    assert_eq!(lacks(&[behind(other)]), 1, "a quorum is not all");
     assert_eq!(lacks(&[]), 0);
 }

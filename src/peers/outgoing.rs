@@ -42,6 +42,8 @@ impl<R: Runtime> Inner<R> {
     /// Connects whenever somebody wants to send, until the link is closed.
     pub(crate) async fn drive(self: Rc<Self>, to: Target, link: Link) {
         let mut rest = REST_MIN;
+        // The log has a line for the present series of failed attempts.
+        let mut is_logged = false;
         while link.wanted().await {
             let closed = async {
                 link.stop.notified().await;
@@ -49,8 +51,12 @@ impl<R: Runtime> Inner<R> {
             };
             let lived = match or(closed, async { Some(self.reach(to).await) }).await {
                 None => continue,
-                Some(Ok((stream, hello))) => self.hold(to, &link, stream, &hello).await,
+                Some(Ok((stream, hello))) => {
+                    is_logged = false;
+                    self.hold(to, &link, stream, &hello).await
+                }
                 Some(Err(why)) => {
+                    is_logged = is_logged || self.log_failure(to, &why);
                     self.failed(to, &link, &why);
                     Duration::ZERO
                 }
@@ -84,6 +90,17 @@ impl<R: Runtime> Inner<R> {
             .await
             .map_err(late)??;
         Ok((stream, hello))
+    }
+
+    /// Names the address and port that can't be reached, which a firewall may close for one core only. False if there
+    /// was nothing to say: refusals have lines of their own, and the bulk lane uses the same port.
+    fn log_failure(&self, to: Target, why: &Failed) -> bool {
+        let (Failed::Io(error), Some(address), Lane::Urgent) = (why, self.address(to), to.lane)
+        else {
+            return false;
+        };
+        tracing::info!(node = %to.node, %address, "cannot connect to a peer: {error}");
+        true
     }
 
     fn failed(self: &Rc<Self>, to: Target, link: &Link, why: &Failed) {

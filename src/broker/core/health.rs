@@ -1,107 +1,214 @@
-//! Gathers the findings of all cores and nodes when somebody asks for the cluster's health.
+//! Asks all cores of all nodes how they are now, when somebody asks for the cluster's health or whether a node may stop.
+//!
+//! Each core first probes its links. So the limits nest: links, then a node's cores, then the other nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{CoreId, Monotonic, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, timeout};
 
 use super::core::Core;
 use super::peers;
 use super::transport::Traffic;
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
-use crate::health::cluster;
-use crate::message::{METADATA_CORE, Reply, Request};
-use crate::remote::Frame;
+use crate::health::{Answers, HealthVerdict, StopVerdict, cluster, judge_stop, own};
+use crate::message::{METADATA_CORE, Reply, ReplyTo, Request};
+use crate::remote::{Frame, Question};
+use crate::report::{Link, Report};
 
 /// A problem, because the silent core or node may have one.
 const UNANSWERED: FindingKind = FindingKind::problem("unanswered");
 
-/// How long the cores of a node may take to tell their findings.
-const CORES_MAX: Duration = Duration::from_secs(2);
+/// How long a probe of a link may take. A connection that has just failed is dialled again within this time.
+const LINKS_MAX: Duration = Duration::from_secs(2);
+/// How long the cores of a node may take to report.
+const CORES_MAX: Duration = Duration::from_secs(3);
 /// The same for other nodes, which wait for their cores.
-const NODES_MAX: Duration = Duration::from_secs(3);
-/// Before a node is asked again. The connection of this core may come up later than that of the metadata's core.
+const NODES_MAX: Duration = Duration::from_secs(4);
+/// Before a question is sent again that has got lost with its connection.
 const ASK_PAUSE: Duration = Duration::from_millis(50);
+/// All nodes are asked once more if they contradict this one about a leader, and have answered within this time.
+const AGAIN_WITHIN: Duration = Duration::from_secs(1);
 
-/// The findings of this node and of all that it can reach.
-pub(crate) async fn of_cluster<R: Runtime>(here: &Rc<Core<R>>) -> Vec<Summary> {
-    let mut all = of_node(here).await;
-    all.extend(of_others(here).await);
-    all.extend(here.view(cluster::find));
-    merge(all)
+/// What the nodes have answered.
+struct Gathered {
+    reports: BTreeMap<NodeId, Report>,
+    /// About nodes that can be reached and have not answered.
+    silent: Vec<Summary>,
+}
+
+pub(crate) async fn of_cluster<R: Runtime>(here: &Rc<Core<R>>) -> HealthVerdict {
+    let Gathered { reports, silent } = gather_settled(here).await;
+    here.view(|view| {
+        let answers = Answers::new(view.image, view.status, &reports);
+        let reported = reports.values().flat_map(|r| r.findings.iter().cloned());
+        let derived = [silent, answers.link_findings(), cluster::find(view)].concat();
+        HealthVerdict {
+            partitions: answers.partitions(|group| view.leadership(group)),
+            findings: merge(reported.chain(derived)),
+        }
+    })
+}
+
+pub(crate) async fn may_stop<R: Runtime>(here: &Rc<Core<R>>, node: NodeId) -> StopVerdict {
+    let Gathered { reports, .. } = gather_settled(here).await;
+    here.view(|view| judge_stop(&Answers::new(view.image, view.status, &reports), node))
+}
+
+/// Nodes don't answer at one instant. If the next leader answers just before a transfer and the old one just after it,
+/// nobody claims the partition, although it was never offline.
+async fn gather_settled<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
+    let started = here.rt.now();
+    let gathered = gather(here).await;
+    let is_contradicted = here.view(|view| {
+        let answers = Answers::new(view.image, view.status, &gathered.reports);
+        let mut partitions = view.image.topics().flat_map(|topic| topic.partitions());
+        partitions.any(|p| answers.is_denied(p.group, view.leadership(p.group)))
+    });
+    if !is_contradicted || here.rt.now().since(started) > AGAIN_WITHIN {
+        return gathered;
+    }
+    here.rt.sleep(ASK_PAUSE).await;
+    gather(here).await
+}
+
+/// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without reports.
+async fn gather<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
+    let others = here.other_nodes().into_iter();
+    let others = others.filter(|node| peers::knows(here, *node, LEVEL_OF_SAFETY_RULES));
+    let others = others.map(|node| (node, METADATA_CORE)).collect();
+    let question = |core, slot| Frame::AskReport { core, slot };
+    let own = ask_cores(here).await;
+    let replies = ask_all(here, others, NODES_MAX, question).await;
+    let mut gathered = Gathered {
+        reports: [(here.node, of_node(here, own).await)].into(),
+        silent: Vec::new(),
+    };
+    for ((node, _), reply) in replies {
+        match reply {
+            Some(Reply::Report(report)) => drop(gathered.reports.insert(node, *report)),
+            _ if here.can_reach(node) => {
+                let why = format!("it did not say how it is within {NODES_MAX:?}");
+                gathered.silent.extend(unanswered(here, node, why));
+            }
+            _ => {}
+        }
+    }
+    gathered
 }
 
 /// Answers another node. This task waits for the cores as a listener's would, so no handler waits for another core.
 pub(super) fn answer<R: Runtime>(here: &Rc<Core<R>>, node: NodeId, core: CoreId, slot: u64) {
     let asked = Rc::clone(here);
     here.rt.spawn(async move {
-        let found = of_node(&asked).await;
-        let frame = Frame::Findings { slot, found }.encode();
+        let report = Box::new(of_node(&asked, ask_cores(&asked).await).await);
+        let frame = Frame::Report { slot, report }.encode();
         asked.peers.send(node, core, Traffic::Urgent, frame);
     });
 }
 
-async fn of_node<R: Runtime>(here: &Rc<Core<R>>) -> Vec<Summary> {
-    let until = here.rt.now() + CORES_MAX;
-    let left = || until.since(here.rt.now());
-    let mut asked = Vec::new();
-    for core in (0..here.cores).map(CoreId) {
-        let answer = timeout(&here.rt, left(), here.ask(core, Request::Findings)).await;
-        asked.push((core, answer));
-    }
-    let mut all = Vec::new();
-    for (core, answer) in asked {
-        let reply = match answer {
-            Ok(receiver) => here.answer(receiver, left()).await.ok(),
-            Err(_) => None,
-        };
-        match reply {
-            Some(Reply::Findings(found)) => all.extend(found),
-            _ => {
-                let why = format!("core {} did not answer within {CORES_MAX:?}", core.0);
-                all.extend(unanswered(here, here.node, why));
-            }
-        }
-    }
-    merge(all)
+/// The cores of this node, which have been asked and answer until this time.
+struct AskedCores {
+    until: Monotonic,
+    /// By core. None where the question could not be posted in time.
+    answers: Vec<Option<Receiver<Reply>>>,
 }
 
-/// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without findings.
-async fn of_others<R: Runtime>(here: &Core<R>) -> Vec<Summary> {
-    let until = here.rt.now() + NODES_MAX;
-    let is_there = |node: &NodeId| here.can_reach(*node);
-    let mut open = here.other_nodes();
-    open.retain(|node| is_there(node) && peers::knows(here, *node, LEVEL_OF_SAFETY_RULES));
-    let mut all = Vec::new();
-    while !open.is_empty() && here.rt.now() < until {
-        let asked = open.iter().filter_map(|node| {
-            let (slot, receiver) = here.pending.with(|pending| pending.open_to(*node));
-            let (closing, core) = (here.closing(slot), here.rt.core());
-            let frame = Frame::AskFindings { core, slot }.encode();
-            let is_sent = here
-                .peers
-                .send(*node, METADATA_CORE, Traffic::Urgent, frame);
-            is_sent.then_some((*node, closing, receiver))
-        });
-        for (node, _closing, receiver) in asked.collect::<Vec<_>>() {
-            let reply = here.answer(receiver, until.since(here.rt.now())).await;
-            if let Ok(Reply::Findings(found)) = reply {
-                all.extend(found);
-                open.retain(|other| *other != node);
+async fn ask_cores<R: Runtime>(here: &Rc<Core<R>>) -> AskedCores {
+    let (until, mut answers) = (here.rt.now() + CORES_MAX, Vec::new());
+    for core in (0..here.cores).map(CoreId) {
+        let left = until.since(here.rt.now());
+        let asked = timeout(&here.rt, left, here.ask(core, Request::Report));
+        answers.push(asked.await.ok());
+    }
+    AskedCores { until, answers }
+}
+
+async fn of_node<R: Runtime>(here: &Core<R>, asked: AskedCores) -> Report {
+    let left = || asked.until.since(here.rt.now());
+    let mut all = Report::default();
+    for (core, answer) in asked.answers.into_iter().enumerate() {
+        let reply = match answer {
+            Some(receiver) => here.answer(receiver, left()).await.ok(),
+            None => None,
+        };
+        match reply {
+            Some(Reply::Report(report)) => all.absorb(*report),
+            _ => {
+                let why = format!("core {core} did not answer within {CORES_MAX:?}");
+                all.findings.extend(unanswered(here, here.node, why));
+                all.is_unfit = true;
             }
         }
+    }
+    all.findings = merge(all.findings);
+    all
+}
+
+/// Probes this core's links, and reports. An idle link shows no failure by itself, and followers never talk to each
+/// other until they need an election.
+pub(super) async fn report<R: Runtime>(here: &Core<R>, to: ReplyTo) {
+    // Each core of each version answers this question at once, if only with a refusal.
+    let probe = |core, slot| Frame::Question {
+        core,
+        slot,
+        question: Question::Quorum,
+    };
+    let replies = ask_all(here, here.view(own::partners), LINKS_MAX, probe).await;
+    let from = here.rt.core();
+    let broken = replies.into_iter().filter(|(_, reply)| reply.is_none());
+    let broken = broken.map(|((node, core), _)| Link { from, node, core });
+    let report = Report {
+        broken: broken.collect(),
+        ..here.shard.with(|shard| shard.own_report())
+    };
+    here.deliver(to, Reply::Report(Box::new(report)));
+}
+
+/// What a core says whose node is stopping.
+pub(super) fn stopping() -> Reply {
+    Reply::Report(Box::new(Report {
+        is_unfit: true,
+        ..Report::default()
+    }))
+}
+
+/// Asks cores of other nodes side by side, until each has answered or its node can't be reached, at most for `limit`.
+/// `question` gets this core and the slot for the answer.
+async fn ask_all<R: Runtime>(
+    here: &Core<R>,
+    targets: BTreeSet<(NodeId, CoreId)>,
+    limit: Duration,
+    question: impl Fn(CoreId, u64) -> Frame,
+) -> BTreeMap<(NodeId, CoreId), Option<Reply>> {
+    let until = here.rt.now() + limit;
+    let mut replies: BTreeMap<_, _> = targets.iter().map(|target| (*target, None)).collect();
+    let mut open = targets;
+    open.retain(|(node, _)| here.can_reach(*node));
+    while !open.is_empty() && here.rt.now() < until && !here.stopping() {
+        let asked = open.iter().filter_map(|&(node, core)| {
+            let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
+            let closing = here.closing(slot);
+            let frame = question(here.rt.core(), slot).encode();
+            let is_sent = here.peers.send(node, core, Traffic::Urgent, frame);
+            is_sent.then_some(((node, core), closing, receiver))
+        });
+        for (target, _closing, receiver) in asked.collect::<Vec<_>>() {
+            if let Ok(reply) = here.answer(receiver, until.since(here.rt.now())).await {
+                replies.insert(target, Some(reply));
+                open.remove(&target);
+            }
+        }
+        open.retain(|(node, _)| here.can_reach(*node));
         if !open.is_empty() {
             here.rt.sleep(ASK_PAUSE).await;
         }
-        open.retain(is_there);
     }
-    for node in open {
-        let why = format!("it did not say how it is within {NODES_MAX:?}");
-        all.extend(unanswered(here, node, why));
-    }
-    all
+    replies
 }
 
 fn unanswered<R: Runtime>(here: &Core<R>, node: NodeId, why: String) -> Vec<Summary> {

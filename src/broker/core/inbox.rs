@@ -85,16 +85,17 @@ pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: By
             here.run(|shard, fx| handle(shard, to, request, fx));
         }
         // An answer to a question of an earlier start means nothing to this one.
-        Ok(Frame::Answer { slot, .. } | Frame::Findings { slot, .. })
+        Ok(Frame::Answer { slot, .. } | Frame::Report { slot, .. })
             if !here.pending.with(|p| p.is_asked(from, slot)) => {}
         Ok(Frame::Answer { slot, answer }) => {
             let to = ReplyTo::here(here.rt.core(), slot);
             here.deliver(to, Reply::Remote(answer));
         }
-        Ok(Frame::AskFindings { core, slot }) => health::answer(here, from, core, slot),
-        Ok(Frame::Findings { slot, found }) => {
-            here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Findings(found));
+        Ok(Frame::AskReport { core, slot }) => health::answer(here, from, core, slot),
+        Ok(Frame::Report { slot, report }) => {
+            here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Report(report));
         }
+        Ok(Frame::Disk(report)) => here.shard.with(|shard| shard.hear_disk(from, &report)),
         Ok(Frame::Leaders(news)) => hear_leaders(here, from, &news),
         Ok(Frame::Isr(news)) => {
             // The other cores get all of it: one may have heard something else from a leader on this node.

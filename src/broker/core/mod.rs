@@ -11,6 +11,7 @@ pub(crate) mod controller;
 mod core;
 #[cfg(test)]
 mod core_test;
+mod disk_report;
 mod driver;
 mod effects;
 #[cfg(test)]

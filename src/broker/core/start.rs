@@ -85,7 +85,7 @@ impl<R: Runtime> Opened<R> {
         let restored = setup.share.groups().to_vec();
         let metadata = setup.share.group(GroupId::METADATA);
         let metadata = metadata.map(|found| Box::new(found.clone()));
-        let dir = setup.log.dir.clone();
+        let (dir, disk_reserve_bytes) = (setup.log.dir.clone(), setup.log.disk_reserve_bytes);
         let source = CheckpointSource::default();
         let checkpoints = Box::new(source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
@@ -95,6 +95,7 @@ impl<R: Runtime> Opened<R> {
             node: setup.node,
             cores: setup.cores,
             dir,
+            disk_reserve_bytes,
         };
         let image = Image::new(Arc::clone(&setup.local));
         let lost = Lost {

@@ -172,19 +172,14 @@ impl<R: Runtime> Broker<R> {
 
     /// Another connection may be quicker: then the topic is there, or about to be.
     async fn make_internal_topic(&self, kind: Kind) -> Result<()> {
-        let (groups, transactions, replicas_max) = self.image(|image| {
+        let (partitions, replication) = self.image(|image| {
             let settings = image.broker_settings();
-            (settings.groups, settings.transactions, image.replicas_max())
+            let partitions = match kind {
+                Kind::Transactions => settings.transactions.state_partitions,
+                Kind::Groups | Kind::ShareState => settings.groups.offsets_partitions,
+            };
+            (partitions, image.internal_replication(kind.topic()))
         });
-        let (partitions, replication) = match kind {
-            Kind::Transactions => (
-                transactions.state_partitions,
-                transactions.state_replication,
-            ),
-            Kind::Groups | Kind::ShareState => {
-                (groups.offsets_partitions, groups.offsets_replication)
-            }
-        };
         let configs = [
             ("cleanup.policy", "compact"),
             ("compression.type", "producer"),
@@ -194,9 +189,7 @@ impl<R: Runtime> Broker<R> {
         let topic = TopicSpec {
             name: kind.topic().to_owned(),
             partitions: i32::try_from(partitions).unwrap_or(1),
-            // Without this topic no group works. So a file that asks for more replicas than there are nodes gets as
-            // many as there are.
-            replication: i16::try_from(usize::from(replication).min(replicas_max)).unwrap_or(1),
+            replication: i16::try_from(replication).unwrap_or(1),
             configs: configs.into_iter().map(set).collect(),
             ..TopicSpec::default()
         };

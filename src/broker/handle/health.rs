@@ -1,10 +1,12 @@
 //! What nodes have found to be wrong.
 
+use corelog_base::NodeId;
 use corelog_rt::Runtime;
 
 use crate::Broker;
 use crate::core::health;
 use crate::findings::{Finding, FindingKind, Reported, Subject, Summary};
+use crate::health::{HealthVerdict, StopVerdict};
 
 impl<R: Runtime> Broker<R> {
     /// Sets a finding of this core, or clears it if there is none.
@@ -22,6 +24,17 @@ impl<R: Runtime> Broker<R> {
     /// The findings of all cores of all nodes that can be reached, problems first. A core or node that doesn't answer
     /// within a few seconds is a problem.
     pub async fn cluster_findings(&self) -> Vec<Summary> {
+        self.cluster_health().await.findings
+    }
+
+    /// Whether the cluster is healthy, by what all nodes say now. It takes at most five seconds.
+    pub async fn cluster_health(&self) -> HealthVerdict {
         health::of_cluster(&self.0).await
+    }
+
+    /// Whether all partitions and the controller quorum would go on without a node, by what all nodes say now. A node
+    /// that doesn't answer, or runs a version before 0.2.0, counts as stopped too. It takes at most five seconds.
+    pub async fn may_stop(&self, node: NodeId) -> StopVerdict {
+        health::may_stop(&self.0, node).await
     }
 }

@@ -14,6 +14,7 @@ const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
+const SHARED_RACK: FindingKind = FindingKind::warning("shared_rack");
 
 const FINALIZE: &str = "corelog cluster upgrade finalize";
 
@@ -28,6 +29,7 @@ pub(crate) fn find(view: &View<'_>) -> Vec<Summary> {
     let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
     found.put(NOT_FINALIZED, Subject::Cluster, level);
     two_replicas(image, &mut found);
+    shared_racks(image, &mut found);
     let reported = found.report(view.node, image);
     let summaries = reported.into_iter().map(|reported| Summary {
         node: None,
@@ -122,6 +124,31 @@ fn two_replicas(image: &Image, found: &mut Findings) {
         if partition.wished().len() == 2 {
             let subject = Subject::Group(partition.group);
             found.set(TWO_REPLICAS, subject, finding.clone());
+        }
+    }
+}
+
+/// The planner ends this by itself, unless the topic is pinned or the other racks have no room.
+fn shared_racks(image: &Image, found: &mut Findings) {
+    let why = "several replicas are in one rack although another rack could have one";
+    for topic in image.topics() {
+        let finding = match topic.is_balanced() {
+            true => Finding::new(format!(
+                "{why}: one moves there once a node in that rack has room"
+            )),
+            false => Finding::new(format!(
+                "{why}, and the topic's replicas don't move by themselves"
+            ))
+            .with_command("corelog topic alter {topic} -s corelog.balance.enable=true"),
+        };
+        for partition in topic.partitions() {
+            if image.shares_rack_needlessly(&partition.target_nodes()) {
+                found.set(
+                    SHARED_RACK,
+                    Subject::Group(partition.group),
+                    finding.clone(),
+                );
+            }
         }
     }
 }

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, Entry, EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId};
 use corelog_base::{LogStart, Offset, Term};
-use corelog_cluster::{Image, Record, Silence, plan_steps};
+use corelog_cluster::{Image, Observed, Record, plan_steps};
 use corelog_consensus::{Consensus, In, Role};
 
 use super::Replay;
 use super::news::{Fresh, Published};
+use super::observer::Observer;
 use super::plan::{Planned, Planner};
 use crate::Error;
 use crate::admin::{AdminReply, AdminRequest};
@@ -23,8 +24,6 @@ use crate::effects::Effects;
 use crate::message::{Reply, ReplyTo};
 use crate::replica::{Patience, Starts};
 
-/// A move that takes longer doesn't keep others waiting.
-const MOVES_WITHIN: Duration = Duration::from_secs(600);
 /// After this many entries the image is written as one record, and what is before it is dropped.
 const ENTRIES_MAX: u64 = 20_000;
 /// So long the entries before a snapshot stay for a member that is away.
@@ -62,10 +61,7 @@ pub(crate) struct Controller {
     applying: BTreeMap<u64, Applying>,
     /// Requests that wait for entries that have not committed here.
     following: Vec<Following>,
-    /// Which nodes are not heard.
-    silence: Silence,
-    /// When this controller first saw a move, by its epoch.
-    moves: BTreeMap<u32, Monotonic>,
+    observer: Observer,
     /// The cluster may have something to do by itself.
     is_due: bool,
     /// Why this replica takes no more changes.
@@ -114,8 +110,7 @@ impl Controller {
             version: 0,
             applying: BTreeMap::new(),
             following: Vec::new(),
-            silence: Silence::default(),
-            moves: BTreeMap::new(),
+            observer: Observer::default(),
             is_due: false,
             failure: None,
         };
@@ -223,7 +218,7 @@ impl Controller {
         let Planned { records, answer } = Planner::plan(
             &mut self.planned,
             request,
-            (&self.voters, &self.silence),
+            (&self.voters, self.observer.observed()),
             random,
         );
         // A leader may have been replaced without knowing. What it refuses, or finds done already, is true once an entry
@@ -240,20 +235,17 @@ impl Controller {
     }
 
     /// What the cluster does by itself: see [`plan_steps`]. Called by the clock.
-    pub(crate) fn look_after(&mut self, now: Monotonic, silence: Silence, fx: &mut Effects) {
-        let moving = self.planned.moves().map(|(_, _, moving)| moving.epoch);
-        let seen = moving.map(|epoch| (epoch, self.moves.get(&epoch).copied().unwrap_or(now)));
-        self.moves = seen.collect();
-        let long = self
-            .moves
-            .iter()
-            .filter(|(_, seen)| now.since(**seen) >= MOVES_WITHIN);
-        self.silence = Silence {
-            moves: long.map(|(epoch, _)| *epoch).collect(),
-            ..silence
-        };
+    pub(crate) fn look_after(&mut self, now: Monotonic, observed: Observed, fx: &mut Effects) {
+        self.observer.update(now, &self.planned, observed);
+        let has_left = |node| self.ready && self.planned.node(node).is_none();
+        self.observer
+            .retain_disks(|node| self.leads && !has_left(node));
         self.is_due = true;
         self.go_on(fx);
+    }
+
+    pub(crate) fn observer_mut(&mut self) -> &mut Observer {
+        &mut self.observer
     }
 
     /// Plans the next steps if something has happened since the last ones.
@@ -262,7 +254,7 @@ impl Controller {
         {
             return;
         }
-        let records = plan_steps(&self.planned, &self.silence);
+        let records = plan_steps(&self.planned, self.observer.observed());
         if records.is_empty() {
             return;
         }

@@ -198,7 +198,7 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
     }
     let look = |controller: &mut Controller| {
         let mut fx = Effects::default();
-        controller.look_after(Monotonic(0), Silence::default(), &mut fx);
+        controller.look_after(Monotonic(0), Observed::default(), &mut fx);
         let proposed = fx.inputs.iter().filter_map(|input| match input {
             In::Propose { data, .. } => corelog_cluster::decode(data).ok(),
             _ => None,
@@ -215,6 +215,40 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
     assert_eq!(look(&mut controller), []);
     take_role(&mut controller, NodeId(2), 2);
     assert_eq!(look(&mut controller), []);
+}
+
+/// The clock tells the controller only once per second whom it reaches.
+#[test]
+fn a_node_that_has_just_come_back_is_a_target_at_once() {
+    let mut controller = leader(1);
+    let cluster = ClusterId([5; 16]);
+    let node = Node {
+        id: NODE,
+        host: "n".into(),
+        port: 9092,
+        cores: 1,
+        ..Node::default()
+    };
+    let to = ReplyTo::here(CoreId(0), 1);
+    let register = AdminRequest::RegisterNode { cluster, node };
+    let _ = told(|fx| controller.admin(to, register, &|| 0, fx));
+    for is_reachable in [false, true] {
+        controller.observer_mut().hear_reach(NODE, is_reachable);
+        let topics = vec![corelog_cluster::TopicSpec {
+            name: "t".into(),
+            partitions: -1,
+            replication: -1,
+            assignments: vec![(corelog_base::PartitionIndex(0), vec![NODE])],
+            configs: Vec::new(),
+        }];
+        let validate_only = false;
+        let create = AdminRequest::CreateTopics {
+            topics,
+            validate_only,
+        };
+        let _ = told(|fx| controller.admin(to, create, &|| 7, fx));
+        assert_eq!(controller.planned.topic_named("t").is_some(), is_reachable);
+    }
 }
 
 /// The next start of a single node would be refused.

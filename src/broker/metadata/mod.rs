@@ -5,6 +5,7 @@ mod boot;
 mod controller;
 mod deleted;
 mod news;
+mod observer;
 mod placement;
 mod plan;
 mod producer_ids;

@@ -2,7 +2,7 @@
 
 use corelog_base::{Member, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, Error as PlanError, Image, Kind, Record, Silence, TopicSpec, plan_add_partitions,
+    Admission, Error as PlanError, Image, Kind, Observed, Record, TopicSpec, plan_add_partitions,
     plan_admit, plan_bootstrap, plan_configs, plan_copies, plan_create_topic, plan_delete_topic,
     plan_file, plan_finalize, plan_level, plan_moved, plan_node_state, plan_producer_ids,
     plan_reassign, plan_register_node, plan_survive,
@@ -43,12 +43,12 @@ fn admitted(image: &Image, incarnation: u64) -> AdminReply {
 }
 
 impl<'a> Planner<'a> {
-    /// Plans against `planned`, which holds the plan afterwards. `voters` found a new cluster; `silence` says which
+    /// Plans against `planned`, which holds the plan afterwards. `voters` found a new cluster; `observed` says which
     /// nodes are not heard.
     pub(crate) fn plan(
         planned: &'a mut Image,
         request: AdminRequest,
-        (voters, silence): (&[Member], &Silence),
+        (voters, observed): (&[Member], &Observed),
         random: &'a dyn Fn() -> u64,
     ) -> Planned {
         let is_trial = match &request {
@@ -60,12 +60,12 @@ impl<'a> Planner<'a> {
         };
         let mut planner = Planner::new(planned, random, is_trial);
         match request {
-            AdminRequest::CreateTopics { topics, .. } => planner.create_all(silence, &topics),
+            AdminRequest::CreateTopics { topics, .. } => planner.create_all(observed, &topics),
             AdminRequest::DeleteTopics(ids) => {
                 planner.each(&ids, |i, id| plan_delete_topic(i, *id))
             }
             AdminRequest::AddPartitions { topics, .. } => {
-                planner.each(&topics, |i, asked| plan_add_partitions(i, silence, asked))
+                planner.each(&topics, |i, asked| plan_add_partitions(i, observed, asked))
             }
             AdminRequest::AlterConfigs {
                 resources, replace, ..
@@ -88,14 +88,14 @@ impl<'a> Planner<'a> {
                 partitions,
                 keeps_count,
             } => planner.each(&partitions, |i, asked| {
-                plan_reassign(i, silence, asked, keeps_count)
+                plan_reassign(i, observed, asked, keeps_count)
             }),
             AdminRequest::SetCopies(topics) => planner.each(&topics, |i, (topic, copies)| {
-                plan_copies(i, silence, topic, *copies)
+                plan_copies(i, observed, topic, *copies)
             }),
-            AdminRequest::SetNodeState { node, state } => {
-                planner.each(&[node], |i, node| plan_node_state(i, silence, *node, state))
-            }
+            AdminRequest::SetNodeState { node, state } => planner.each(&[node], |i, node| {
+                plan_node_state(i, observed, *node, state)
+            }),
             AdminRequest::Moved {
                 topic,
                 partition,
@@ -105,11 +105,11 @@ impl<'a> Planner<'a> {
                 Ok(plan_moved(i, topic, *partition, &replicas, epoch))
             }),
             AdminRequest::Survive(asked) => {
-                planner.each(&[asked], |i, asked| plan_survive(i, silence, asked))
+                planner.each(&[asked], |i, asked| plan_survive(i, observed, asked))
             }
             AdminRequest::Admit(asked) => planner.admit(&asked),
             AdminRequest::Finalize { level, .. } => {
-                planner.each(&[level], |i, level| plan_finalize(i, silence, *level))
+                planner.each(&[level], |i, level| plan_finalize(i, observed, *level))
             }
         }
     }
@@ -188,17 +188,22 @@ impl<'a> Planner<'a> {
         self.finish(answer)
     }
 
-    fn create_all(mut self, silence: &Silence, topics: &[TopicSpec]) -> Planned {
+    fn create_all(mut self, observed: &Observed, topics: &[TopicSpec]) -> Planned {
         let created = topics.iter().map(|spec| {
             let id = self.fresh_topic_id();
-            self.create(silence, spec, id)
+            self.create(observed, spec, id)
         });
         let created = created.collect();
         self.finish(AdminReply::Created(created))
     }
 
-    fn create(&mut self, silence: &Silence, spec: &TopicSpec, id: TopicId) -> Result<CreatedTopic> {
-        self.take(|image| plan_create_topic(image, silence, spec, id))?;
+    fn create(
+        &mut self,
+        observed: &Observed,
+        spec: &TopicSpec,
+        id: TopicId,
+    ) -> Result<CreatedTopic> {
+        self.take(|image| plan_create_topic(image, observed, spec, id))?;
         let topic = self.image.topic(id).expect("it was just planned");
         let partitions = i32::try_from(topic.partition_count()).expect("bounded by the plan");
         Ok(CreatedTopic {

@@ -106,7 +106,7 @@ fn created(image: &Image, spec: &TopicSpec) -> Option<CreatedTopic> {
     let is_same = (asked < 0 || asked == partitions)
         && (spec.replication < 0 || is_assigned || spec.replication == copies)
         && spec.configs.iter().all(is_set)
-        // A topic whose partitions were assigned has one more.
+        // Below level 5, a topic whose partitions were assigned has one more.
         && (is_assigned || topic.configs().len() == spec.configs.len());
     is_same.then(|| CreatedTopic {
         id: topic.id,
@@ -119,13 +119,13 @@ fn created(image: &Image, spec: &TopicSpec) -> Option<CreatedTopic> {
 #[cfg(test)]
 mod tests {
     use corelog_base::{NodeId, TopicId};
-    use corelog_cluster::{ClusterId, NewPartitions, Node, Silence};
+    use corelog_cluster::{ClusterId, NewPartitions, Node, Observed};
 
     use super::*;
     use crate::metadata::plan::Planner;
 
     fn ask(image: &mut Image, request: &AdminRequest) -> AdminReply {
-        let around = (&[][..], &Silence::default());
+        let around = (&[][..], &Observed::default());
         let drawn = std::cell::Cell::new(image.topics().count() as u64);
         let random = || drawn.replace(drawn.get() + 1);
         Planner::plan(image, request.clone(), around, &random).answer

@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 replicas that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for findings, 11 findings, 20 what a node's file says, 30 what a replica holds, 31 its answer |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 replicas that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for a report of health, 11 that report, 12 a node's disk (only once the cluster has level 5), 20 what a node's file says, 30 what a replica holds, 31 its answer |
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
@@ -18,16 +18,16 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 use super::file::FileReportV1;
-use super::findings::SummaryV1;
 use super::inspect::{InspectV1, InspectedV1};
+use super::report::{DiskV1, ReportV1};
 use super::v1::{AnswerV1, IsrV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
 use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{CopyLeft, Inspected, Inspection, Leadership, Produced, Quorum};
-use crate::findings::Summary;
 use crate::items::MarkerItem;
+use crate::report::{DiskReport, Report};
 use crate::status::IsrNews;
 use crate::{Outcomes, Result};
 
@@ -44,8 +44,9 @@ const QUESTION_2: u8 = 6;
 const ADMITTED: u8 = 7;
 const QUESTION_3: u8 = 8;
 const ANSWER_3: u8 = 9;
-const ASK_FINDINGS: u8 = 10;
-const FINDINGS: u8 = 11;
+const ASK_REPORT: u8 = 10;
+const REPORT: u8 = 11;
+const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
 const INSPECT: u8 = 30;
 const INSPECTED: u8 = 31;
@@ -67,14 +68,16 @@ pub(crate) enum Frame {
     Leaders(Vec<LeaderNews>),
     Isr(IsrNews),
     /// What all cores of a node tell the cluster's health. The answer goes to this core of the asker.
-    AskFindings {
+    AskReport {
         core: CoreId,
         slot: u64,
     },
-    Findings {
+    Report {
         slot: u64,
-        found: Vec<Summary>,
+        report: Box<Report>,
     },
+    /// For the controller.
+    Disk(DiskReport),
 }
 
 /// What a broker asks of another one.
@@ -185,14 +188,14 @@ impl Frame {
                     (ANSWER, *slot, vec![archive(&AnswerV1::from(answer))])
                 }
             }
-            Frame::AskFindings { core, slot } => {
+            Frame::AskReport { core, slot } => {
                 sender = u64::from(core.0);
-                (ASK_FINDINGS, *slot, Vec::new())
+                (ASK_REPORT, *slot, Vec::new())
             }
-            Frame::Findings { slot, found } => {
-                let found: Vec<SummaryV1> = found.iter().cloned().map(Into::into).collect();
-                (FINDINGS, *slot, vec![archive(&found)])
+            Frame::Report { slot, report } => {
+                (REPORT, *slot, vec![archive(&ReportV1::new(report))])
             }
+            Frame::Disk(report) => (DISK, 0, vec![archive(&DiskV1::new(report))]),
             Frame::Leaders(news) => {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
@@ -253,12 +256,12 @@ impl Frame {
                 }
                 Ok(Frame::Answer { slot, answer })
             }
-            ASK_FINDINGS => Ok(Frame::AskFindings { core, slot }),
-            FINDINGS => {
-                let found: Vec<SummaryV1> = read(&bytes)?;
-                let found = found.into_iter().map(Into::into).collect();
-                Ok(Frame::Findings { slot, found })
+            ASK_REPORT => Ok(Frame::AskReport { core, slot }),
+            REPORT => {
+                let report = Box::new(read::<ReportV1>(&bytes)?.into());
+                Ok(Frame::Report { slot, report })
             }
+            DISK => Ok(Frame::Disk(read::<DiskV1>(&bytes)?.into())),
             INSPECT => asks(read::<InspectV1>(&bytes)?.into()),
             INSPECTED => Ok(Frame::Answer {
                 slot,

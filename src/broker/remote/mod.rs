@@ -6,9 +6,9 @@
 //! connection, and leaderships are told again once a node is reachable again.
 
 mod file;
-mod findings;
 mod frame;
 mod inspect;
+mod report;
 mod segments;
 mod v1;
 mod v2;

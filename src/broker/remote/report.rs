@@ -1,12 +1,44 @@
-//! What a node has found, as it tells another one. Frozen: a change is a new version beside it.
+//! What a node says about itself, as it tells another one. Frozen: a change is a new version beside it.
 
-use corelog_base::{NodeId, PartitionIndex};
+use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs};
+use corelog_cluster::ReplicaSize;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::findings::{Severity, Summary};
+use crate::report::{DiskReport, Led, Link, Report};
+use crate::status::Behind;
 
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct SummaryV1 {
+pub(super) struct ReportV1 {
+    findings: Vec<SummaryV1>,
+    /// Group and epoch of those that are led here and lack nothing, which are nearly all.
+    led_well: Vec<(u64, i32)>,
+    led_lacking: Vec<LedV1>,
+    unfit: Vec<u64>,
+    is_unfit: bool,
+    /// The own core, the other node, and its core.
+    broken: Vec<(u16, i32, u16)>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct LedV1 {
+    group: u64,
+    epoch: i32,
+    /// The node, since when in ms, and whether it has lost its state.
+    out_of_sync: Vec<(i32, i64, bool)>,
+    lagging: Vec<i32>,
+    is_changing: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) struct DiskV1 {
+    free_bytes: u64,
+    /// The group, its bytes, and whether it is complete.
+    replicas: Vec<(u64, u64, bool)>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+struct SummaryV1 {
     node: Option<i32>,
     kind: String,
     is_problem: bool,
@@ -14,6 +46,101 @@ pub(super) struct SummaryV1 {
     partition_count: u32,
     why: String,
     command: Option<String>,
+}
+
+impl ReportV1 {
+    pub(super) fn new(report: &Report) -> Self {
+        let (well, lacking): (Vec<&Led>, Vec<&Led>) = report.led.iter().partition(|led| {
+            led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_changing
+        });
+        let broken = report.broken.iter();
+        Self {
+            findings: report.findings.iter().cloned().map(Into::into).collect(),
+            led_well: well.iter().map(|led| (led.group.0, led.epoch.0)).collect(),
+            led_lacking: lacking.into_iter().map(LedV1::from).collect(),
+            unfit: report.unfit.iter().map(|group| group.0).collect(),
+            is_unfit: report.is_unfit,
+            broken: broken.map(|l| (l.from.0, l.node.0, l.core.0)).collect(),
+        }
+    }
+}
+
+impl From<ReportV1> for Report {
+    fn from(report: ReportV1) -> Self {
+        let well = report.led_well.into_iter().map(|(group, epoch)| LedV1 {
+            group,
+            epoch,
+            out_of_sync: Vec::new(),
+            lagging: Vec::new(),
+            is_changing: false,
+        });
+        let broken = report.broken.into_iter().map(|(from, node, core)| Link {
+            from: CoreId(from),
+            node: NodeId(node),
+            core: CoreId(core),
+        });
+        Self {
+            findings: report.findings.into_iter().map(Into::into).collect(),
+            led: well.chain(report.led_lacking).map(Into::into).collect(),
+            unfit: report.unfit.into_iter().map(GroupId).collect(),
+            is_unfit: report.is_unfit,
+            broken: broken.collect(),
+        }
+    }
+}
+
+impl From<&Led> for LedV1 {
+    fn from(led: &Led) -> Self {
+        let replica = |replica: &Behind| (replica.node.0, replica.since.0, replica.has_forgotten);
+        Self {
+            group: led.group.0,
+            epoch: led.epoch.0,
+            out_of_sync: led.out_of_sync.iter().map(replica).collect(),
+            lagging: led.lagging.iter().map(|node| node.0).collect(),
+            is_changing: led.is_changing,
+        }
+    }
+}
+
+impl From<LedV1> for Led {
+    fn from(led: LedV1) -> Self {
+        let replica = |(node, since, has_forgotten)| Behind {
+            node: NodeId(node),
+            since: TimestampMs(since),
+            has_forgotten,
+        };
+        Self {
+            group: GroupId(led.group),
+            epoch: LeaderEpoch(led.epoch),
+            out_of_sync: led.out_of_sync.into_iter().map(replica).collect(),
+            lagging: led.lagging.into_iter().map(NodeId).collect(),
+            is_changing: led.is_changing,
+        }
+    }
+}
+
+impl DiskV1 {
+    pub(super) fn new(report: &DiskReport) -> Self {
+        let replica = |size: &ReplicaSize| (size.group.0, size.bytes, size.is_complete);
+        Self {
+            free_bytes: report.free_bytes,
+            replicas: report.replicas.iter().map(replica).collect(),
+        }
+    }
+}
+
+impl From<DiskV1> for DiskReport {
+    fn from(report: DiskV1) -> Self {
+        let replica = |(group, bytes, is_complete)| ReplicaSize {
+            group: GroupId(group),
+            bytes,
+            is_complete,
+        };
+        Self {
+            free_bytes: report.free_bytes,
+            replicas: report.replicas.into_iter().map(replica).collect(),
+        }
+    }
 }
 
 impl From<Summary> for SummaryV1 {
@@ -47,5 +174,60 @@ impl From<SummaryV1> for Summary {
             why: summary.why,
             command: summary.command,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote::Frame;
+
+    fn sent(frame: &Frame) -> Frame {
+        Frame::decode(frame.encode().concat().into()).unwrap()
+    }
+
+    #[test]
+    fn reports_arrive_as_they_were_sent() {
+        let well = Led {
+            group: GroupId(7),
+            epoch: LeaderEpoch(3),
+            out_of_sync: Vec::new(),
+            lagging: Vec::new(),
+            is_changing: false,
+        };
+        let lacking = Led {
+            out_of_sync: vec![Behind {
+                node: NodeId(2),
+                since: TimestampMs(9),
+                has_forgotten: true,
+            }],
+            lagging: vec![NodeId(4)],
+            is_changing: true,
+            ..well.clone()
+        };
+        let report = Box::new(Report {
+            findings: Vec::new(),
+            led: vec![well, lacking],
+            unfit: vec![GroupId(8)],
+            is_unfit: true,
+            broken: vec![Link {
+                from: CoreId(1),
+                node: NodeId(2),
+                core: CoreId(3),
+            }],
+        });
+        let (slot, expected) = (5, report.clone());
+        let frame = sent(&Frame::Report { slot, report });
+        assert!(matches!(frame, Frame::Report { slot: 5, report } if report == expected));
+        let disk = DiskReport {
+            free_bytes: 11,
+            replicas: vec![ReplicaSize {
+                group: GroupId(7),
+                bytes: 12,
+                is_complete: true,
+            }],
+        };
+        let frame = sent(&Frame::Disk(disk.clone()));
+        assert!(matches!(frame, Frame::Disk(report) if report == disk));
     }
 }

@@ -1,20 +1,22 @@
 //! The parts of a shard that its core feeds or reads directly, outside of a step.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
-use corelog_cluster::Image;
+use corelog_cluster::{DiskUsage, Image};
 use corelog_rt::Runtime;
 
 use super::shard::Shard;
 use crate::api::Counters;
 use crate::coordinators::Coordinators;
-use crate::findings::{Findings, Reported};
+use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
 use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted};
 #[cfg(test)]
 use crate::replica::condition::Conditions;
+use crate::report::{DiskReport, Report};
 use crate::status::{ClusterStatus, IsrNews, Reached};
 
 impl<R: Runtime> Shard<R> {
@@ -40,12 +42,31 @@ impl<R: Runtime> Shard<R> {
             true => self.status.forget(&[node], &[]),
             false => self.status.reach(node, reached),
         }
+        if let Some(controller) = &mut self.controller {
+            controller
+                .observer_mut()
+                .hear_reach(node, self.status.lost_since(node).is_none());
+        }
         if !reached.is_reachable {
             self.leaders.lose_node(node, |group| {
                 self.replicas.contains_key(&group)
                     || group == GroupId::METADATA && self.controller.is_some()
             });
         }
+    }
+
+    /// A node says how full its disk is.
+    pub(crate) fn hear_disk(&mut self, node: NodeId, report: &DiskReport) {
+        if let Some(controller) = &mut self.controller {
+            controller
+                .observer_mut()
+                .hear_disk(node, DiskUsage::new(report.free_bytes, &report.replicas));
+        }
+    }
+
+    /// The data directory, and how much of its disk records must leave free.
+    pub(crate) fn data_dir(&self) -> (PathBuf, u64) {
+        (self.site.dir.clone(), self.site.disk_reserve_bytes)
     }
 
     pub(crate) fn status_mut(&mut self) -> &mut ClusterStatus {
@@ -97,6 +118,18 @@ impl<R: Runtime> Shard<R> {
     pub(crate) fn report(&self) -> Vec<Reported> {
         let log = self.site.log.core_stats();
         health::report(&self.view(), &log, &self.repairs, &self.findings)
+    }
+
+    /// How this core is, without its links.
+    pub(crate) fn own_report(&self) -> Report {
+        let is_full = self.site.log.core_stats().disk_full;
+        Report {
+            findings: merge(self.report().into_iter().map(Summary::from)),
+            led: health::own::led(&self.view()),
+            unfit: self.conditions.all().map(|(group, _)| group).collect(),
+            is_unfit: is_full || self.site.log.is_stuck() || !self.boot.is_complete(),
+            broken: Vec::new(),
+        }
     }
 
     /// A fetch does not wait here any more.

@@ -12,7 +12,6 @@ use crate::api::{Acks, PartitionSize};
 
 use super::shard::Shard;
 use crate::effects::Effects;
-use crate::findings::{Summary, merge};
 use crate::items::{FetchItem, MarkerItem, OffsetItem, TrimItem};
 use crate::job::{FetchJob, Job, OffsetsJob, Part, ServeSegmentJob, Sought};
 use crate::message::{
@@ -68,7 +67,7 @@ pub(crate) fn handle<R: Runtime>(
             |reader, _| reader.producers(),
         )),
         Request::Sizes => Reply::Sizes(sizes(shard)),
-        Request::Findings => Reply::Findings(merge(shard.report().into_iter().map(Summary::from))),
+        Request::Report => return fx.jobs.push(Job::Report(to)),
         Request::Quorum => Reply::Quorum(shard.quorum()),
         Request::Remains(group) => {
             Reply::Remains(force::remains(&shard.view(), &shard.site.log, group))

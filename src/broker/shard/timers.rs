@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, ProducerId};
-use corelog_cluster::Silence;
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Observed};
 use corelog_consensus::In;
 use corelog_rt::Runtime;
 
@@ -173,14 +173,14 @@ pub(crate) fn end_quorum_read<R: Runtime>(
     }
 }
 
-/// Tells the controller which nodes are silent, so that it can plan what the cluster does by itself.
+/// Tells the controller which nodes are silent and which replicas are out of sync, so that it can plan what the cluster does by itself.
 pub(crate) fn look_after_cluster<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     let view = shard.view();
-    let (now, mut silence) = (view.now(), Silence::default());
+    let (now, mut observed) = (view.now(), Observed::default());
     for (node, at) in view.status.lost() {
-        silence.now.insert(node);
+        observed.unreachable.insert(node);
         if now.since(at) >= LOST_AFTER {
-            silence.long.insert(node);
+            observed.lost.insert(node);
         }
     }
     if let Some(roster) = view.consensus.roster(GroupId::METADATA) {
@@ -189,18 +189,25 @@ pub(crate) fn look_after_cluster<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effe
             true => roster.voters.clone(),
             false => roster.members(),
         };
-        silence.votes = needed.iter().map(|member| member.node).collect();
+        observed.needed_voters = needed.iter().map(|member| member.node).collect();
     }
     let is_led = |group| {
         let leader = view.leadership(group).leader;
-        leader.is_some_and(|leader| !silence.now.contains(&leader))
+        leader.is_some_and(|leader| !observed.unreachable.contains(&leader))
     };
     if view.leads_metadata() {
         let partitions = view.image.topics().flat_map(|topic| topic.partitions());
         let groups = partitions.map(|partition| partition.group);
-        silence.leaderless = groups.filter(|group| !is_led(*group)).collect();
+        observed.leaderless = groups.filter(|group| !is_led(*group)).collect();
     }
+    if view.has_controller {
+        for (group, replicas) in view.status.all_behind() {
+            let replicas = replicas.iter().map(|replica| (group, replica.node));
+            observed.out_of_sync.extend(replicas);
+        }
+    }
+    observed.awaits_disks = view.image.level() >= LEVEL_OF_SAFETY_RULES;
     if let Some(controller) = &mut shard.controller {
-        controller.look_after(now, silence, fx);
+        controller.look_after(now, observed, fx);
     }
 }

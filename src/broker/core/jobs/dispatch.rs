@@ -8,6 +8,7 @@ use corelog_rt::{Runtime, timeout};
 use super::{aside, kept, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
+use crate::core::health;
 use crate::job::{FlushJob, Flushed, IdsJob, Job};
 use crate::message::{FetchReply, Reply};
 use crate::repair::{blocks, scrub, segments, snapshot};
@@ -44,6 +45,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
             Job::ServeSegment(job) => segments::serve(&task, job).await,
             Job::Ids(job) => hear_of_ids(&task, job).await,
             Job::RepairBlocks(group) => blocks::run(&task, group).await,
+            Job::Report(to) => health::report(&task, to).await,
         }
         drop(pass);
     });
@@ -63,6 +65,7 @@ fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
             Flushed::Markers(outcomes) => (to, Reply::Produce(stopping(outcomes.len()))),
             Flushed::Starts(outcomes) => (to, Reply::Trim(stopping(outcomes.len()))),
         },
+        Job::Report(to) => (to, health::stopping()),
         _ => return,
     };
     here.deliver(to, reply);
