@@ -175,9 +175,10 @@ impl Engine {
         let is_damaged = |m: &Member| self.members.is_damaged(m.id);
         let loses_records =
             next.voters.iter().all(is_damaged) && !next.before.iter().all(is_damaged);
-        // Those that are left must be able to decide something.
-        let heard = next.voters.iter().filter(|m| is_heard(m.id)).count();
-        if heard * 2 > next.voters.len() && !loses_records || !next.is_between() {
+        // Those that are left must be able to commit at once. A voter that is still catching up would hold producers up
+        // until it has, so the voters that are to go keep their votes for so long.
+        let ready = next.voters.iter().filter(|m| is_ready(m)).count();
+        if ready * 2 > next.voters.len() && !loses_records || !next.is_between() {
             self.propose_members(&next);
         }
     }
@@ -368,6 +369,37 @@ mod tests {
             id: u64::from(node.unsigned_abs()),
         };
         nodes.iter().map(member).collect()
+    }
+
+    #[test]
+    fn a_voter_keeps_its_vote_until_those_that_stay_are_a_quorum_in_sync() {
+        use raft::prelude::{Message, MessageType};
+
+        use crate::machine_test::{GROUP, said};
+        use crate::{In, PeerMessage};
+
+        let from_13 = |kind, index| {
+            let mut message = Message::default();
+            message.set_msg_type(kind);
+            (message.from, message.to, message.term, message.index) = (13, 11, 2, index);
+            In::Peer(PeerMessage::new(GROUP, message))
+        };
+        let mut consensus = crate::peers_test::leader_of_three();
+        let mut changes = |inputs: Vec<In>| {
+            let all = inputs.into_iter().flat_map(|input| said(&mut consensus, input));
+            all.filter(|said| said.contains("append Members")).count()
+        };
+        let wish = Wish {
+            voters: members(&[11, 13]),
+            learners: Vec::new(),
+            epoch: 1,
+        };
+        // Replica 13 answers, and holds nothing.
+        let lags = from_13(MessageType::MsgHeartbeatResponse, 0);
+        let shrinks = In::Wish { group: GROUP, wish };
+        assert_eq!(changes(vec![In::Tick, lags, shrinks, In::Tick]), 0);
+        let holds_all = from_13(MessageType::MsgAppendResponse, 4);
+        assert_eq!(changes(vec![holds_all, In::Tick]), 1);
     }
 
     /// It may have died before it had caught up, and somebody else has come in its place.
