@@ -22,7 +22,7 @@ const NAMED_MAX: usize = 3;
 /// The kind of the problem that keeps all replicas of a node out of sync.
 const DISK_FULL: &str = "disk_full";
 
-/// Say whether every partition has its leader and replicas, and no node has a problem: exit code 0 if so, 1 if not, 3 if
+/// Say whether every partition takes writes and has all its replicas in sync, and no node has a problem: exit code 0 if so, 1 if not, 3 if
 /// no broker was reached. Warnings don't change the exit code.
 #[derive(Args)]
 pub(super) struct Health {
@@ -116,16 +116,16 @@ impl Health {
 async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
     let metadata = client.metadata(corelog_client::TopicFilter::All).await?;
     let partitions = metadata.topics.values().flat_map(|t| t.partitions.values());
-    let copies: BTreeSet<usize> = partitions
+    let factors: BTreeSet<usize> = partitions
         .map(|partition| partition.replicas.len())
         .collect();
-    let copies = match (copies.first(), copies.last()) {
+    let replicas = match (factors.first(), factors.last()) {
         (None, _) | (_, None) => String::new(),
-        (Some(1), Some(1)) => ", each with 1 copy".to_owned(),
+        (Some(1), Some(1)) => ", each with 1 replica".to_owned(),
         (Some(least), Some(most)) if least == most => {
-            format!(", all with {most} copies in sync")
+            format!(", all with {most} replicas in sync")
         }
-        (Some(least), Some(most)) => format!(", with {least} to {most} copies, all in sync"),
+        (Some(least), Some(most)) => format!(", with {least} to {most} replicas, all in sync"),
     };
     let (nodes, partitions) = (health.nodes.len(), health.partitions);
     let plural = |count: usize, one: &str| match count {
@@ -133,7 +133,7 @@ async fn healthy(client: &Client, health: &ClusterHealth) -> Result<String, Fail
         count => format!("{count} {one}s"),
     };
     Ok(format!(
-        "healthy: {}, {}{copies}\n",
+        "healthy: {}, {}{replicas}\n",
         plural(nodes, "node"),
         plural(partitions as usize, "partition")
     ))
@@ -167,33 +167,33 @@ fn warnings(health: &ClusterHealth) -> String {
     lines.map(|line| format!("warning: {line}\n")).collect()
 }
 
-/// A partition in which a node is behind, and since when.
+/// A partition in which a node is out of sync, and since when.
 type Lack<'p> = (&'p LackingPartition, Option<TimestampMs>);
 
 /// What is wrong: a sentence for each problem that was found, for each node that is lost, for each that lacks records, and for
-/// partitions without a leader. With the time, since when.
+/// offline partitions. With the time, since when.
 fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
     let mut reasons: Vec<String> = health.problems.iter().map(line).collect();
     let lost = health.nodes.iter().filter(|node| !node.is_reachable);
     for node in lost {
         let since = since(node.since, now);
-        let (id, copies) = (node.node, node.holds);
+        let (id, replicas) = (node.node, node.holds);
         reasons.push(format!(
-            "node {id} cannot be reached{since}; {copies} copies are there"
+            "node {id} cannot be reached{since}; {replicas} replicas are there"
         ));
     }
     // By node, and by whether it has lost something.
     let mut behind: BTreeMap<(i32, bool), Vec<Lack<'_>>> = BTreeMap::new();
     for partition in &health.lacking {
-        for copy in &partition.behind {
+        for replica in &partition.behind {
             let is_lost =
-                |node: &corelog_client::NodeHealth| node.node == copy.node && !node.is_reachable;
-            if !health.nodes.iter().any(is_lost) && !is_explained(health, partition, copy.node) {
-                let kind = (copy.node.0, copy.has_forgotten);
+                |node: &corelog_client::NodeHealth| node.node == replica.node && !node.is_reachable;
+            if !health.nodes.iter().any(is_lost) && !is_explained(health, partition, replica.node) {
+                let kind = (replica.node.0, replica.has_forgotten);
                 behind
                     .entry(kind)
                     .or_default()
-                    .push((partition, copy.since));
+                    .push((partition, replica.since));
             }
         }
     }
@@ -203,24 +203,24 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
         let since = since(first, now);
         reasons.push(match has_forgotten {
             true => format!("node {node} has lost its state of {names}{since}"),
-            false => format!("node {node} is behind in {names}{since}"),
+            false => format!("node {node} is out of sync in {names}{since}"),
         });
     }
     if health.leaderless > 0 {
         let leaderless = health.lacking.iter().filter(|p| p.leader.is_none());
         let names = named(leaderless, health.leaderless as usize);
         reasons.push(match health.leaderless {
-            _ if names.is_empty() => format!("partitions without a leader: {}", health.leaderless),
-            1 => format!("nobody leads {names}"),
-            count => format!("{count} partitions have no leader: {names}"),
+            _ if names.is_empty() => format!("offline partitions: {}", health.leaderless),
+            1 => format!("{names} is offline"),
+            count => format!("{count} partitions are offline: {names}"),
         });
     }
-    // All of their copies keep up, but others are still being made.
+    // All of their replicas are in sync, but others are still being built.
     let few = |p: &&LackingPartition| p.leader.is_some() && p.behind.is_empty();
     let few = named(health.lacking.iter().filter(few), 0);
     if !few.is_empty() {
         reasons.push(format!(
-            "until more copies are made, fewer acknowledge records than the topic asks for: {few}"
+            "under-replicated until new replicas have caught up: {few}"
         ));
     }
     // Brokers name only the first that lack something.
@@ -228,7 +228,7 @@ fn reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
     let told = told.filter(|p| !p.behind.is_empty() || p.leader.is_some());
     if told.count() < health.under_replicated as usize {
         let count = health.under_replicated;
-        reasons.push(format!("partitions that lack a copy, in all: {count}"));
+        reasons.push(format!("under-replicated partitions in all: {count}"));
     }
     reasons
 }
@@ -325,11 +325,11 @@ mod tests {
         assert_eq!(
             told,
             [
-                "node 2 cannot be reached since 3 min; 2 copies are there",
-                "node 3 is behind in t-2, t-3, t-4 and 1 more since 3 min",
+                "node 2 cannot be reached since 3 min; 2 replicas are there",
+                "node 3 is out of sync in t-2, t-3, t-4 and 1 more since 3 min",
                 "node 3 has lost its state of t-1 since 3 min",
-                "nobody leads t-1",
-                "until more copies are made, fewer acknowledge records than the topic asks for: t-6",
+                "t-1 is offline",
+                "under-replicated until new replicas have caught up: t-6",
             ]
         );
         assert!(!health.is_healthy());
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_with_a_problem_is_not_called_behind_as_well() {
+    fn a_replica_with_a_problem_is_not_called_out_of_sync_as_well() {
         let problem = |kind: &str, node, partitions: &[i32]| Finding {
             kind: kind.into(),
             node: Some(NodeId(node)),
@@ -362,7 +362,7 @@ mod tests {
         let told = [
             "node 2: disk_full",
             "node 3, t-0: corrupt",
-            "node 3 is behind in t-1",
+            "node 3 is out of sync in t-1",
         ];
         assert_eq!(reasons(&health, None), told);
     }
@@ -382,17 +382,17 @@ mod tests {
         assert_eq!(
             reasons(&health, None),
             [
-                "node 3 is behind in t-0",
-                "70 partitions have no leader: t-0 and 69 more",
-                "partitions that lack a copy, in all: 5000",
+                "node 3 is out of sync in t-0",
+                "70 partitions are offline: t-0 and 69 more",
+                "under-replicated partitions in all: 5000",
             ]
         );
         health.lacking.clear();
-        assert_eq!(reasons(&health, None)[0], "partitions without a leader: 70");
+        assert_eq!(reasons(&health, None)[0], "offline partitions: 70");
     }
 
     #[test]
-    fn nothing_is_wrong_with_a_whole_cluster() {
+    fn nothing_is_wrong_with_a_healthy_cluster() {
         let health = ClusterHealth {
             nodes: vec![node(1, true)],
             partitions: 3,

@@ -34,7 +34,7 @@ fn nodes_are_drained_and_removed_while_a_producer_writes() {
     writer.write();
     assert_eq!(
         until_healthy(&brokers),
-        "healthy: 3 nodes, 8 partitions, all with 3 copies in sync"
+        "healthy: 3 nodes, 8 partitions, all with 3 replicas in sync"
     );
     let (code, _, error) = run(&["cluster", "remove", "1"]);
     assert_eq!(code, 1);
@@ -93,7 +93,7 @@ fn a_cluster_of_three_becomes_a_single_node() {
     }
     assert_eq!(
         until_healthy(&brokers),
-        "healthy: 1 node, 54 partitions, each with 1 copy"
+        "healthy: 1 node, 54 partitions, each with 1 replica"
     );
     assert_eq!(ok(&["consume", "orders", "-e"], "").lines().count(), 2);
     nodes.iter_mut().for_each(Node::stop);

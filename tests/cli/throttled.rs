@@ -232,7 +232,7 @@ fn an_asked_move_is_cancelled_while_its_target_is_dead() {
     four.nodes[at].is_ready();
     assert_eq!(
         until_healthy(&four.brokers),
-        "healthy: 4 nodes, 1 partition, all with 3 copies in sync"
+        "healthy: 4 nodes, 1 partition, all with 3 replicas in sync"
     );
     four.nodes.iter_mut().for_each(Node::stop);
 }

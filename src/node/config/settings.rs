@@ -330,6 +330,7 @@ impl Settings {
             ));
         }
         doubts.extend(self.beyond_one_broker());
+        doubts.extend(self.two_replicas());
         doubts
     }
 
@@ -342,6 +343,25 @@ impl Settings {
         let member = Member::load(&self.data).ok().flatten();
         let name = member.and_then(|member| member.name?.parse().ok());
         name.into_iter().collect()
+    }
+
+    /// Kafka goes on with one of two replicas, so many a `server.properties` asks for two. Raft doesn't.
+    fn two_replicas(&self) -> Vec<String> {
+        let internal = "internal topics get three replicas once there are three nodes";
+        let advice = [
+            ("default.replication.factor", "use 3"),
+            ("offsets.topic.replication.factor", internal),
+            ("transaction.state.log.replication.factor", internal),
+        ];
+        let is_two = |name: &str| self.broker.get(name).is_some_and(|v| v.trim() == "2");
+        let two = advice.into_iter().filter(|(name, _)| is_two(name));
+        let lines = two.map(|(name, advice)| {
+            format!(
+                "warning: {name}=2: a partition with two replicas needs both for a quorum, so it is offline while \
+                 either node is stopped; {advice}"
+            )
+        });
+        lines.collect()
     }
 
     /// What can't come true on one broker alone.

@@ -281,3 +281,15 @@ fn clients_are_told_what_they_can_connect_to() {
     let doubts = settings.doubts();
     assert!(doubts[0].contains("its own machine"), "{doubts:?}");
 }
+
+#[test]
+fn a_replication_factor_of_two_gets_a_warning() {
+    for topics in ["default", "offsets.topic", "transaction.state.log"] {
+        for (factor, warnings) in [("1", 0), ("2", 1), ("3", 0)] {
+            let settings = flip(&format!("broker.{topics}.replication.factor"), factor);
+            let doubts = settings.doubts();
+            let told = doubts.iter().filter(|doubt| doubt.contains("needs both"));
+            assert_eq!(told.count(), warnings, "{doubts:?}");
+        }
+    }
+}

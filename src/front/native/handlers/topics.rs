@@ -57,6 +57,8 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
     let request = view.read::<DeleteTopicRequest>()?;
     let broker = &call.context.broker;
     let name = request.name.as_str();
+    // The name may have been given to a topic through another node just now.
+    broker.catch_up_metadata().await;
     let failed = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
         None => Some(Error::UnknownPartition),
         Some(id) => {
@@ -73,6 +75,8 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     let credit = call.admit(TABLE_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
+    // A change that another node has acknowledged holds here too.
+    call.context.broker.catch_up_metadata().await;
     let described = call.context.broker.image(|image| {
         let topic = image.topic_named(request.name.as_str())?;
         let configs = image.describe_topic(topic).into_iter();
