@@ -1,11 +1,13 @@
 //! How the cluster is.
 
 use corelog_base::{NodeId, TimestampMs};
-use corelog_wire::kafka::{ClusterFinding, DescribeClusterResponse};
+use corelog_wire::kafka::{ClusterFinding, DescribeClusterRequest, DescribeClusterResponse};
 
-use crate::{Client, Error, TopicFilter};
+use crate::backoff::Backoff;
+use crate::error::check;
+use crate::{Client, Error, Kind, TopicFilter};
 
-/// Whether partitions have their leaders and copies, as the broker that was asked sees it.
+/// Whether partitions have their leaders and replicas, as the broker that was asked sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterHealth {
     pub nodes: Vec<NodeHealth>,
@@ -14,7 +16,7 @@ pub struct ClusterHealth {
     pub partitions: u32,
     /// Partitions that nobody leads.
     pub leaderless: u32,
-    /// Partitions of which a copy is behind or cannot be reached, or with fewer copies than are to acknowledge records.
+    /// Partitions of which a replica is out of sync, cannot be reached, or is still being built.
     pub under_replicated: u32,
     /// The first of the partitions that lack something.
     pub lacking: Vec<LackingPartition>,
@@ -24,6 +26,16 @@ pub struct ClusterHealth {
     pub problems: Vec<Finding>,
     /// What they have found that doesn't.
     pub warnings: Vec<Finding>,
+    /// Whether the broker calls the cluster healthy. Brokers before 0.2.0 and Apache Kafka don't tell.
+    pub verdict: Option<bool>,
+}
+
+/// One reason why something would pause while a node is stopped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StopObstacle {
+    pub message: String,
+    /// Waiting doesn't end it: the replicas are too few to do without any one.
+    pub is_by_design: bool,
 }
 
 /// A problem or a warning. Those of one kind that a node has about partitions are one finding.
@@ -49,13 +61,13 @@ pub struct NodeHealth {
     pub since: Option<TimestampMs>,
     /// Partitions that it leads.
     pub leads: u32,
-    /// Copies that it has.
+    /// Replicas that it has.
     pub holds: u32,
     /// None where brokers don't tell.
     pub cores: Option<u32>,
 }
 
-/// A partition that lacks a leader or a copy.
+/// A partition that lacks a leader or a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LackingPartition {
     pub topic: String,
@@ -74,10 +86,12 @@ pub struct LackingCopy {
 }
 
 impl ClusterHealth {
-    /// Every partition has a leader and all its copies, every node can be reached, and none has found a problem.
+    /// Every partition has a leader and all its replicas, every node can be reached, and none has found a problem.
     pub fn is_healthy(&self) -> bool {
         let reachable = self.nodes.iter().all(|node| node.is_reachable);
-        self.leaderless == 0 && self.under_replicated == 0 && reachable && self.problems.is_empty()
+        let lacks = self.leaderless > 0 || self.under_replicated > 0;
+        self.verdict
+            .unwrap_or(!lacks && reachable && self.problems.is_empty())
     }
 
     pub(crate) fn of(response: &DescribeClusterResponse<'_>) -> Self {
@@ -109,6 +123,7 @@ impl ClusterHealth {
         });
         let active = told.nodes.iter().filter(|node| node.is_active);
         Self {
+            verdict: response.verdict(),
             nodes: nodes.collect(),
             active: active.map(|node| NodeId(node.node_id)).collect(),
             partitions: count(told.partitions),
@@ -154,6 +169,39 @@ impl Client {
     pub async fn health(&self) -> Result<ClusterHealth, Error> {
         let (_, health) = self.describe_health().await?;
         Ok(health)
+    }
+
+    /// What stands against stopping a node, by what all nodes say now; empty if nothing does. None if the broker can't
+    /// say: it is not corelog's, it doesn't know the node, or some node runs a version before 0.2.0.
+    ///
+    /// # Errors
+    /// If no broker answers.
+    pub async fn stop_obstacles(&self, node: NodeId) -> Result<Option<Vec<StopObstacle>>, Error> {
+        let mut backoff = Backoff::new(self);
+        loop {
+            match self.stop_obstacles_once(node).await {
+                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
+                Err(error) => self.recover(&mut backoff, error).await?,
+                obstacles => return obstacles,
+            }
+        }
+    }
+
+    async fn stop_obstacles_once(&self, node: NodeId) -> Result<Option<Vec<StopObstacle>>, Error> {
+        let request = DescribeClusterRequest {
+            corelog_may_stop: node.0,
+            ..Default::default()
+        };
+        let reply = self.call_any(&request).await?;
+        let response: DescribeClusterResponse<'_> = reply.read()?;
+        check(response.error_code, response.error_message, || {
+            format!("ask whether node {node} may stop")
+        })?;
+        let obstacles = response.corelog_obstacles.iter().map(|told| StopObstacle {
+            message: told.message.to_owned(),
+            is_by_design: told.is_by_design,
+        });
+        Ok(response.verdict().map(|_| obstacles.collect()))
     }
 
     pub(crate) async fn health_of_metadata(&self) -> Result<ClusterHealth, Error> {

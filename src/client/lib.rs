@@ -58,7 +58,7 @@ pub use features::Feature;
 pub use fetched::ConsumedRecord;
 pub use group_offsets::PartitionOutcomes;
 pub use groups::{DescribedGroup, DescribedMember, GroupBeat, GroupMember, ListedGroup};
-pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHealth};
+pub use health::{ClusterHealth, Finding, LackingCopy, LackingPartition, NodeHealth, StopObstacle};
 pub use log_dirs::{LogDir, ReplicaSize};
 pub use metadata::{Broker, Metadata, PartitionMetadata, TopicFilter, TopicMetadata};
 pub use moves::{NodeWish, PartitionMove};

@@ -386,7 +386,9 @@ mod tests {
         };
         let mut consensus = crate::peers_test::leader_of_three();
         let mut changes = |inputs: Vec<In>| {
-            let all = inputs.into_iter().flat_map(|input| said(&mut consensus, input));
+            let all = inputs
+                .into_iter()
+                .flat_map(|input| said(&mut consensus, input));
             all.filter(|said| said.contains("append Members")).count()
         };
         let wish = Wish {

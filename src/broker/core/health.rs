@@ -12,8 +12,8 @@ use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, timeout};
 
 use super::core::Core;
-use super::peers;
 use super::transport::Traffic;
+use super::{controller, peers};
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary, merge};
 use crate::health::{Answers, HealthVerdict, StopVerdict, cluster, judge_stop, own};
 use crate::message::{METADATA_CORE, Reply, ReplyTo, Request};
@@ -62,6 +62,8 @@ pub(crate) async fn may_stop<R: Runtime>(here: &Rc<Core<R>>, node: NodeId) -> St
 /// Nodes don't answer at one instant. If the next leader answers just before a transfer and the old one just after it,
 /// nobody claims the partition, although it was never offline.
 async fn gather_settled<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
+    // A topic that was just created through another node counts too.
+    controller::knows_all_topics(here).await;
     let started = here.rt.now();
     let gathered = gather(here).await;
     let is_contradicted = here.view(|view| {

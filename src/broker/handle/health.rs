@@ -27,13 +27,13 @@ impl<R: Runtime> Broker<R> {
         self.cluster_health().await.findings
     }
 
-    /// Whether the cluster is healthy, by what all nodes say now. It takes at most five seconds.
+    /// Whether the cluster is healthy, by what all nodes say now. It takes a few seconds at most.
     pub async fn cluster_health(&self) -> HealthVerdict {
         health::of_cluster(&self.0).await
     }
 
     /// Whether all partitions and the controller quorum would go on without a node, by what all nodes say now. A node
-    /// that doesn't answer, or runs a version before 0.2.0, counts as stopped too. It takes at most five seconds.
+    /// that doesn't answer, or runs a version before 0.2.0, counts as stopped too. It takes a few seconds at most.
     pub async fn may_stop(&self, node: NodeId) -> StopVerdict {
         health::may_stop(&self.0, node).await
     }

@@ -37,11 +37,12 @@ pub(super) enum Estimate {
     Handler,
 }
 
-/// A handler that answers when it is done.
+/// A handler that answers when it is done, after a first step if it has one.
 macro_rules! whole {
-    ($handler:path) => {
+    ($handler:path $(, after $first:path)?) => {
         |call| {
             Box::pin(async move {
+                $($first(&call).await;)?
                 let credit = call.admit().await;
                 Started::Done(match $handler(&call).await {
                     Ok(reply) => reply.holding(credit),
@@ -50,6 +51,18 @@ macro_rules! whole {
             })
         }
     };
+}
+
+/// An administrative call that reads this node's image of the metadata.
+macro_rules! current {
+    ($handler:path) => {
+        whole!($handler, after catch_up)
+    };
+}
+
+/// A change that any node has acknowledged holds here too. Without a controller, the node goes by what it has.
+async fn catch_up<R: Runtime>(call: &Call<R>) {
+    call.context.broker.catch_up_metadata().await;
 }
 
 /// Makes the table, and the handlers in the same order.
@@ -86,8 +99,8 @@ table! {
     ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle);
     ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle);
     CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle);
-    DeleteTopics 1..=6, Estimate::Frames(8), whole!(handlers::delete_topics::handle);
-    DeleteRecords 0..=2, Estimate::Frames(4), whole!(handlers::delete_records::handle);
+    DeleteTopics 1..=6, Estimate::Frames(8), current!(handlers::delete_topics::handle);
+    DeleteRecords 0..=2, Estimate::Frames(4), current!(handlers::delete_records::handle);
     InitProducerId 0..=5, Estimate::Frames(1), whole!(handlers::init_producer_id::handle);
     OffsetForLeaderEpoch 2..=4, Estimate::Frames(4),
         whole!(handlers::offset_for_leader_epoch::handle);
@@ -100,26 +113,26 @@ table! {
     DescribeAcls 1..=3, Estimate::Frames(1), whole!(handlers::acls::describe);
     CreateAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::create);
     DeleteAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::delete);
-    DescribeConfigs 1..=4, Estimate::Handler, whole!(handlers::describe_configs::handle);
+    DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle);
     AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle);
-    DescribeLogDirs 1..=5, Estimate::Image, whole!(handlers::describe_log_dirs::handle);
+    DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle);
     CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle);
     DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle);
-    ElectLeaders 0..=2, Estimate::Image, whole!(handlers::elect_leaders::handle);
+    ElectLeaders 0..=2, Estimate::Image, current!(handlers::elect_leaders::handle);
     IncrementalAlterConfigs 0..=1, Estimate::Frames(4),
         whole!(handlers::alter_configs::handle_incremental);
     AlterPartitionReassignments 0..=1, Estimate::Frames(8),
         whole!(handlers::reassignments::alter);
     ListPartitionReassignments 0..=0, Estimate::Frames(1),
-        whole!(handlers::reassignments::list);
-    OffsetDelete 0..=0, Estimate::Frames(8), whole!(handlers::offset_delete::handle);
+        current!(handlers::reassignments::list);
+    OffsetDelete 0..=0, Estimate::Frames(8), current!(handlers::offset_delete::handle);
     DescribeClientQuotas 0..=1, Estimate::Frames(1), whole!(handlers::describe_users::quotas);
     DescribeUserScramCredentials 0..=0, Estimate::Frames(16),
         whole!(handlers::describe_users::scram);
     DescribeQuorum 0..=2, Estimate::Frames(32), whole!(handlers::describe_quorum::handle);
     UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle);
     DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle);
-    DescribeProducers 0..=0, Estimate::Frames(16), whole!(handlers::describe_producers::handle);
+    DescribeProducers 0..=0, Estimate::Frames(16), current!(handlers::describe_producers::handle);
     UnregisterBroker 0..=0, Estimate::Frames(1), whole!(handlers::unregister_broker::handle);
     DescribeTransactions 0..=0, Estimate::Frames(8),
         whole!(handlers::list_transactions::describe);
@@ -129,9 +142,9 @@ table! {
     ConsumerGroupDescribe 0..=1, Estimate::Frames(8),
         whole!(handlers::consumer_group_describe::handle);
     ListConfigResources 0..=1, Estimate::Image,
-        whole!(handlers::list_config_resources::handle);
+        current!(handlers::list_config_resources::handle);
     DescribeTopicPartitions 0..=0, Estimate::Image,
-        whole!(handlers::describe_topic_partitions::handle);
+        current!(handlers::describe_topic_partitions::handle);
     ShareGroupHeartbeat 1..=1, Estimate::Frames(4),
         whole!(handlers::share_group::heartbeat);
     ShareGroupDescribe 1..=1, Estimate::Frames(8), whole!(handlers::share_group::describe);
@@ -143,8 +156,8 @@ table! {
         whole!(handlers::streams_group::describe);
     DescribeShareGroupOffsets 0..=1, Estimate::Frames(8),
         whole!(handlers::share_offsets::describe);
-    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), whole!(handlers::share_offsets::alter);
-    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), whole!(handlers::share_offsets::delete);
+    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::alter);
+    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::delete);
     StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
         whole!(handlers::streams_group::update_description);
 }

@@ -16,6 +16,8 @@ message! {
             10_000: corelog_health: bool [0..],
             /// The client reads the findings of the answer.
             10_001: corelog_findings: bool [0..],
+            /// Asks whether this node may stop.
+            10_002: corelog_may_stop: i32 [0..] = -1,
         }
     }
 }
@@ -42,6 +44,10 @@ message! {
             10_002: corelog_now_ms: i64 [0..],
             /// What nodes have found, problems first; told with the health.
             10_003: corelog_findings: Array<'a, ClusterFinding<'a>> [0..],
+            /// The answer to the question for health, or else for a stop: 1 yes, 2 no. 0 if the broker can't say.
+            10_004: corelog_verdict: i8 [0..],
+            /// Why the node may not stop.
+            10_005: corelog_obstacles: Array<'a, ClusterStopObstacle<'a>> [0..],
         }
     }
 
@@ -67,6 +73,12 @@ message! {
         message: &'a str [0..],
         /// Empty if no command ends it.
         command: &'a str [0..],
+    }
+
+    ClusterStopObstacle<'a> {
+        message: &'a str [0..],
+        /// Waiting doesn't end it: the replicas are too few to do without any one.
+        is_by_design: bool [0..],
     }
 
     ClusterFindingPartition<'a> {
@@ -109,5 +121,17 @@ message! {
         port: i32 [0..],
         rack: Option<&'a str> [0..] nullable [0..],
         is_fenced: bool [2..],
+    }
+}
+
+impl DescribeClusterResponse<'_> {
+    /// A value of `corelog_verdict`.
+    pub const fn verdict_of(is_yes: bool) -> i8 {
+        if is_yes { 1 } else { 2 }
+    }
+
+    /// None from a broker that gives no verdict.
+    pub fn verdict(&self) -> Option<bool> {
+        (self.corelog_verdict != 0).then_some(self.corelog_verdict == Self::verdict_of(true))
     }
 }
