@@ -46,9 +46,9 @@ pub(super) enum Role {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Blocked {
     /// Too few nodes are active and can be reached.
-    NoNode,
+    TooFewNodes,
     /// The nodes that could take a replica have no room for it.
-    NoSpace,
+    DisksFull,
     /// The partition has no quorum of replicas in sync, or would have none afterwards.
     NoQuorum,
 }
@@ -165,8 +165,8 @@ impl<'a> Layout<'a> {
             (fit, leads, tasks.replicas, hash, node.id, fill)
         });
         match ranked.min() {
-            None => Err(Blocked::NoNode),
-            Some((.., Fill::Full)) => Err(Blocked::NoSpace),
+            None => Err(Blocked::TooFewNodes),
+            Some((.., Fill::Full)) => Err(Blocked::DisksFull),
             Some((.., node, _)) => Ok(node),
         }
     }
@@ -208,7 +208,7 @@ impl<'a> Layout<'a> {
         let has_size = present.iter().any(|n| self.observed.is_measured(*n));
         let adds = nodes.iter().any(|node| !present.contains(node));
         if adds && !has_size && self.origin != Origin::Request {
-            return Err(Blocked::NoSpace);
+            return Err(Blocked::DisksFull);
         }
         let moving = toward(partition, nodes, reason, &mut self.next_replica);
         let moving = moving.expect("the target is another one");

@@ -46,10 +46,10 @@ pub fn plan_copies(
     };
     let count = blocked.iter().filter(|other| *other == first).count();
     refuse(match first {
-        Blocked::NoNode => {
+        Blocked::TooFewNodes => {
             format!("too few brokers can be reached for {count} of its partitions")
         }
-        Blocked::NoSpace => format!(
+        Blocked::DisksFull => format!(
             "no broker has disk space for another replica of {count} of its partitions: free space or add a node"
         ),
         Blocked::NoQuorum => format!(

@@ -138,7 +138,7 @@ impl World {
                 .observed
                 .out_of_sync
                 .contains(&(partition.group, **node));
-            !self.observed.unreachable.contains(node) && !(lags && partition.has_replica_on(**node))
+            !(self.observed.unreachable.contains(node) || lags && partition.has_replica_on(**node))
         };
         2 * nodes.iter().filter(works).count() > nodes.len()
     }
