@@ -1,4 +1,7 @@
 //! `corelog cluster may-stop`.
+//!
+//! The broker gives the verdict. Apache Kafka and corelog before 0.2.0 give none, so there this command judges by the
+//! metadata of one broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,7 +9,8 @@ use std::time::Duration;
 use clap::Args;
 use corelog_base::{NodeId, TimestampMs};
 use corelog_client::{
-    Client, ClusterHealth, Metadata, PartitionMetadata, PartitionMove, TopicFilter, TopicPartition,
+    Client, ClusterHealth, Metadata, PartitionMetadata, PartitionMove, StopObstacle, TopicFilter,
+    TopicPartition,
 };
 use serde_json::json;
 
@@ -27,11 +31,15 @@ pub(super) struct MayStop {
     /// The node's id: 'corelog cluster info' shows it.
     #[arg(value_name = "NODE")]
     id: i32,
+    /// Say yes although partitions pause that can't do without any of their nodes: those with one or two replicas, or
+    /// whose min.insync.replicas asks for all. Their other replicas must be in sync.
+    #[arg(long)]
+    accept_pause: bool,
     #[command(flatten)]
     common: Common,
 }
 
-/// What is known of the cluster.
+/// What is known of a cluster whose brokers give no verdict.
 struct Known {
     health: ClusterHealth,
     metadata: Metadata,
@@ -55,6 +63,7 @@ enum Harm {
     /// A majority, but fewer than `min.insync.replicas`.
     TooFew {
         in_sync: usize,
+        copies: usize,
         least: usize,
     },
 }
@@ -62,24 +71,37 @@ enum Harm {
 impl MayStop {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let (node, client) = (NodeId(self.id), self.common.client().await?);
-        let known = Known::ask(&client, node).await?;
-        if known.health.nodes.iter().all(|known| known.node != node) {
-            return Err(Failure {
-                hint: Some("'corelog cluster info' shows the nodes.".to_owned()),
-                ..Failure::usage(format!("the cluster has no node {node}"))
-            });
+        let obstacles = match client.stop_obstacles(node).await? {
+            Some(obstacles) => obstacles,
+            None => Known::obstacles_of(&client, node).await?,
+        };
+        let could_accept = obstacles.iter().all(|obstacle| obstacle.is_by_design);
+        let (mut reasons, mut pauses) = (Vec::new(), Vec::new());
+        for obstacle in obstacles {
+            match obstacle.is_by_design && self.accept_pause {
+                true => pauses.push(obstacle.message),
+                false => reasons.push(obstacle.message),
+            }
         }
-        let reasons = known.reasons(node, known.health.now.unwrap_or_else(now));
         if self.common.is_json() {
             print_json(&json!({
                 "node": node.0,
                 "may_stop": reasons.is_empty(),
                 "reasons": reasons,
+                "pauses": pauses,
             }))?;
         } else if reasons.is_empty() {
-            print(&format!("yes: node {node} may be stopped\n"))?;
+            let pauses: String = pauses
+                .iter()
+                .map(|why| format!("  accepted: {why}\n"))
+                .collect();
+            print(&format!("yes: node {node} may be stopped\n{pauses}"))?;
         } else {
-            print(&format!("no\n  {}\n", reasons.join("\n  ")))?;
+            let hint = match could_accept {
+                true => "Waiting doesn't change that. Add replicas, or ask with --accept-pause.\n",
+                false => "",
+            };
+            print(&format!("no\n  {}\n{hint}", reasons.join("\n  ")))?;
         }
         match reasons.is_empty() {
             true => Ok(()),
@@ -94,6 +116,23 @@ impl MayStop {
 }
 
 impl Known {
+    async fn obstacles_of(client: &Client, node: NodeId) -> Result<Vec<StopObstacle>, Failure> {
+        let known = Self::ask(client, node).await?;
+        if known.health.nodes.iter().all(|known| known.node != node) {
+            return Err(Failure {
+                hint: Some("'corelog cluster info' shows the nodes.".to_owned()),
+                ..Failure::usage(format!("the cluster has no node {node}"))
+            });
+        }
+        Ok(known.obstacles(node, known.health.now.unwrap_or_else(now)))
+    }
+
+    #[cfg(test)]
+    fn reasons(&self, node: NodeId, now: TimestampMs) -> Vec<String> {
+        let obstacles = self.obstacles(node, now).into_iter();
+        obstacles.map(|obstacle| obstacle.message).collect()
+    }
+
     async fn ask(client: &Client, node: NodeId) -> Result<Self, Failure> {
         let moves = client.moves().await?;
         let voters = client.metadata_voters().await?;
@@ -127,8 +166,12 @@ impl Known {
     }
 
     /// What forbids to stop the node: a sentence for each kind of harm.
-    fn reasons(&self, node: NodeId, now: TimestampMs) -> Vec<String> {
-        let mut reasons: Vec<String> = self.unsettled(node, now).collect();
+    fn obstacles(&self, node: NodeId, now: TimestampMs) -> Vec<StopObstacle> {
+        let passing = |message| StopObstacle {
+            message,
+            is_by_design: false,
+        };
+        let mut reasons: Vec<StopObstacle> = self.unsettled(node, now).map(passing).collect();
         reasons.extend(self.metadata_harm(node));
         let mut harmed: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
         let mut copies = BTreeSet::new();
@@ -147,11 +190,10 @@ impl Known {
                 }
             }
         }
-        reasons.extend(
-            harmed
-                .iter()
-                .map(|(harm, partitions)| harm.tell(partitions)),
-        );
+        reasons.extend(harmed.iter().map(|(harm, partitions)| StopObstacle {
+            message: harm.tell(partitions),
+            is_by_design: harm.is_by_design(),
+        }));
         let moving = self.moves.iter().filter(|one| {
             let mut nodes = one.adding.iter().chain(&one.removing);
             copies.contains(&one.partition) || nodes.any(|moving| *moving == node)
@@ -161,7 +203,9 @@ impl Known {
         let moving: Vec<String> = moving.collect();
         if !moving.is_empty() {
             let names = first_named(&moving, 0);
-            reasons.push(format!("still on their way between nodes: {names}"));
+            reasons.push(passing(format!(
+                "still on their way between nodes: {names}"
+            )));
         }
         reasons
     }
@@ -181,7 +225,7 @@ impl Known {
         })
     }
 
-    fn metadata_harm(&self, node: NodeId) -> Option<String> {
+    fn metadata_harm(&self, node: NodeId) -> Option<StopObstacle> {
         if !self.voters.contains(&node) {
             return None;
         }
@@ -196,9 +240,11 @@ impl Known {
         let all = self.voters.len();
         (left <= all / 2).then(|| {
             let whole = if late.is_empty() { "" } else { " and have all of it" };
-            format!(
+            let message = format!(
                 "the metadata would lose its majority: {left} of {all} nodes that decide about it would be there{whole}"
-            )
+            );
+            let is_by_design = left + 1 == all;
+            StopObstacle { message, is_by_design }
         })
     }
 }
@@ -219,8 +265,24 @@ impl Harm {
             _ if copies == 1 => Some(Self::OnlyCopy),
             _ if partition.leader.is_none() => Some(Self::NoLeader),
             _ if in_sync <= copies / 2 => Some(Self::NoMajority { in_sync, copies }),
-            _ if in_sync < least => Some(Self::TooFew { in_sync, least }),
+            _ if in_sync < least => Some(Self::TooFew {
+                in_sync,
+                copies,
+                least,
+            }),
             _ => None,
+        }
+    }
+
+    /// All other replicas are in sync, so waiting doesn't help.
+    fn is_by_design(&self) -> bool {
+        match *self {
+            Self::OnlyCopy => true,
+            Self::NoLeader => false,
+            Self::NoMajority { in_sync, copies }
+            | Self::TooFew {
+                in_sync, copies, ..
+            } => in_sync + 1 == copies,
         }
     }
 
@@ -234,7 +296,7 @@ impl Harm {
             Self::NoMajority { in_sync, copies } => format!(
                 "{names} would lose the majority: {in_sync} of {copies} copies would be in sync"
             ),
-            Self::TooFew { in_sync, least } => format!(
+            Self::TooFew { in_sync, least, .. } => format!(
                 "{names} would refuse acks=all: {in_sync} copies would be in sync, and \
                  min.insync.replicas is {least}"
             ),

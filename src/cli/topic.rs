@@ -298,6 +298,9 @@ impl Create {
         for (name, result) in created {
             let result = match result {
                 Ok(topic) => {
+                    if topic.replicas == Some(2) {
+                        warn_of_two_replicas(&client, &name).await;
+                    }
                     let result = json!({
                         "id": topic.id.to_string(),
                         "partitions": topic.partitions,
@@ -314,6 +317,24 @@ impl Create {
         }
         report(&self.common, results, "create topic")
     }
+}
+
+/// Apache Kafka goes on with one of two replicas, so its users expect that, and get no warning there.
+async fn warn_of_two_replicas(client: &Client, topic: &str) {
+    if is_corelog(client).await {
+        say(&format!(
+            "warning: a partition with two replicas needs both for a quorum, so topic {topic} is offline in part while \
+             one of its nodes is stopped. Three replicas tolerate that: 'corelog topic alter {topic} --replicas 3'"
+        ));
+    }
+}
+
+async fn is_corelog(client: &Client) -> bool {
+    let metadata = client.metadata(TopicFilter::None).await;
+    let Some(node) = metadata.ok().and_then(|metadata| metadata.controller) else {
+        return false;
+    };
+    matches!(client.feature(node, "corelog.version").await, Ok(Some(_)))
 }
 
 impl List {
@@ -393,6 +414,9 @@ impl Alter {
             }
             if let (Ok(()), Some(replicas)) = (&altered, self.replicas) {
                 altered = client.set_replicas(name, replicas).await;
+                if altered.is_ok() && replicas == 2 {
+                    warn_of_two_replicas(&client, name).await;
+                }
             }
             let done = altered.map(|()| Done::new(verb, name, json!({})));
             results.push((name.clone(), done));

@@ -94,6 +94,20 @@ fn until_it_may_stop(brokers: &str, node: &str) {
 }
 
 #[test]
+fn two_replicas_get_a_warning_and_a_stop_needs_an_accepted_pause() {
+    let (nodes, _, brokers) = cluster(3);
+    let create = ["topic", "create", "pairs", "-p", "3", "--replicas", "2"];
+    let (code, _, warning) = run(&brokers, &create, "");
+    assert!(code == 0 && warning.contains("needs both"), "{warning}");
+    let id = nodes[0].identity().1.to_string();
+    let accepting = ["cluster", "may-stop", &id, "--accept-pause"];
+    let (_, out, _) = until_it(&brokers, &accepting, |(code, ..)| *code == 0);
+    assert!(out.contains("accepted: pairs-"), "{out}");
+    let (code, out, _) = run(&brokers, &accepting[..3], "");
+    assert!(code == 1 && out.contains("quorum: 1 of 2"), "{out}");
+}
+
+#[test]
 fn a_topic_with_three_copies_outlives_each_node() {
     let (mut nodes, join, brokers) = cluster(3);
     let topic = ["topic", "create", "orders", "-p", "3"];
@@ -102,7 +116,7 @@ fn a_topic_with_three_copies_outlives_each_node() {
     let healthy = until_healthy(&brokers);
     assert_eq!(
         healthy,
-        "healthy: 3 nodes, 3 partitions, all with 3 copies in sync"
+        "healthy: 3 nodes, 3 partitions, all with 3 replicas in sync"
     );
     let mut writer = Writer::start(&brokers);
     let ids: Vec<String> = nodes.iter().map(|n| n.identity().1.to_string()).collect();
@@ -121,7 +135,7 @@ fn a_topic_with_three_copies_outlives_each_node() {
         assert_eq!(code, 1, "{out}{error}");
         let told: Value = serde_json::from_str(&out).unwrap();
         assert_eq!(told["may_stop"], false);
-        assert!(out.contains("majority: 1 of 3"), "{out}");
+        assert!(out.contains("quorum: 1 of 3"), "{out}");
         // Nobody waits for the node that is gone.
         let (code, _, error) = run(&brokers, &["group", "list"], "");
         assert_eq!(code, 0, "{error}");

@@ -1,12 +1,13 @@
 //! DescribeCluster.
 
-use corelog_broker::{Behind, Severity, Summary};
-use corelog_cluster::NodeState;
+use corelog_base::NodeId;
+use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
-    ClusterHealthPartition, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
-    ErrorCode,
+    ClusterHealthPartition, ClusterStopObstacle, DescribeClusterBroker, DescribeClusterRequest,
+    DescribeClusterResponse, ErrorCode,
 };
 
 use super::super::call::{Call, Malformed};
@@ -23,18 +24,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         0 => BROKERS,
         _ => request.endpoint_type,
     };
-    let refused = match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
-            ErrorCode::MISMATCHED_ENDPOINT_TYPE,
-            "this is a broker's address, not a controller's",
-        )),
-        _ => Some((
-            ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
-            "no such type of endpoint",
-        )),
-    };
-    if let Some((error_code, why)) = refused {
+    if let Some((error_code, why)) = refusal(endpoint_type) {
         return Ok(call.reply(&DescribeClusterResponse {
             error_code,
             error_message: Some(why),
@@ -42,19 +32,18 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             ..Default::default()
         }));
     }
-    let findings = match request.corelog_health {
-        true => call.context.broker.cluster_findings().await,
-        false => Vec::new(),
+    let (found, stop) = match request.corelog_health {
+        true => (Some(cluster_health(call, &request).await), None),
+        false => (None, may_stop(call, NodeId(request.corelog_may_stop)).await),
     };
-    let mut found = request.corelog_health.then(|| call.context.broker.health());
-    let has_problem = findings.iter().any(|f| f.severity == Severity::Problem);
-    // Clients before 0.2.0 read no findings. This count is the only way to make them say "not healthy".
-    if let Some(found) = &mut found
-        && has_problem
-        && !request.corelog_findings
-    {
-        found.under_replicated = found.under_replicated.max(1);
-    }
+    let verdict = found.as_ref().map(HealthVerdict::is_healthy);
+    let verdict = verdict.or(stop.as_ref().map(StopVerdict::is_safe));
+    let findings = found.iter().flat_map(|found| &found.findings);
+    let obstacles = stop.iter().flat_map(|stop| &stop.obstacles);
+    let obstacles = obstacles.map(|obstacle| ClusterStopObstacle {
+        message: &obstacle.why,
+        is_by_design: obstacle.is_by_design,
+    });
     let cluster_id = call.context.broker.image(|image| image.cluster_id());
     let cluster_id = cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let endpoints = match request.include_fenced_brokers {
@@ -77,13 +66,58 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             request.include_cluster_authorized_operations,
         ),
         corelog_health: found.as_ref().map(health).unwrap_or_default(),
-        corelog_findings: findings.iter().map(finding).collect(),
+        corelog_findings: findings.map(finding).collect(),
+        corelog_verdict: verdict.map_or(0, DescribeClusterResponse::verdict_of),
+        corelog_obstacles: obstacles.collect(),
         corelog_version: found.as_ref().map_or("", |_| env!("CARGO_PKG_VERSION")),
         corelog_now_ms: found
             .as_ref()
             .map_or(0, |_| call.context.broker.runtime().wall().0),
         ..Default::default()
     }))
+}
+
+fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
+    match endpoint_type {
+        BROKERS => None,
+        CONTROLLERS => Some((
+            ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+            "this is a broker's address, not a controller's",
+        )),
+        _ => Some((
+            ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+            "no such type of endpoint",
+        )),
+    }
+}
+
+async fn cluster_health<R: Runtime>(
+    call: &Call<R>,
+    request: &DescribeClusterRequest,
+) -> HealthVerdict {
+    let mut verdict = call.context.broker.cluster_health().await;
+    let mut findings = verdict.findings.iter();
+    // Clients before 0.2.0 read no findings. This count is the only way to make them say "not healthy".
+    if findings.any(|finding| finding.severity == Severity::Problem) && !request.corelog_findings {
+        verdict.partitions.under_replicated = verdict.partitions.under_replicated.max(1);
+    }
+    verdict
+}
+
+/// None if there is no such node, or if some node runs a version that can't say how it is. The client then judges by
+/// the metadata, so that a rolling upgrade can go on.
+async fn may_stop<R: Runtime>(call: &Call<R>, node: NodeId) -> Option<StopVerdict> {
+    let broker = &call.context.broker;
+    let can_say = broker.image(|image| {
+        image.node(node).is_some()
+            && image
+                .nodes()
+                .all(|n| *n.versions.end() >= LEVEL_OF_SAFETY_RULES)
+    });
+    match can_say {
+        true => Some(broker.may_stop(node).await),
+        false => None,
+    }
 }
 
 fn finding(summary: &Summary) -> ClusterFinding<'_> {
@@ -104,7 +138,8 @@ fn finding(summary: &Summary) -> ClusterFinding<'_> {
 }
 
 /// The answer to what `corelog cluster health` adds to the question.
-fn health(found: &corelog_broker::ClusterHealth) -> ClusterHealth<'_> {
+fn health(verdict: &HealthVerdict) -> ClusterHealth<'_> {
+    let found = &verdict.partitions;
     let count = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
     let nodes = found.nodes.iter().map(|node| ClusterHealthNode {
         node_id: node.node.id.0,
