@@ -12,6 +12,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{Member, NodeId};
 
+use crate::api::Forgot;
+
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 12;
 const MEMBER_BYTES: usize = 12;
@@ -55,6 +57,33 @@ impl Roster {
     /// The voters are changing.
     pub fn is_between(&self) -> bool {
         !self.before.is_empty()
+    }
+
+    /// Whether the replicas for which this is true are a majority of the voters, and of those before.
+    pub fn has_quorum(&self, is_one: impl Fn(&Member) -> bool) -> bool {
+        let agree = |voters: &[Member]| {
+            2 * voters.iter().filter(|voter| is_one(voter)).count() > voters.len()
+        };
+        agree(&self.voters) && (!self.is_between() || agree(&self.before))
+    }
+
+    /// The election rule: whether the group gets a leader without an operator. `lost` says what each voter has lost, and
+    /// gives None for one that doesn't answer.
+    ///
+    /// It takes a quorum of voters that have lost nothing, or else all voters; `lost_state.rs` says why.
+    pub fn can_elect(&self, lost: impl Fn(&Member) -> Option<Forgot>) -> bool {
+        self.has_quorum(|voter| lost(voter) == Some(Forgot::Nothing))
+            || self.elects_unanimously(lost)
+    }
+
+    /// Whether all voters answer, and those with their state hold every committed entry between them. Only then do the
+    /// votes of replicas that have lost something count.
+    pub(crate) fn elects_unanimously(&self, lost: impl Fn(&Member) -> Option<Forgot>) -> bool {
+        let voters = || self.voters.iter().chain(&self.before);
+        let has_state = |id| {
+            voters().any(|voter| voter.id == id && lost(voter).is_some_and(|lost| !lost.is_state()))
+        };
+        voters().all(|voter| lost(voter).is_some()) && self.meets_every_quorum(has_state)
     }
 
     /// Whether each quorum has one of the replicas for which this is true, by their ids. Then these replicas together
@@ -182,5 +211,36 @@ mod tests {
             let roster = wrong(voters, learners);
             assert!(Roster::decode(&roster.encode()).is_err(), "{roster:?}");
         }
+    }
+
+    /// One letter per replica from id 1 on: `s`ound, `u`nflushed records lost, state `l`ost, or `-` for away.
+    #[test]
+    fn an_election_takes_a_sound_quorum_or_all_voters() {
+        let check = |voters: &[u64], before: &[u64], states: &str, expected: bool| {
+            let roster = Roster {
+                voters: members(voters),
+                before: members(before),
+                ..Roster::default()
+            };
+            let lost = |voter: &Member| match states.as_bytes()[voter.id as usize - 1] {
+                b's' => Some(Forgot::Nothing),
+                b'u' => Some(Forgot::Records),
+                b'l' => Some(Forgot::Votes),
+                _ => None,
+            };
+            assert_eq!(roster.can_elect(lost), expected, "{states}");
+        };
+        let ids = [1, 2, 3, 4, 5];
+        for states in ["s", "sl", "ul", "ss-", "ssl", "uuu", "uul", "ssll", "sssll"] {
+            check(&ids[..states.len()], &[], states, true);
+        }
+        for states in [
+            "l", "s-", "ll", "su-", "sl-", "sll", "slll", "ssl-", "sslll",
+        ] {
+            check(&ids[..states.len()], &[], states, false);
+        }
+        check(&[3, 4, 5], &[1, 2, 3], "-sss-", true);
+        check(&[3, 4, 5], &[1, 2, 3], "--sss", false);
+        check(&[3, 4, 5], &[1, 2, 3], "llsss", false);
     }
 }

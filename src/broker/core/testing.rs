@@ -16,7 +16,7 @@ use corelog_sim::{Options as SimOptions, Sim, SimRuntime};
 use super::{Core, Opened, Peers, Setup, Traffic, inbox, lanes};
 use crate::api::{Leadership, PartitionKey};
 use crate::metadata::{Fresh, Published};
-use crate::remote::{Answer, Frame};
+use crate::remote::{Answer, Frame, Question};
 use crate::shard::lifecycle::publish;
 
 const CORES: u16 = 2;
@@ -282,9 +282,14 @@ impl Bench {
 
     /// Other nodes answer what they were asked. Some say nothing.
     pub(crate) fn answer(&self, answer: impl Fn(NodeId) -> Option<Answer>) {
+        self.answer_each(|node, _| answer(node));
+    }
+
+    /// The same, by what they were asked.
+    pub(crate) fn answer_each(&self, answer: impl Fn(NodeId, &Question) -> Option<Answer>) {
         for (node, frame) in self.sent.with(std::mem::take) {
-            if let Frame::Question { slot, .. } = frame
-                && let Some(answer) = answer(node)
+            if let Frame::Question { slot, question, .. } = frame
+                && let Some(answer) = answer(node, &question)
             {
                 let frame = Frame::Answer { slot, answer }.encode();
                 inbox::peer_frame(&self.here, node, frame.concat().into());

@@ -61,7 +61,7 @@ impl<R: Runtime> Broker<R> {
         Ok(left)
     }
 
-    async fn inspect(
+    pub(super) async fn inspect(
         &self,
         group: GroupId,
         copy: &CopyLeft,

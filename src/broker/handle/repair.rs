@@ -1,13 +1,18 @@
 //! Whether the replicas that have lost their state will get their records back from other nodes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{GroupId, NodeId};
+use corelog_base::{GroupId, Member, NodeId};
+use corelog_consensus::{Forgot, Roster};
 use corelog_rt::Runtime;
 
 use crate::Broker;
+use crate::api::Inspection;
 use crate::core::peers;
 use crate::remote::{Answer, Question};
+use crate::repair::leaderless::lost_by;
+use crate::replica::condition::Condition;
 
 /// Each node answers from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -20,20 +25,24 @@ impl<R: Runtime> Broker<R> {
             return true;
         };
         for (group, voters) in leaderless {
-            let mut lost = 0;
-            for node in &voters {
-                lost += usize::from(self.has_lost_state(*node, group).await);
+            let mut lost = BTreeMap::new();
+            for voter in &voters {
+                lost.insert(voter.id, self.lost_at(voter.node, group).await);
             }
-            if recovers_by_itself(voters.len(), lost) {
+            let roster = Roster {
+                voters,
+                ..Roster::default()
+            };
+            if roster.can_elect(|voter| lost.get(&voter.id).copied()) {
                 return true;
             }
         }
         false
     }
 
-    /// The groups whose replicas here have lost their state, each with the nodes of its voters. None if one of them
+    /// The groups whose replicas here have lost their state, each with its voters. None if one of them
     /// has a leader, or is the metadata's.
-    fn leaderless_without_state(&self) -> Option<Vec<(GroupId, Vec<NodeId>)>> {
+    fn leaderless_without_state(&self) -> Option<Vec<(GroupId, Vec<Member>)>> {
         self.0.view(|view| {
             let mut leaderless = Vec::new();
             for group in view.conditions.recovering() {
@@ -45,43 +54,114 @@ impl<R: Runtime> Broker<R> {
                     let key = replica.assigned.key;
                     view.image.topic(key.topic)?.partition(key.partition)
                 });
-                let voters = partition.map(|p| p.replicas.iter().map(|r| r.node).collect());
+                let voters = partition.map(|p| p.replicas.clone());
                 leaderless.extend(voters.map(|voters| (group, voters)));
             }
             Some(leaderless)
         })
     }
 
-    async fn has_lost_state(&self, node: NodeId, group: GroupId) -> bool {
+    /// What a node's replica has lost. A node that is silent counts as having lost nothing.
+    async fn lost_at(&self, node: NodeId, group: GroupId) -> Forgot {
         if node == self.node() {
-            return true;
+            return match self.0.view(|view| view.conditions.of(group)) {
+                Condition::Recovering(lost) => lost,
+                _ => Forgot::Everything,
+            };
         }
-        let (core, question) = (
-            peers::core_there(&self.0, node, group),
-            Question::Remains(group),
-        );
-        match peers::ask_node(&self.0, node, core, question, ANSWER_MAX).await {
-            Ok(Answer::Remains(Ok(replica))) => replica.is_none_or(|replica| !replica.is_whole),
-            _ => false,
+        let core = peers::core_there(&self.0, node, group);
+        match peers::ask_node(&self.0, node, core, Question::Remains(group), ANSWER_MAX).await {
+            Ok(Answer::Remains(Ok(None))) => Forgot::Everything,
+            Ok(Answer::Remains(Ok(Some(copy)))) if !copy.is_whole => {
+                let told = self.inspect(group, &copy, Inspection::State).await;
+                lost_by(&copy, told.is_some_and(|told| told.has_state))
+            }
+            _ => Forgot::Nothing,
         }
     }
 }
 
-/// Whether a group gets a leader without an operator, if `lost` of its voters have lost their state. One of two voters
-/// goes on alone.
-fn recovers_by_itself(voters: usize, lost: usize) -> bool {
-    2 * lost < voters || (voters, lost) == (2, 1)
-}
-
 #[cfg(test)]
 mod tests {
+    use corelog_base::{LogIndex, Offset, Term};
+    use corelog_cluster::{LEVELS, Node, Record};
+    use corelog_rt::Shared;
+
     use super::*;
+    use crate::api::{CopyLeft, Inspected};
+    use crate::core::testing::{check, member};
+    use crate::metadata::Fresh;
+    use crate::replica::condition::Event;
+
+    /// What another node says to both questions. None is silent.
+    fn answer(node: NodeId, lost: Option<Forgot>, is_second: bool) -> Option<Answer> {
+        let copy = CopyLeft {
+            replica: member(node.0),
+            last: (Term(1), LogIndex(1)),
+            offsets: Offset(0)..Offset(0),
+            is_whole: lost? == Forgot::Nothing,
+            roster: Roster {
+                voters: (1..=3).map(member).collect(),
+                ..Roster::default()
+            },
+        };
+        Some(match is_second {
+            false => Answer::Remains(Ok(Some(copy))),
+            true => Answer::Inspected(Some(Inspected {
+                has_state: !lost?.is_state(),
+                is_corrupt: false,
+                is_read: false,
+                holds: false,
+            })),
+        })
+    }
+
+    /// The replica on node 1 has lost its state, and those on nodes 2 and 3 have lost this.
+    fn check_awaits(others: [Option<Forgot>; 2], expected: bool) {
+        check(3, move |bench| async move {
+            let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
+            let node = |id| Node {
+                id: NodeId(id),
+                cores: 1,
+                versions: LEVELS,
+                ..Node::default()
+            };
+            bench.hear([Fresh::Records(
+                [2, 3].map(|id| Record::Node(node(id))).into(),
+            )]);
+            here.shard.with(|shard| {
+                shard
+                    .conditions_mut()
+                    .note(group, Event::Lost(Forgot::Votes))
+            });
+            let (broker, awaits) = (Broker(here.clone()), Shared::new(None));
+            let outcome = awaits.clone();
+            here.rt.spawn(async move {
+                let awaits = broker.awaits_repair().await;
+                outcome.with(|outcome| *outcome = Some(awaits));
+            });
+            while awaits.with(|awaits| awaits.is_none()) {
+                here.rt.sleep(Duration::from_millis(10)).await;
+                bench.answer_each(|node, question| {
+                    let lost = others[node.0 as usize - 2];
+                    match question {
+                        Question::Remains(_) => answer(node, lost, false),
+                        Question::Inspect(..) => answer(node, lost, true),
+                        _ => None,
+                    }
+                });
+            }
+            assert_eq!(awaits.with(|awaits| *awaits), Some(expected), "{others:?}");
+        });
+    }
 
     #[test]
-    fn a_group_needs_a_quorum_with_state_or_one_of_two_voters() {
-        for (voters, lost_max) in [(1, 0), (2, 1), (3, 1), (4, 1), (5, 2)] {
-            assert!(recovers_by_itself(voters, lost_max));
-            assert!(!recovers_by_itself(voters, lost_max + 1));
-        }
+    fn a_replica_awaits_repair_if_the_others_can_elect_a_leader() {
+        let [sound, unflushed, lost] = [Forgot::Nothing, Forgot::Records, Forgot::Votes].map(Some);
+        check_awaits([sound, sound], true);
+        check_awaits([sound, None], true);
+        check_awaits([unflushed, unflushed], true);
+        check_awaits([sound, lost], false);
+        check_awaits([None, lost], false);
     }
 }

@@ -249,7 +249,7 @@ fn rebuild(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
     let roster = view.consensus.roster(group)?;
     let leader = view.leadership(group).leader?;
     let is_safe = leader != view.node
-        && 2 * sound.len() > roster.voters.len()
+        && roster.has_quorum(|voter| sound.contains(voter))
         && !roster.is_between()
         && !view.conditions.of(group).is_recovering();
     let why = "its log is corrupt, and is rebuilt from the leader".to_owned();

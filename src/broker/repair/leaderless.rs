@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use corelog_base::{Member, NodeId};
+use corelog_consensus::Forgot;
 
 use crate::api::{CopyLeft, Inspected};
 
@@ -32,22 +33,17 @@ impl Leaderless {
         self.copies.is_empty() && self.silent.is_empty()
     }
 
-    /// It gets a leader by itself, by the rules of `memory.rs` in consensus.
+    /// It gets a leader by itself, with the members that the most recent log names.
     pub fn can_elect(&self) -> bool {
-        let copy = |voter: &Member| self.copies.iter().find(|copy| copy.replica == *voter);
-        let agree = |voters: &[Member]| {
-            let whole = voters.iter().filter_map(copy).filter(|copy| copy.is_whole);
-            2 * whole.count() > voters.len()
+        let has_state = |copy: &CopyLeft| self.with_state.contains(&copy.replica.id);
+        let lost = |voter: &Member| {
+            let copy = self.copies.iter().find(|copy| copy.replica == *voter)?;
+            Some(lost_by(copy, has_state(copy)))
         };
-        let has_state = |id| self.with_state.contains(&id);
-        let known = self.copies.iter().filter(|copy| has_state(copy.replica.id));
-        known.max_by_key(|copy| copy.last).is_some_and(|known| {
-            let roster = &known.roster;
-            let mut voters = roster.voters.iter().chain(&roster.before);
-            let all_agree = voters.all(|voter| copy(voter).is_some());
-            agree(&roster.voters) && (!roster.is_between() || agree(&roster.before))
-                || all_agree && roster.meets_every_quorum(has_state)
-        })
+        let known = self.copies.iter().filter(|copy| has_state(copy));
+        known
+            .max_by_key(|copy| copy.last)
+            .is_some_and(|known| known.roster.can_elect(lost))
     }
 
     /// Takes the replicas that have answered.
@@ -67,6 +63,15 @@ impl Leaderless {
             self.copies.push(copy);
         }
         self.lost.sort_unstable();
+    }
+}
+
+/// What a replica has lost, as the election rule asks for it.
+pub(crate) fn lost_by(copy: &CopyLeft, has_state: bool) -> Forgot {
+    match (copy.is_whole, has_state) {
+        (true, _) => Forgot::Nothing,
+        (false, true) => Forgot::Records,
+        (false, false) => Forgot::Votes,
     }
 }
 

@@ -166,12 +166,9 @@ fn catching_up(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<Nod
     (!behind.is_empty()).then_some((key, behind))
 }
 
-/// Whether there is no majority without these nodes. While members change, a majority of those before must agree, too.
+/// Whether there is no quorum without these nodes.
 fn are_needed(roster: &Roster, late: &[NodeId]) -> bool {
-    [&roster.voters, &roster.before].into_iter().any(|voters| {
-        let late = voters.iter().filter(|voter| late.contains(&voter.node));
-        !voters.is_empty() && 2 * late.count() >= voters.len()
-    })
+    !roster.has_quorum(|voter| !late.contains(&voter.node))
 }
 
 /// How many cores, here and elsewhere, send to a node's replicas that catch up: they share its rate.
