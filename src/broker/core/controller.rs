@@ -27,7 +27,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// about a second.
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Whether it can be asked for again at any time: nobody could have wished for the opposite meanwhile.
+/// Whether a request may be repeated at any time, because no later request can have undone it.
 fn is_harmless(request: &AdminRequest) -> bool {
     matches!(
         request,
@@ -83,7 +83,7 @@ pub(crate) async fn admin<R: Runtime>(
     }
 }
 
-/// Another node that decides on metadata, as far as this core has heard.
+/// The controller, if it is on another node as far as this core has heard.
 fn controller_elsewhere<R: Runtime>(here: &Core<R>) -> Option<NodeId> {
     let leadership = here.view(|view| view.leadership(GroupId::METADATA));
     leadership.leader.filter(|leader| *leader != here.node)

@@ -6,10 +6,11 @@ use std::time::Duration;
 use corelog_base::{GroupId, HardState, NodeId};
 use corelog_consensus::Forgot;
 use corelog_log::Log;
-use corelog_rt::Runtime;
+use corelog_rt::{Gate, Runtime};
 
 use super::core::Core;
-use super::peers;
+use super::{inspect, peers};
+use crate::api::{Inspected, Inspection};
 use crate::job::InstallSnapshotJob;
 use crate::remote::{Answer, Question, SegmentPart};
 use crate::replica::{self, Replica};
@@ -51,6 +52,19 @@ impl<R: Runtime> replication::Driver for Rc<Core<R>> {
 impl<R: Runtime> repair::Driver for Rc<Core<R>> {
     fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_, R>) -> O) -> O {
         self.run(|shard, fx| shard::repair(shard, fx, step))
+    }
+
+    fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    async fn inspect(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        inspection: Inspection,
+    ) -> Option<Inspected> {
+        inspect::ask(self, node, group, inspection).await
     }
 
     fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, Forgot)> {

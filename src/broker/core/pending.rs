@@ -92,7 +92,7 @@ impl Pending {
         self.waiting.remove(slot).map(|waiting| waiting.sender)
     }
 
-    /// Whoever asked has gone, or has been answered.
+    /// The asker has gone, or has been answered.
     pub(crate) fn is_abandoned(&self, slot: u64) -> bool {
         let waiting = self.waiting.get(slot);
         waiting.is_none_or(|waiting| waiting.sender.is_abandoned())

@@ -1,4 +1,4 @@
-//! Produce: at most one message a core, one reply slot a visit.
+//! Produce: at most one message per core, and one reply slot per visit.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 pub struct SubmittedProduce<R: Runtime> {
     here: Rc<Core<R>>,
     deadline: Monotonic,
-    /// One a part; None is filled by a visit.
+    /// One per part. None until the part's visit is answered.
     outcomes: Vec<Option<Result<Produced>>>,
     visits: Vec<Visit>,
 }

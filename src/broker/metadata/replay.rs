@@ -41,7 +41,7 @@ pub(crate) fn apply_entry(
         if let Some((id, name)) = deleted_by(record, image) {
             deleted.note(id, name);
         }
-        // Replicas are raised from the whole image.
+        // Replicas are started from the whole image.
         let _ = image.apply(record);
     }
     Ok(())

@@ -31,7 +31,7 @@ const TRIES_MAX: u32 = 3;
 /// Something stays corrupt.
 struct Unrepaired {
     why: String,
-    /// Bytes of other replicas cannot help. Else some may come later.
+    /// No bytes of another replica can repair it, now or later.
     is_final: bool,
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
         match repair(core, group, &range).await {
             Ok(()) => {
                 (tries, final_tries) = (0, 0);
-                // All of the segment from there on is whole.
+                // The rest of the segment is sound now, too.
                 let repaired = from..core.log().segment_end(group, from);
                 core.repair(|cx| forget(cx, group, &repaired));
                 tracing::info!(partition, "offsets {from} to {upto} are repaired");
@@ -225,7 +225,7 @@ async fn ask(
     }
 }
 
-/// The voters on other nodes that lack nothing.
+/// The voters on other nodes that are reachable and in sync.
 fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
     let voters = view.consensus.roster(group).map(|roster| &roster.voters);
     let voters = voters.into_iter().flatten().copied();

@@ -5,11 +5,14 @@ use std::time::Duration;
 use corelog_base::{GroupId, HardState, NodeId};
 use corelog_consensus::Forgot;
 use corelog_log::{Log, RestoredGroup};
-use corelog_rt::Runtime;
+use corelog_rt::{Gate, Runtime};
 
 use super::state::Repairs;
+use crate::api::{Inspected, Inspection, PartitionKey};
 use crate::effects::Effects;
+use crate::findings::Findings;
 use crate::job::InstallSnapshotJob;
+use crate::metadata::Deleted;
 use crate::remote::{Answer, SegmentPart};
 use crate::replication;
 use crate::view::View;
@@ -18,6 +21,8 @@ pub(crate) struct Cx<'a, R: Runtime> {
     pub(crate) view: View<'a>,
     pub(crate) log: &'a Log<R>,
     pub(crate) state: &'a mut Repairs,
+    pub(crate) findings: &'a mut Findings,
+    pub(crate) deleted: &'a Deleted,
     pub(crate) news: &'a mut Vec<News>,
     pub(crate) fx: &'a mut Effects,
 }
@@ -34,12 +39,25 @@ pub(crate) enum News {
     Abandoned(Box<RestoredGroup>),
     /// The snapshot is installed: the replica starts with this log.
     Installed(Box<RestoredGroup>, Forgot),
+    /// The files of a replica that has left are out of the way, so its partition may come back.
+    Removed(GroupId, PartitionKey),
 }
 
 /// The core that runs a task. None of these calls may be made inside a step.
 pub(crate) trait Driver: replication::Driver {
     /// Runs one step, and then its news and its effects.
     fn repair<O>(&self, step: impl FnOnce(&mut Cx<'_, Self::Rt>) -> O) -> O;
+
+    /// A stop waits for the work that holds a pass of this gate.
+    fn gate(&self) -> &Gate;
+
+    /// Asks the replica on a node, which may be this one. None if the node can't say.
+    async fn inspect(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        inspection: Inspection,
+    ) -> Option<Inspected>;
 
     /// Takes a group out of consensus, so that a snapshot can replace its log. Gives the hard state and the lost state
     /// that the new log must record. None if the snapshot is of no use any more.

@@ -1,24 +1,24 @@
-//! The end of logs that a replica has no use for any more: see `kept.rs` in the log.
+//! Kept logs: the log of a replica that has left this node or was rebuilt is set aside, and not deleted at once.
 //!
 //! Such a log is deleted once a quorum of the partition's replicas says that it has committed the same records and
 //! knows of no corruption, or that its log starts behind them. Until then the log stays, and health names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::rc::Rc;
+
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, TopicId};
 use corelog_log::{KeptLog, LogEnd};
 use corelog_rt::Runtime;
 
+use super::cx::{Driver, News};
 use crate::api::{Inspection, PartitionKey};
-use crate::core::core::Core;
-use crate::core::inspect;
+
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::job::RemoveJob;
 use crate::message::METADATA_CORE;
-use crate::shard::lifecycle::removed;
+
 use crate::view::View;
 
 const KEPT_LOG: FindingKind = FindingKind::warning("kept_log");
@@ -30,15 +30,15 @@ const AGAIN_MAX: Duration = Duration::from_secs(16);
 
 /// A replica has left this node, or its topic is deleted. Until its files are out of the way, its partition can't come
 /// back.
-pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
+pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
     let RemoveJob { group, key } = job;
     let PartitionKey { topic, partition } = key;
-    let (log, mut told) = (&here.log, String::new());
+    let (log, mut told) = (core.log(), String::new());
     loop {
-        let is_deleted = here.view(|view| view.image.topic(topic).is_none());
-        // Asking first needs no room on a disk that somebody is emptying.
+        let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none());
+        // Asking first needs no room, which matters on a full disk that is being drained.
         let confirmed = match log.end(group) {
-            Some(end) if !is_deleted && is_confirmed(here, key, end).await => Some(end),
+            Some(end) if !is_deleted && is_confirmed(core, key, end).await => Some(end),
             _ => None,
         };
         let outcome = match is_deleted {
@@ -57,12 +57,12 @@ pub(super) async fn remove<R: Runtime>(here: &Rc<Core<R>>, job: RemoveJob) {
             told = why;
         }
         // The next start does it.
-        if here.stopping() {
+        if core.is_stopping() {
             return;
         }
-        here.rt.sleep(AGAIN).await;
+        core.rt().sleep(AGAIN).await;
     }
-    here.run(|shard, fx| removed(shard, group, key, fx));
+    core.repair(|cx| cx.news.push(News::Removed(group, key)));
 }
 
 /// The group of a partition, and the nodes that may speak for it. While its replicas change, nobody may: the only one
@@ -83,16 +83,16 @@ fn speakers(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)
 }
 
 /// Whether a log of a partition that ends there holds nothing that its replicas lack.
-async fn is_confirmed<R: Runtime>(here: &Rc<Core<R>>, key: PartitionKey, end: LogEnd) -> bool {
+async fn is_confirmed(core: &impl Driver, key: PartitionKey, end: LogEnd) -> bool {
     if end.offset.0 == 0 {
         return true;
     }
-    let Some((group, nodes)) = here.view(|view| speakers(view, key)) else {
+    let Some((group, nodes)) = core.repair(|cx| speakers(&cx.view, key)) else {
         return false;
     };
     let mut have = 0;
     for node in &nodes {
-        let told = inspect::ask(here, *node, group, Inspection::Holds(end)).await;
+        let told = core.inspect(*node, group, Inspection::Holds(end)).await;
         have += usize::from(told.is_some_and(|told| told.holds));
         if 2 * have > nodes.len() {
             return true;
@@ -111,48 +111,48 @@ struct Sweeper {
 }
 
 /// Deletes kept logs as they are confirmed, from the time when the metadata is complete.
-pub(crate) async fn sweep<R: Runtime>(here: &Rc<Core<R>>) {
+pub(crate) async fn sweep(core: &impl Driver) {
     let mut sweeper = Sweeper::default();
     let all = loop {
-        match here.log.kept_logs(None).await {
+        match core.log().kept_logs(None).await {
             Ok(all) => break all,
             Err(error) => tracing::warn!("look for kept logs: {error}"),
         }
-        here.rt.sleep(AGAIN_MAX).await;
+        core.rt().sleep(AGAIN_MAX).await;
     };
     let mut new: Vec<TopicId> = all.iter().map(|kept| kept.topic).collect();
-    let (mut pause, mut due) = (AGAIN, here.rt.now());
+    let (mut pause, mut due) = (AGAIN, core.rt().now());
     loop {
-        new.extend(here.log.take_kept_topics());
+        new.extend(core.log().take_kept_topics());
         for topic in new.drain(..) {
             sweeper.topics.entry(topic).or_default();
-            (pause, due) = (AGAIN, here.rt.now());
+            (pause, due) = (AGAIN, core.rt().now());
         }
-        if !sweeper.topics.is_empty() && here.rt.now() >= due {
-            let Some(_pass) = here.gate.enter() else {
+        if !sweeper.topics.is_empty() && core.rt().now() >= due {
+            let Some(_pass) = core.gate().enter() else {
                 return;
             };
-            sweeper.round(here).await;
-            due = here.rt.now() + pause;
+            sweeper.round(core).await;
+            due = core.rt().now() + pause;
             pause = AGAIN_MAX.min(pause * 2);
         }
-        here.rt.sleep(AGAIN).await;
+        core.rt().sleep(AGAIN).await;
     }
 }
 
 impl Sweeper {
-    async fn round<R: Runtime>(&mut self, here: &Rc<Core<R>>) {
+    async fn round(&mut self, core: &impl Driver) {
         let mut stay: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
         for (topic, was_known) in std::mem::take(&mut self.topics) {
-            let (is_known, is_noted) = here.shard.with(|shard| {
-                let is_noted = shard.deleted().topics().any(|(id, _)| *id == topic);
-                (shard.image().topic(topic).is_some(), is_noted)
+            let (is_known, is_noted) = core.repair(|cx| {
+                let is_noted = cx.deleted.topics().any(|(id, _)| *id == topic);
+                (cx.view.image.topic(topic).is_some(), is_noted)
             });
             let is_deleted = is_noted || was_known && !is_known;
-            let found = here.log.kept_logs(Some(topic)).await;
+            let found = core.log().kept_logs(Some(topic)).await;
             let mut stays = found.is_err();
             for kept in found.unwrap_or_default() {
-                if let Some(subject) = look_at(here, &kept, is_deleted).await {
+                if let Some(subject) = look_at(core, &kept, is_deleted).await {
                     stay.entry(subject).or_default().push(kept.path);
                     stays = true;
                 }
@@ -161,12 +161,12 @@ impl Sweeper {
                 self.topics.insert(topic, was_known || is_known);
             }
         }
-        here.shard.with(|shard| {
+        core.repair(|cx| {
             for subject in std::mem::take(&mut self.told) {
-                shard.findings_mut().clear(KEPT_LOG, subject);
+                cx.findings.clear(KEPT_LOG, subject);
             }
             for (subject, paths) in stay {
-                shard.findings_mut().set(KEPT_LOG, subject, finding(&paths));
+                cx.findings.set(KEPT_LOG, subject, finding(&paths));
                 self.told.insert(subject);
             }
         });
@@ -174,27 +174,23 @@ impl Sweeper {
 }
 
 /// Deletes a kept log if it may go. Gives under what health names it if it stays, and is this core's matter.
-async fn look_at<R: Runtime>(
-    here: &Rc<Core<R>>,
-    kept: &KeptLog,
-    is_deleted: bool,
-) -> Option<Subject> {
+async fn look_at(core: &impl Driver, kept: &KeptLog, is_deleted: bool) -> Option<Subject> {
     let key = PartitionKey {
         topic: kept.topic,
         partition: kept.partition,
     };
-    let group = here.view(|view| speakers(view, key));
+    let group = core.repair(|cx| speakers(&cx.view, key));
     let Some((group, _)) = group else {
         // The metadata of a recovered node may never have heard of the topic.
-        let is_gone = is_deleted && here.log.delete_kept(kept, None).await.is_ok();
-        return (!is_gone && here.rt.core() == METADATA_CORE).then_some(Subject::Node);
+        let is_gone = is_deleted && core.log().delete_kept(kept, None).await.is_ok();
+        return (!is_gone && core.rt().core() == METADATA_CORE).then_some(Subject::Node);
     };
-    if !here.view(|view| view.owns(group)) {
+    if !core.repair(|cx| cx.view.owns(group)) {
         return None;
     }
-    let is_gone = match here.log.kept_end(kept).await {
-        Ok(Some(end)) if !here.stopping() && is_confirmed(here, key, end).await => {
-            let deleted = here.log.delete_kept(kept, Some((group, end))).await;
+    let is_gone = match core.log().kept_end(kept).await {
+        Ok(Some(end)) if !core.is_stopping() && is_confirmed(core, key, end).await => {
+            let deleted = core.log().delete_kept(kept, Some((group, end))).await;
             deleted.is_ok()
         }
         _ => false,

@@ -7,14 +7,16 @@
 //! | `segments` | fetches and serves the compacted segments that belong to a snapshot |
 //! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
 //! | `force`, `leaderless` | force-reconfigure a partition to one replica, and choose that replica |
-//! | `recovery` | does the same for a whole stopped node, when the controller quorum is lost |
+//! | `kept` | deletes the logs of replicas that have left, once a quorum confirms that it has their records |
+//! | `recovery` | force-reconfigures all groups of a stopped node, when the controller quorum is lost |
 //!
-//! A step reads the shard through a `View`, changes only [`Repairs`] and the log, and leaves effects and [`News`]. A task
-//! that waits reaches its core through a [`Driver`]. Nothing here starts or stops a replica: the shard does that.
+//! A step reads the shard through a `View`, changes only [`Repairs`], findings and the log, and leaves effects and
+//! [`News`]. A task that waits reaches its core through a [`Driver`]. Nothing here starts or stops a replica.
 
 pub(crate) mod blocks;
 mod cx;
 pub(crate) mod force;
+pub(crate) mod kept;
 pub(crate) mod leaderless;
 pub(crate) mod recovery;
 pub(crate) mod scrub;

@@ -209,7 +209,7 @@ struct Alone<'a, R: Runtime> {
     logs: &'a [Log<R>],
     groups: &'a BTreeMap<GroupId, RestoredGroup>,
     term: Term,
-    /// No member follows a wish that is older.
+    /// No member follows an older target.
     epoch: u32,
 }
 

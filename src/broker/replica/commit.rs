@@ -246,7 +246,7 @@ fn trim_target(replica: &Replica, before: Option<Offset>, cx: &Cx<'_>) -> Result
     Ok(target.max(start))
 }
 
-/// A later leader has to know what this one does: else it refuses producers that go on behind what is lost.
+/// Records that the log's end was lost. A later leader would otherwise refuse producers that go on after the lost batches.
 pub(super) fn say_end_lost(replica: &Replica, cx: &mut Cx<'_>) {
     propose_start(replica, END_LOST, cx);
 }

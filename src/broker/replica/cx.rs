@@ -46,7 +46,7 @@ pub(crate) struct ReadRange {
 /// What others on this core must hear, in the order in which it happened.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// What became of a batch, for who appended it.
+    /// The outcome of a batch, for its appender.
     Appended(Appender, Result<Produced>),
     /// What became of a request to move the log start.
     Trimmed(ItemId, Result<Offset>),

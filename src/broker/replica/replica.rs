@@ -35,7 +35,7 @@ pub(crate) fn followed(replica: &Replica) -> Leadership {
     replica.followed
 }
 
-/// Another node has said who leads. A replica that is no member any more hears it only so.
+/// Takes a leader that another node has announced. A replica that is no member any more learns of it only this way.
 pub(crate) fn overhear(replica: &mut Replica, known: Leadership) {
     if known.leader.is_some() && known.epoch >= replica.followed.epoch {
         replica.followed = known;
@@ -61,14 +61,14 @@ pub(crate) struct Replica {
     pub(super) batches: Batches,
     pub(super) trims: Vec<TrimWait>,
     pub(super) readers: FetchWaiters,
-    /// It lets another replica lead: see `transfer.rs`.
+    /// A leader transfer is under way: see `transfer.rs`.
     pub(super) is_transferring: bool,
     /// The instance of the coordinator that lives here.
     pub(super) coordinator: Option<u64>,
     pub(crate) upkeep: Upkeep,
 }
 
-/// Somebody waits until the log start has moved.
+/// A DeleteRecords request that waits until the log start has moved.
 pub(super) struct TrimWait {
     pub(super) start: Offset,
     pub(super) trim: ItemId,

@@ -20,7 +20,7 @@ pub(crate) struct Written {
     last: Option<(Offset, TimestampMs)>,
 }
 
-/// When somebody looks.
+/// The time of one round of retention.
 #[derive(Clone, Copy)]
 pub(crate) struct Look {
     pub(crate) now: Monotonic,

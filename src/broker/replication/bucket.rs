@@ -83,7 +83,7 @@ impl Bucket {
     }
 }
 
-/// What this core has sent lately, and who else sends.
+/// What this core has sent lately, and how many other cores send.
 #[derive(Default)]
 pub(super) struct Throttles {
     pub(super) all: BTreeMap<Limited, Bucket>,

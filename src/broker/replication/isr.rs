@@ -81,7 +81,7 @@ fn behind_here(view: &View<'_>, now: TimestampMs) -> IsrNews {
     .collect()
 }
 
-/// The replicas of a group that is led here that lack something, or may.
+/// The followers of a group led here that lag, are corrupt or stuck, or have lost their state.
 fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<Item = Behind> {
     let lag_max = view.image.broker_settings().replica_lag_time_max;
     let clock = view.now();
@@ -107,7 +107,7 @@ fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<It
 
 fn is_growing(partition: &Partition) -> bool {
     let moving = partition.moving.as_ref();
-    // Some begin without replicas that somebody has asked for by name.
+    // A partition may start without replicas that an operator has assigned to it.
     let is_more = |moving: &Moving| moving.target.len() > partition.replicas.len();
     moving.is_some_and(|moving| moving.reason == MoveReason::Copies || is_more(moving))
 }

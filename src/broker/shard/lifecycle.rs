@@ -63,7 +63,7 @@ pub(crate) fn start_controller<R: Runtime>(
     shard.start_engine(spec, wish, (found, forgot), fx);
 }
 
-/// Who has the metadata, as far as this node knows, and what its group's members shall be.
+/// The members of the metadata's group as far as this node knows, and their target if they are changing.
 pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<Wish>) {
     let voters = shard.boot.metadata_voters.clone();
     let learners = shard.boot.metadata_learners.clone();
@@ -263,7 +263,7 @@ fn take_change<R: Runtime>(
     }
 }
 
-/// Brings up the replicas of a topic that this core owns and does not have yet.
+/// Starts the replicas of a topic that this core owns and does not have yet.
 fn start_topic<R: Runtime>(
     shard: &mut Shard<R>,
     topic: TopicId,
@@ -361,8 +361,8 @@ fn reassign<R: Runtime>(
     }
 }
 
-/// Brings up a replica with what its log has, and what it has forgotten. False if it leads at once, because
-/// nobody else can.
+/// Starts a replica from what its log has, and what it may have lost. False if it leads at once without consensus,
+/// because it is corrupt and the only voter.
 pub(super) fn start_replica<R: Runtime>(
     shard: &mut Shard<R>,
     placed: &Placed,
@@ -399,7 +399,7 @@ pub(super) fn start_replica<R: Runtime>(
 }
 
 /// The files of a partition are gone. It may have come back meanwhile, as a new replica.
-pub(crate) fn removed<R: Runtime>(
+pub(super) fn removed<R: Runtime>(
     shard: &mut Shard<R>,
     group: GroupId,
     key: PartitionKey,

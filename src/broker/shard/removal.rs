@@ -41,7 +41,7 @@ pub(super) fn stop_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>,
     }
 }
 
-/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `core/jobs/kept.rs`.
+/// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `repair/kept.rs`.
 pub(super) fn stop_replica<R: Runtime>(
     shard: &mut Shard<R>,
     id: GroupId,

@@ -5,7 +5,7 @@ use corelog_consensus::Forgot;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
-use super::lifecycle::{metadata_spec, start_replica};
+use super::lifecycle::{metadata_spec, removed, start_replica};
 use super::shard::{Shard, view};
 use crate::api::PartitionKey;
 use crate::effects::Effects;
@@ -26,6 +26,8 @@ pub(crate) fn repair<R: Runtime, O>(
         view: view!(shard),
         log: &shard.site.log,
         state: &mut shard.repairs,
+        findings: &mut shard.findings,
+        deleted: &shard.deleted,
         news: &mut news,
         fx,
     });
@@ -55,6 +57,7 @@ fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
             let why = "it is being rebuilt from the leader".to_owned();
             shard.with(group, fx, |replica, cx| suspend(replica, why, cx));
         }
+        News::Removed(group, key) => removed(shard, group, key, fx),
         News::Postponed(group, number) => shard.raft.consensus.begin_later(group, number),
         News::Abandoned(found) => {
             if let Some(placed) = place(shard, &found) {
