@@ -390,3 +390,20 @@ fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
         }
     });
 }
+
+/// What doesn't fill a block is in the map, so the newest file is shorter than its segment.
+#[test]
+fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
+    in_folder(|rt, path| async move {
+        let log = crate::first(&rt, &path).await;
+        crate::write(&log, 1..=7, 1_001).await;
+        log.close().await.unwrap();
+        drop(log);
+        let log = crate::again(&rt, &path).await;
+        assert!(log.has_all_files(GROUP).await);
+        let (_, newest) = segments(&path).pop().unwrap();
+        fs::write(newest, []).unwrap();
+        assert!(!log.has_all_files(GROUP).await);
+        log.close().await.unwrap();
+    });
+}

@@ -57,7 +57,14 @@ impl<R: Runtime> Log<R> {
             let is_needed = |end: Offset| end > state.start.offset;
             let needed = state.segments.list.iter().filter_map(|segment| {
                 let end = segment.end?.last.next_offset;
-                (end > segment.base_offset && is_needed(end)).then_some((*segment, end))
+                // What doesn't fill a block of the newest segment is in its map, and not in its file.
+                let newest = state
+                    .segments
+                    .newest
+                    .as_ref()
+                    .filter(|map| map.base_offset == segment.base_offset);
+                let file_bytes = newest.map_or(segment.bytes, |map| map.bytes);
+                (end > segment.base_offset && is_needed(end)).then_some((*segment, end, file_bytes))
             });
             Ok::<_, Error>((folder, needed.collect::<Vec<_>>()))
         })?;
@@ -66,10 +73,10 @@ impl<R: Runtime> Log<R> {
             .map(|file| (folder.join(file.name), file.bytes))
             .collect();
         let mut has_all = true;
-        for (segment, end) in segments {
+        for (segment, end, file_bytes) in segments {
             let base = segment.base_offset;
             let length = lengths.get(&segment_path(&folder, base, segment.generation));
-            let is_short = length.copied().unwrap_or(0) < segment.bytes;
+            let is_short = length.copied().unwrap_or(0) < file_bytes;
             if is_short || !lengths.contains_key(&map_path(&folder, base)) {
                 has_all = false;
                 // Otherwise the repair would read the file that is still open, and find nothing wrong.
