@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, HardState, NodeId};
+use corelog_base::{GroupId, HardState, NodeId, TopicId};
 use corelog_consensus::Forgot;
 use corelog_log::Log;
 use corelog_rt::{Gate, Runtime};
@@ -56,6 +56,11 @@ impl<R: Runtime> repair::Driver for Rc<Core<R>> {
 
     fn gate(&self) -> &Gate {
         &self.gate
+    }
+
+    fn is_deleted(&self, topic: TopicId) -> bool {
+        self.shard
+            .with(|shard| shard.deleted().topics().any(|(id, _)| *id == topic))
     }
 
     async fn inspect(

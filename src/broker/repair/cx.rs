@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, HardState, NodeId};
+use corelog_base::{GroupId, HardState, NodeId, TopicId};
 use corelog_consensus::Forgot;
 use corelog_log::{Log, RestoredGroup};
 use corelog_rt::{Gate, Runtime};
@@ -12,7 +12,7 @@ use crate::api::{Inspected, Inspection, PartitionKey};
 use crate::effects::Effects;
 use crate::findings::Findings;
 use crate::job::InstallSnapshotJob;
-use crate::metadata::Deleted;
+
 use crate::remote::{Answer, SegmentPart};
 use crate::replication;
 use crate::view::View;
@@ -22,7 +22,7 @@ pub(crate) struct Cx<'a, R: Runtime> {
     pub(crate) log: &'a Log<R>,
     pub(crate) state: &'a mut Repairs,
     pub(crate) findings: &'a mut Findings,
-    pub(crate) deleted: &'a Deleted,
+
     pub(crate) news: &'a mut Vec<News>,
     pub(crate) fx: &'a mut Effects,
 }
@@ -50,6 +50,9 @@ pub(crate) trait Driver: replication::Driver {
 
     /// A stop waits for the work that holds a pass of this gate.
     fn gate(&self) -> &Gate;
+
+    /// Whether the metadata remembers that this topic was deleted.
+    fn is_deleted(&self, topic: TopicId) -> bool;
 
     /// Asks the replica on a node, which may be this one. None if the node can't say.
     async fn inspect(

@@ -144,11 +144,8 @@ impl Sweeper {
     async fn round(&mut self, core: &impl Driver) {
         let mut stay: BTreeMap<Subject, Vec<PathBuf>> = BTreeMap::new();
         for (topic, was_known) in std::mem::take(&mut self.topics) {
-            let (is_known, is_noted) = core.repair(|cx| {
-                let is_noted = cx.deleted.topics().any(|(id, _)| *id == topic);
-                (cx.view.image.topic(topic).is_some(), is_noted)
-            });
-            let is_deleted = is_noted || was_known && !is_known;
+            let is_known = core.repair(|cx| cx.view.image.topic(topic).is_some());
+            let is_deleted = core.is_deleted(topic) || was_known && !is_known;
             let found = core.log().kept_logs(Some(topic)).await;
             let mut stays = found.is_err();
             for kept in found.unwrap_or_default() {

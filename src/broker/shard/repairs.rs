@@ -27,7 +27,7 @@ pub(crate) fn repair<R: Runtime, O>(
         log: &shard.site.log,
         state: &mut shard.repairs,
         findings: &mut shard.findings,
-        deleted: &shard.deleted,
+
         news: &mut news,
         fx,
     });
