@@ -396,12 +396,14 @@ fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
 fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
     in_folder(|rt, path| async move {
         let log = crate::first(&rt, &path).await;
-        crate::write(&log, 1..=7, 1_001).await;
+        crate::write(&log, 1..=900, 1_501).await;
         log.close().await.unwrap();
         drop(log);
         let log = crate::again(&rt, &path).await;
         assert!(log.has_all_files(GROUP).await);
         let (_, newest) = segments(&path).pop().unwrap();
+        let bytes = fs::metadata(&newest).unwrap().len();
+        assert!(bytes.is_multiple_of(512), "it is not sealed: {bytes}");
         fs::write(newest, []).unwrap();
         assert!(!log.has_all_files(GROUP).await);
         log.close().await.unwrap();
