@@ -88,7 +88,7 @@ impl Roster {
 
     /// Whether each quorum has one of the replicas for which this is true, by their ids. Then these replicas together
     /// hold every committed entry.
-    pub fn meets_every_quorum(&self, is_one: impl Fn(u64) -> bool) -> bool {
+    fn meets_every_quorum(&self, is_one: impl Fn(u64) -> bool) -> bool {
         let meets = |voters: &[Member]| {
             2 * voters.iter().filter(|voter| is_one(voter.id)).count() >= voters.len()
         };

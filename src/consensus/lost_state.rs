@@ -33,7 +33,7 @@
 //! A replica whose log is corrupt, or that has none any more, gets a new one first: see `snapshot.rs`.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex};
+use corelog_base::{GroupId, LogIndex, Member};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
@@ -323,12 +323,18 @@ impl Engine {
             ballot.granted.push((vote.clone(), loss));
         }
         let granted = &ballot.granted;
-        let has_state = |id| {
-            granted
-                .iter()
-                .all(|(vote, loss)| vote.from != id || !matches!(loss, Loss::State { .. }))
+        let lost = |voter: &Member| {
+            if voter.id == self.node.raft.id {
+                return Some(self.lost_state.forgot);
+            }
+            let (_, loss) = granted.iter().find(|(vote, _)| vote.from == voter.id)?;
+            Some(match loss {
+                Loss::Nothing => Forgot::Nothing,
+                Loss::State { .. } => Forgot::Votes,
+                Loss::Records { .. } => Forgot::Records,
+            })
         };
-        if granted.len() == voters.len() && self.members.roster().meets_every_quorum(has_state) {
+        if self.members.roster().elects_unanimously(lost) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
         match is_sound {
