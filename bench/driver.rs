@@ -2,55 +2,11 @@
 //! driver's module does.
 
 use corelog_base::Monotonic;
-use serde::Serialize;
 
+use crate::protocol::{Answer, Driver};
 use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
 use crate::{Error, Settings, kafka, native};
-
-/// A protocol.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Driver {
-    Kafka,
-    Native,
-    /// Kafka's protocol by the client library, which finds new leaders and tries again as an
-    /// application does.
-    Client,
-}
-
-impl Driver {
-    /// As reports name it.
-    pub(crate) fn protocol(self) -> &'static str {
-        match self {
-            Self::Kafka => "Kafka's protocol",
-            Self::Native => "the native protocol",
-            Self::Client => "Kafka's protocol by the client library",
-        }
-    }
-}
-
-/// Settings of a topic or broker that decide when a record survives what.
-const DURABILITY: [&str; 8] = [
-    "durability",
-    "corelog.durability",
-    "flush.messages",
-    "flush.ms",
-    "min.insync.replicas",
-    "unclean.leader.election.enable",
-    "log.flush.interval.messages",
-    "log.flush.interval.ms",
-];
-
-/// A setting as reports tell it, if it is one of those.
-pub(crate) fn durability(
-    whose: &str,
-    name: &str,
-    value: Option<String>,
-) -> Option<(String, String)> {
-    let value = value.filter(|_| DURABILITY.contains(&name))?;
-    Some((format!("{whose} {name}"), value))
-}
 
 /// A topic that was found or created, with all that lanes and readers are made from.
 #[derive(Debug)]
@@ -109,14 +65,6 @@ impl Layout {
 pub(crate) enum Lane {
     Kafka(kafka::Lane),
     Native(native::Lane),
-}
-
-/// What became of a request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
-    Acknowledged,
-    /// In the broker's words.
-    Refused(String),
 }
 
 impl Lane {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use serde::Serialize;
 
-use crate::run::Stop;
 use crate::settings::seconds;
+use crate::stop::Stop;
 use crate::tally::{SLOT, Slot, Window};
 use crate::{Error, clock};
 

@@ -1,7 +1,5 @@
 //! A run: threads, their window, and what they counted.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,6 +12,7 @@ use crate::kafka::Writer;
 use crate::outcome::Facts;
 use crate::overhead::Overhead;
 use crate::schedule::{Schedule, Share};
+use crate::stop::Stop;
 use crate::tally::{Consumed, Counts, Published, Wanted, Window};
 use crate::totals::Totals;
 use crate::worker::{Pace, Worker};
@@ -28,30 +27,6 @@ const CATCH_MAX: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(20);
 
 type Thread<T> = JoinHandle<Result<T, Error>>;
-
-/// Ends a run early; what was measured until then is kept. Clones share it.
-#[derive(Clone, Default, Debug)]
-pub struct Stop(Arc<AtomicU64>);
-
-impl Stop {
-    pub fn request(&self) {
-        let now = clock::now().0.max(1);
-        // Only the first moment counts.
-        let _ = self
-            .0
-            .compare_exchange(0, now, Ordering::Release, Ordering::Relaxed);
-    }
-
-    pub fn is_requested(&self) -> bool {
-        self.moment().is_some()
-    }
-
-    /// When it was asked for.
-    pub(crate) fn moment(&self) -> Option<Monotonic> {
-        let moment = self.0.load(Ordering::Acquire);
-        (moment > 0).then_some(Monotonic(moment))
-    }
-}
 
 /// Runs, writes the folder, and says what was found. `command` is what was typed; `say` gets a line
 /// a second.

@@ -9,15 +9,14 @@ use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 
-use crate::driver::{Answer, Lane};
-use crate::run::Stop;
+use crate::driver::Lane;
+use crate::protocol::Answer;
 use crate::schedule::Schedule;
 use crate::socket::Socket;
+use crate::stop::{DRAIN_MAX, Stop};
 use crate::tally::{Counts, Published, Sent, Window};
 use crate::{Error, clock};
 
-/// How long answers are waited for after the last request.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
 const DRAIN_STOPPED_MAX: Duration = Duration::from_secs(2);
 /// Requests that are started before answers are looked at again.
 const STARTS_MAX: usize = 64;

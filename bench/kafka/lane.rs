@@ -11,8 +11,8 @@ use corelog_wire::kafka::{
 
 use super::CLIENT_ID;
 use super::layout::Leader;
-use crate::driver::Answer;
 use crate::payload::Template;
+use crate::protocol::Answer;
 use crate::socket::Socket;
 use crate::{Acks, Error, Kind};
 

@@ -10,8 +10,8 @@ use corelog_client::{
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 
 use super::{CLIENT_ID, Lane, Reader};
-use crate::driver;
 use crate::payload::Template;
+use crate::protocol;
 use crate::settings::Target;
 use crate::spread::{Share, Span, divide, spread};
 use crate::{Error, Kind, Settings};
@@ -210,7 +210,7 @@ async fn durability(
     for (whose, resource) in resources {
         let entries = client.describe_configs(&resource).await.unwrap_or_default();
         let told = entries.into_iter();
-        all.extend(told.filter_map(|entry| driver::durability(whose, &entry.name, entry.value)));
+        all.extend(told.filter_map(|entry| protocol::durability(whose, &entry.name, entry.value)));
     }
     all
 }

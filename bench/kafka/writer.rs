@@ -13,11 +13,10 @@ use tokio::time::timeout;
 
 use super::CLIENT_ID;
 use crate::payload;
-use crate::run::Stop;
 use crate::schedule::Schedule;
 use crate::settings::Settings;
+use crate::stop::{DRAIN_MAX, Stop};
 use crate::tally::{Counts, Published, Sent};
-use crate::worker::DRAIN_MAX;
 use crate::{Error, clock};
 
 /// Requests without an answer. More are not sent, and make the run invalid.

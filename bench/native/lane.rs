@@ -9,8 +9,8 @@ use corelog_wire::native::{Api, HEADER_BYTES, Header, encode, v1, v2};
 
 use super::greeting::{LIMITS, greet, meta};
 use super::layout::Owner;
-use crate::driver::Answer;
 use crate::payload::Template;
+use crate::protocol::Answer;
 use crate::socket::Socket;
 use crate::{Acks, Error, Kind};
 

@@ -6,8 +6,8 @@ use corelog_base::{CoreId, Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_native::{Client, ErrorCode, NewTopic, Position, Topic};
 
 use super::{CLIENT_NAME, Lane, Reader};
-use crate::driver;
 use crate::payload::Template;
+use crate::protocol;
 use crate::settings::Target;
 use crate::spread::{Share, Span, divide, spread};
 use crate::{Error, Kind, Settings};
@@ -155,7 +155,7 @@ async fn durability(client: &Client, topic: &str) -> Vec<(String, String)> {
     let mut all = vec![("replicas".to_owned(), told.replicas.to_string())];
     let configs = told.configs.into_iter();
     all.extend(
-        configs.filter_map(|config| driver::durability("topic", &config.name, config.value)),
+        configs.filter_map(|config| protocol::durability("topic", &config.name, config.value)),
     );
     all
 }

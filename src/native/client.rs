@@ -17,7 +17,7 @@ use crate::options::{Builder, Options};
 use crate::pool::Pool;
 use crate::reply::Reply;
 use crate::topics::{Topic, topics};
-use crate::{ConsumerBuilder, Error, Kind, ProducerBuilder};
+use crate::{Error, Kind};
 
 /// A client of one broker. Clones share connections and what is known.
 #[derive(Clone)]
@@ -75,16 +75,6 @@ impl Client {
                 Err(error) => backoff.again(error).await?,
             }
         }
-    }
-
-    /// A producer for one topic; see [`ProducerBuilder`].
-    pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
-        ProducerBuilder::new(self.clone(), topic.into())
-    }
-
-    /// A consumer of one topic; see [`ConsumerBuilder`].
-    pub fn consumer(&self, topic: impl Into<String>) -> ConsumerBuilder {
-        ConsumerBuilder::new(self.clone(), topic.into())
     }
 
     pub(crate) fn options(&self) -> &Options {

@@ -19,9 +19,10 @@ type Graph = BTreeMap<String, BTreeMap<String, String>>;
 /// share a circle with the files beside it, but not with another subfolder.
 #[test]
 fn no_folder_circles() {
-    let sources = source::rust();
-    let roots = sources.iter().filter(|source| !source.is_test());
-    let roots = roots.filter_map(|source| source.path.strip_suffix("lib.rs"));
+    let sources = source::product(source::rust());
+    let roots = sources
+        .iter()
+        .filter_map(|source| source.path.strip_suffix("lib.rs"));
     let findings = roots.flat_map(|root| circles(&sources, root)).collect();
     check("no circles between folders", findings);
 }
@@ -84,7 +85,7 @@ struct File {
 impl Crate {
     fn new(sources: &[Source], root: &str) -> Self {
         let (mut files, mut exports) = (Vec::new(), BTreeMap::new());
-        for source in sources.iter().filter(|source| !source.is_test()) {
+        for source in sources {
             let Some(name) = source.path.strip_prefix(root) else {
                 continue;
             };
@@ -218,7 +219,7 @@ fn circles_are_found_through_every_kind_of_path() {
     let found = |files: &[(&str, &str)]| -> Vec<String> {
         let file = |(path, text): &(&str, &str)| Source::new(format!("a/{path}"), (*text).into());
         let sources: Vec<Source> = files.iter().map(file).collect();
-        let findings = circles(&sources, "a/").into_iter();
+        let findings = circles(&source::product(sources), "a/").into_iter();
         findings.map(|finding| finding.path).collect()
     };
     let lib = ("lib.rs", "pub use high::{Error, deep::Kind as Sort};");
@@ -240,6 +241,8 @@ fn circles_are_found_through_every_kind_of_path() {
         ["a/high/"]
     );
     assert_eq!(found(&[("x.rs", "crate::y"), ("y.rs", "crate::x")]), none);
+    let for_tests = ("lib.rs", "#[cfg(test)]\nmod low;");
+    assert_eq!(found(&[for_tests, high, ("low/x.rs", "crate::high")]), none);
     let nested = [("k/x/a.rs", "crate::k::y::b"), ("k/y/b.rs", "crate::k::x")];
     assert_eq!(found(&nested), ["a/k/x/", "a/k/y/"]);
 }

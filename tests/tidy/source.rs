@@ -81,6 +81,24 @@ pub(crate) fn rust() -> Vec<Source> {
     files.map(|(path, text)| Source::new(path, text)).collect()
 }
 
+/// The files that are built for use: no tests, and no module that is declared under `#[cfg(test)]`.
+pub(crate) fn product(mut sources: Vec<Source>) -> Vec<Source> {
+    let mut for_tests = Vec::new();
+    for source in &sources {
+        let file = source.path.trim_end_matches(".rs");
+        let folder = file.trim_end_matches("/lib").trim_end_matches("/mod");
+        let lines: Vec<&str> = source.code.lines().collect();
+        for pair in lines.windows(2).filter(|pair| pair[0] == "#[cfg(test)]") {
+            let declared = pair[1].split_once("mod ");
+            if let Some(name) = declared.and_then(|(_, rest)| rest.strip_suffix(';')) {
+                for_tests.extend([format!("{folder}/{name}.rs"), format!("{folder}/{name}/")]);
+            }
+        }
+    }
+    sources.retain(|s| !s.is_test() && !for_tests.iter().any(|place| s.path.starts_with(place)));
+    sources
+}
+
 fn walk(dir: &Path, visit: &mut impl FnMut(&Path)) {
     let entries = fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
     for entry in entries {

@@ -61,7 +61,7 @@ const HONEST: &[&str] = &[
 #[test]
 fn no_retired_words_in_users_text() {
     let mut findings = Vec::new();
-    for source in source::rust() {
+    for source in source::product(source::rust()) {
         if !NOT_FOR_USERS.iter().any(|at| source.path.starts_with(at)) {
             let texts = literals(&source).into_iter().chain(help(&source));
             findings.extend(texts.flat_map(|(line, text)| refused(&source.path, line, &text)));

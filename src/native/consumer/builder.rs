@@ -50,7 +50,7 @@ pub struct ConsumerBuilder {
 }
 
 impl ConsumerBuilder {
-    pub(crate) fn new(client: Client, topic: String) -> Self {
+    fn new(client: Client, topic: String) -> Self {
         Self {
             client,
             topic,
@@ -135,5 +135,12 @@ impl ConsumerBuilder {
         let positions = client.offsets(&self.topic, &wanted.collect()).await?;
         let state = State::new(self.client, topic, self.options, positions);
         Ok(Consumer::new(state))
+    }
+}
+
+impl Client {
+    /// A consumer of one topic; see [`ConsumerBuilder`].
+    pub fn consumer(&self, topic: impl Into<String>) -> ConsumerBuilder {
+        ConsumerBuilder::new(self.clone(), topic.into())
     }
 }

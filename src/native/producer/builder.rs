@@ -53,7 +53,7 @@ pub struct ProducerBuilder {
 }
 
 impl ProducerBuilder {
-    pub(crate) fn new(client: Client, topic: String) -> Self {
+    fn new(client: Client, topic: String) -> Self {
         Self {
             client,
             topic,
@@ -167,4 +167,11 @@ pub(super) async fn identity(client: &Client) -> Result<Identity, Error> {
         id: corelog_base::ProducerId(response.id.to_native()),
         epoch: corelog_base::ProducerEpoch(response.epoch.to_native()),
     })
+}
+
+impl Client {
+    /// A producer for one topic; see [`ProducerBuilder`].
+    pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
+        ProducerBuilder::new(self.clone(), topic.into())
+    }
 }
