@@ -93,7 +93,7 @@ fn a_recovery_that_keeps_what_was_cut_off_is_caught() {
 #[test]
 fn a_journal_that_refers_to_what_is_not_written_is_caught() {
     let setting = log::Setting::default();
-    let words = [&NO_PAST[..], &["is damaged", "Damaged"]].concat();
+    let words = [&NO_PAST[..], &["is damaged", "Damaged", "corrupt data"]].concat();
     check_caught("log", &words, |seed| {
         wake(Bug::RefersEarly);
         log::run(seed, &setting)
