@@ -26,8 +26,9 @@ use crate::replica::{Patience, Starts};
 
 /// After this many entries the image is written as one record, and what is before it is dropped.
 const ENTRIES_MAX: u64 = 20_000;
-/// So long the entries before a snapshot stay for a member that is away.
-const START_WAIT_MAX: Duration = Duration::from_secs(900);
+/// So long the entries before a snapshot stay for a member that lags. They may be corrupt, and then only the snapshot
+/// brings that member on. It is one record, so a longer wait would save little.
+const START_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Controller {
     node: NodeId,
