@@ -175,7 +175,7 @@ pub struct RestoredGroup {
     pub damage: Vec<DamagedRange>,
     /// An earlier log of this replica was lost, and with it votes: see [`crate::Log::set_forgetful`].
     pub is_forgetful: bool,
-    /// The id of the replica whose log this is; 0 for one that was there from the group's beginning.
+    /// The id of the replica whose log this is; 0 if version 0.1.0 made it before any partition had moved.
     pub replica: u64,
     /// The last entry with members that is known to be committed: its index and its data. None if they have
     /// never changed.

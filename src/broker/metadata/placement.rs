@@ -161,15 +161,17 @@ pub(crate) fn open_replica<R: Runtime>(
                 true => log.create_damaged_group(*group, key.topic, key.partition),
                 false => log.create_group(*group, key.topic, key.partition, config),
             };
-            if image.changes() > 0 {
-                log.set_replica(*group, me.id);
-            }
             let damage = lost.then(|| "its journal is corrupt and no longer names it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
             let failure = made.err().map(|error| error.to_string());
             Restored::begun(deleted.partition(name), failure.or(damage))
         }
     };
+    // A log without an id passes for any replica's: also for that of a later one, which a recovery has given another
+    // history. The log of a survivor gets its new id with the forced configuration.
+    if found.is_none() || !placed.survives() {
+        log.set_replica(*group, me.id);
+    }
     if forgot == Forgot::Votes {
         log.set_forgetful(*group, true);
     }
