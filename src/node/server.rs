@@ -11,8 +11,9 @@ use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
 use corelog_front::http::{self, Board};
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
+use corelog_peers::Introduction;
 use corelog_rt::{CommitMode, HeldPort, RuntimeKind};
-use tokio::sync::watch as channel;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::banner::print_banner;
@@ -38,12 +39,13 @@ use crate::host::latency::LatencyHold;
 use crate::host::memory::Limits;
 use crate::host::peer_address::{PeerAddress, by_default};
 use crate::host::signals::Signals;
-use crate::host::systemd;
-use crate::membership::formation_driver::{Waiting, look_for_others};
+use crate::host::{default_ports, systemd};
+use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
-use crate::membership::monitor::monitor;
+use crate::membership::monitor::{Introductions, monitor};
 use crate::membership::reclamation::Reclaim;
-use crate::membership::{bootstrap, discovery, metadata_link, split_brain};
+use crate::membership::rendezvous::Rendezvous;
+use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
@@ -106,7 +108,9 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let mut waiting = Waiting::new(&board);
     let placed = discovery::locate(&mut settings, &past, &names, |why| waiting.say(why));
     let own = signals.unless(placed).await??;
-    let others = bootstrap::others(&settings, &past);
+    if let Some(own) = &own {
+        default_ports::move_native(&mut settings, own.listen, cores);
+    }
     settings.check()?;
     let settings = &settings;
     let (own, _ports) = hold_all(settings, own, cores).await?;
@@ -114,42 +118,41 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
         Some(door) => door,
         None => open_http(settings, &board).await?,
     };
-    let connections_max = Limits::of_host(descriptors).connections_max(settings, cores, others)?;
+    // Before a cluster is formed with this node. The others' cores are a guess so far.
+    let limits = Limits::of_host(descriptors);
+    limits.connections_max(
+        settings,
+        cores,
+        &vec![cores; bootstrap::others(settings, &past)],
+    )?;
     let copy = settings.clone();
     let looked = on_disk(move || look_at_disk(&copy, cores));
     let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board);
     let (mut plan, link, identity, member) = signals.unless(joined).await??;
+    let others = signals
+        .unless(cores_of_others(settings, identity, &member, cores))
+        .await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
-    plan.door.connections_max = connections_max;
+    plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
     let mut supervisor = Supervisor::start(plan, settings.runtime, &cpus, options)?;
-    let (waits, told) = channel::channel(None);
-    let recovery = StartupStatus::start(supervisor.plan(), Arc::clone(&board), told);
-    let secret = settings.secret();
-    let plan = supervisor.plan();
-    let mut watching = pin!(monitor(
-        plan.monitor_context(),
-        identity,
-        member.clone(),
-        link
-    ));
-    let booted = async {
-        tokio::select! {
-            booted = supervisor.boot() => booted.map_err(End::Failed),
-            why = look_for_others(identity, &member, &secret, &waits) => Err(End::Failed(why)),
-            end = &mut watching => Err(end.at_start()),
-        }
-    };
-    signals.unless(booted).await??;
-    // Not before the cores listen: a client that is closed now finds them at its next try.
-    recovery.end();
-    board.set_unready(supervisor.unready());
-    let _ = print_banner(
+    let (plan, introductions) = (supervisor.plan(), Introductions::new());
+    let (context, found) = (plan.monitor_context(), introductions.sender.clone());
+    let rendezvous = Rendezvous {
         settings,
-        &supervisor.plan(),
-        own.as_ref(),
-        started.elapsed(),
-    );
+        identity,
+        member: &member,
+        name: context.name.clone(),
+    };
+    let mut watching = pin!(monitor(
+        context,
+        (identity, member.clone()),
+        link,
+        introductions
+    ));
+    let booted = boot(&mut supervisor, &board, (rendezvous, found), &mut watching);
+    signals.unless(booted).await??;
+    let _ = print_banner(settings, &plan, own.as_ref(), started.elapsed());
     systemd::ready();
     let ended = tokio::select! {
         ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
@@ -158,6 +161,44 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let drained = drain(&mut signals, &mut supervisor, &board).await;
     door.abort();
     ended.and(drained.map_err(End::Failed))
+}
+
+/// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
+async fn boot(
+    supervisor: &mut Supervisor,
+    board: &Arc<Board>,
+    (rendezvous, found): (Rendezvous<'_>, mpsc::Sender<Introduction>),
+    monitor: impl Future<Output = End>,
+) -> Result<(), End> {
+    let (waits, told) = watch::channel(None);
+    let status = StartupStatus::start(supervisor.plan(), Arc::clone(board), told);
+    tokio::select! {
+        booted = supervisor.boot() => booted?,
+        why = rendezvous.run(&waits, found) => return Err(End::Failed(why)),
+        end = monitor => return Err(end.at_start()),
+    }
+    // Not before the cores listen: a client that is closed now finds them at its next try.
+    status.end();
+    board.set_unready(supervisor.unready());
+    Ok(())
+}
+
+/// How many cores each other member has. One that doesn't answer is taken to have as many as this node.
+///
+/// # Errors
+/// Another process runs as this node.
+async fn cores_of_others(
+    settings: &Settings,
+    identity: Identity,
+    member: &Member,
+    cores: u16,
+) -> Result<Vec<u16>, String> {
+    let Some(others @ 1..) = member.all().count().checked_sub(1) else {
+        return Ok(Vec::new());
+    };
+    let answers = duplicate::check(identity, member, &settings.secret()).await?;
+    let known = answers.iter().map(|says| says.cores);
+    Ok(known.chain(std::iter::repeat(cores)).take(others).collect())
 }
 
 /// The CPU of each core, and how many cores there are.
@@ -200,7 +241,7 @@ async fn hold_all(
     let asked = Instant::now();
     let listen = own.as_ref().map(|own| own.listen);
     let mut ports = hold_ports(settings, listen, cores).await?;
-    let (None, Some(default)) = (&own, by_default(settings)) else {
+    let (None, Some(default)) = (&own, by_default(settings, cores)) else {
         return Ok((own, ports));
     };
     let held = hold_if_free(settings, default, cores, asked.elapsed()).await;
@@ -252,7 +293,7 @@ async fn join(
         });
         let listen = core_ports(own.listen, cores)?;
         let transport_plan =
-            bootstrap::transport_plan(settings, identity, &mut member, own, listen).await?;
+            bootstrap::transport_plan(settings, identity, &mut member, own, listen).await;
         plan.transport_plan = Some(transport_plan);
     }
     Ok((plan, link, identity, member))

@@ -50,7 +50,10 @@ impl<R: Runtime> Clone for AgeKeeper<R> {
 impl<R: Runtime> AgeKeeper<R> {
     /// Waits until this node and its peers, a quorum together, have compared. No core may send or
     /// [`Peers::attach`] before this returns.
-    pub async fn prove(peers: &Peers<R>, dir: &Path, quorum: Quorum) -> Self {
+    ///
+    /// # Errors
+    /// The file is there and can't be read; what to do about that.
+    pub async fn prove(peers: &Peers<R>, dir: &Path, quorum: Quorum) -> Result<Self, String> {
         let mut keeper = Self {
             peers: Rc::clone(&peers.0),
             path: dir.join(NAME),
@@ -58,7 +61,7 @@ impl<R: Runtime> AgeKeeper<R> {
             fails: Shared::new(false),
             was_outdated: false,
         };
-        let age = Age::new(keeper.read().await, peers.0.me.process, quorum);
+        let age = Age::new(keeper.read().await?, peers.0.me.process, quorum);
         peers.0.nodes.with(|nodes| nodes.directories.set_age(age));
         let rt = &peers.0.rt;
         while !keeper.age(|age| age.has_quorum()) {
@@ -73,7 +76,7 @@ impl<R: Runtime> AgeKeeper<R> {
         if keeper.age(|age| age.has_peers()) {
             keeper.write(1).await;
         }
-        keeper
+        Ok(keeper)
     }
 
     /// Whether all replicas of the directory have to start as ones that have lost their state. Each start says so again
@@ -143,18 +146,22 @@ impl<R: Runtime> AgeKeeper<R> {
     }
 
     /// Without a sound file the counter is 0. That is safe: any peer that remembers more shows the directory outdated.
-    async fn read(&self) -> Stored {
-        let why = match self.peers.rt.read_small(&self.path).await {
-            Ok(bytes) => match decode(self.peers.me.cluster, &bytes) {
-                Some(stored) => return stored,
-                None => "it is corrupt".to_owned(),
-            },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Stored::default(),
-            Err(error) => error.to_string(),
-        };
+    /// But all replicas lose their state by it. So an error that may pass, such as a wrong owner, ends the start instead.
+    async fn read(&self) -> Result<Stored, String> {
         let path = self.path.display();
-        tracing::warn!("the data directory can't prove its age: read {path}: {why}");
-        Stored::default()
+        match self.peers.rt.read_small(&self.path).await {
+            Ok(bytes) => Ok(decode(self.peers.me.cluster, &bytes).unwrap_or_else(|| {
+                tracing::warn!(
+                    "the data directory can't prove its age: read {path}: it is corrupt"
+                );
+                Stored::default()
+            })),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
+            Err(error) => Err(format!(
+                "read {path}: {error}. Make the file readable. If that is impossible, delete it: this node's replicas \
+                 then lose their state, and are repaired from the other nodes"
+            )),
+        }
     }
 
     /// Writes the file with a counter that is higher by `rise`, and then tells the peers.

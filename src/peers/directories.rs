@@ -31,6 +31,8 @@ pub type Callers = dyn FnMut(&str) -> Option<String> + Send;
 struct Directory {
     /// None if nobody has told it.
     incarnation: Option<u64>,
+    /// Of the node that had this id before. Metadata that is behind still names it.
+    retired: Option<u64>,
     /// How many connections of this node's cores with it are up.
     connections: u32,
 }
@@ -112,7 +114,13 @@ impl Directories {
 
     /// Another node has got this id. So nothing follows from the directory of the one that had it before.
     pub fn admit(&self, node: NodeId, incarnation: u64) {
-        self.with(|state| state.nodes.entry(node).or_default().incarnation = Some(incarnation));
+        self.with(|state| {
+            let directory = state.nodes.entry(node).or_default();
+            let before = directory.incarnation.replace(incarnation);
+            if before != Some(incarnation) {
+                directory.retired = before;
+            }
+        });
     }
 
     pub(crate) fn incarnation(&self, node: NodeId) -> Option<u64> {
@@ -167,7 +175,7 @@ impl Directory {
     fn know(&mut self, incarnation: u64) -> u64 {
         let later = self
             .incarnation
-            .filter(|known| succeeds(*known, incarnation));
+            .filter(|known| succeeds(*known, incarnation) || self.retired == Some(incarnation));
         *self.incarnation.insert(later.unwrap_or(incarnation))
     }
 }
@@ -204,6 +212,7 @@ mod tests {
         // The node is removed, and the number of the next one with its id looks like an earlier one.
         all.admit(NODE, old);
         assert!(core.rise(NODE, old) && !core.rise(NODE, new));
+        assert_eq!(core.know(NODE, new), old, "the metadata is behind");
     }
 
     #[test]

@@ -167,7 +167,8 @@ impl<R: Runtime> Inner<R> {
         hello: &Hello,
         pulse: &Pulse,
     ) -> Result<Infallible, Ended> {
-        let mut inbox = Inbox::new(self.options.frame_bytes_max);
+        let version = *hello.versions.end();
+        let mut inbox = Inbox::new(self.options.frame_bytes_max_with(version, hello.lane));
         let (memory, ledger) = self.nodes.with(|nodes| {
             let node = nodes.node(hello.node);
             (node.memory.clone(), node.ledger.clone())

@@ -1,4 +1,4 @@
-//! The way between nodes: frames from a core of one node to a core of another one.
+//! The transport between nodes: frames from a core of one node to a core of another one.
 //!
 //! [`Peers`] is one core's end. It listens on a port of its own, connects when there is something
 //! to send, and tells its [`Receiver`] what has arrived and which nodes can be reached. Frames may
@@ -6,7 +6,7 @@
 //! [`Question`] and [`answer`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
 //! data directory is a restored copy.
 //!
-//! This room does not know what frames carry. It resolves no names, and decodes nothing of a peer
+//! This crate does not know what frames carry. It resolves no names, and decodes nothing of a peer
 //! that has not proven that it knows the cluster's secret.
 
 mod age;
@@ -32,6 +32,8 @@ mod pulse;
 mod question;
 mod receiver;
 mod refusal;
+mod relay;
+mod route;
 mod secret;
 
 pub use age::Quorum;
@@ -40,11 +42,12 @@ pub use directories::{Callers, Directories};
 pub use head::HEAD_BYTES;
 pub use knock::Knock;
 pub use ledger::Counts;
-pub use options::Options;
+pub use options::{CONNECTION_BYTES, Options};
 pub use outgoing::REDIAL_MAX;
 pub use peers::Peers;
 pub use place::{Me, Place};
 pub use question::{Founded, Introduced, Introduction, Question, answer, caller};
 pub use receiver::{Dropped, Frame, Held, Lane, Reach, Receiver, Sent};
 pub use refusal::Refusal;
+pub use relay::{Relays, connections_between};
 pub use secret::Secret;

@@ -1,8 +1,10 @@
 //! The way out to one core on one lane: what waits for it, and how its connection does.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 
 use bytes::Bytes;
+use corelog_base::CoreId;
 use corelog_rt::{Notify, Shared};
 
 use crate::outbox::Outbox;
@@ -20,6 +22,8 @@ enum Phase {
 
 struct State {
     outbox: Outbox,
+    /// The cores of this node whose frames have gone here. Each adds `bytes_max` to the room in the outbox.
+    senders: BTreeSet<CoreId>,
     phase: Phase,
     /// Somebody had something to send, or wants to know whether the core is there.
     wanted: bool,
@@ -44,6 +48,7 @@ impl Link {
         Self {
             state: Shared::new(State {
                 outbox: Outbox::new(bytes_max),
+                senders: BTreeSet::new(),
                 phase: Phase::Idle,
                 wanted: false,
                 failed: false,
@@ -56,9 +61,12 @@ impl Link {
     }
 
     /// Takes a frame, if it can be sent soon.
-    pub(crate) fn send(&self, parts: Vec<Bytes>, bytes: u32) -> Sent {
+    pub(crate) fn send(&self, from: CoreId, parts: Vec<Bytes>, bytes: u32) -> Sent {
         let (sent, wakes) = self.state.with(|state| {
             state.wanted = true;
+            state.senders.insert(from);
+            let senders = state.senders.len() as u64;
+            state.outbox.set_bytes_max(self.bytes_max * senders);
             if state.closed {
                 (Sent::Dropped(Dropped::Closed), false)
             } else if state.failed {
@@ -74,6 +82,10 @@ impl Link {
             self.wake.notify();
         }
         sent
+    }
+
+    pub(crate) fn senders(&self) -> BTreeSet<CoreId> {
+        self.state.with(|state| state.senders.clone())
     }
 
     /// The last attempt has failed.

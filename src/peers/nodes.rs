@@ -1,7 +1,7 @@
 //! What a core knows of other nodes, and its connections with them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Credits, Notify, Shared};
@@ -37,6 +37,12 @@ struct Connection {
 /// Another node, from when it is first heard of.
 pub(crate) struct Node {
     pub(crate) place: Option<Place>,
+    /// Where else its core 0 may listen.
+    pub(crate) alternatives: Vec<SocketAddr>,
+    /// Where this core has reached it last.
+    pub(crate) reached_at: Option<SocketAddr>,
+    /// The highest that it knows, as it said itself when it was last greeted.
+    version: u16,
     /// On how many cores it runs, as it said itself when it was last greeted.
     cores: u16,
     pub(crate) links: BTreeMap<(CoreId, Lane), Link>,
@@ -50,6 +56,19 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// The address of core 0 to dial after so many failures in a row. Every other attempt goes to the likeliest one, so
+    /// that wrong addresses don't delay the return of a node by much.
+    pub(crate) fn address(&self, failures: usize) -> Option<SocketAddr> {
+        let first = self.place?.address;
+        let all = || [first].into_iter().chain(self.alternatives.iter().copied());
+        let likeliest = all()
+            .find(|at| Some(*at) == self.reached_at)
+            .unwrap_or(first);
+        let turn = (failures / 2).checked_rem(self.alternatives.len());
+        let other = turn.and_then(|turn| all().filter(|at| *at != likeliest).nth(turn));
+        Some(other.filter(|_| failures % 2 == 1).unwrap_or(likeliest))
+    }
+
     /// The reach, if it has changed.
     fn reaches(&mut self, reach: Reach) -> Option<Reach> {
         (self.reach.replace(reach) != Some(reach)).then_some(reach)
@@ -100,6 +119,9 @@ impl Nodes {
         let options = self.options;
         self.nodes.entry(node).or_insert_with(|| Node {
             place: None,
+            alternatives: Vec::new(),
+            reached_at: None,
+            version: 0,
             cores: 0,
             links: BTreeMap::new(),
             memory: Credits::new(options.held_bytes_max),
@@ -127,6 +149,11 @@ impl Nodes {
         let link = Link::new(bytes_max);
         node.links.insert((to.core, to.lane), link.clone());
         Ok((link, true))
+    }
+
+    pub(crate) fn frame_bytes_max(&self, to: Target) -> u32 {
+        let version = self.nodes.get(&to.node).map_or(0, |node| node.version);
+        self.options.frame_bytes_max_with(version, to.lane)
     }
 
     /// Returns the connections that are out of date now.
@@ -188,6 +215,7 @@ impl Nodes {
         self.told.forget(hello.node);
         let node = self.node(hello.node);
         node.cores = hello.cores;
+        node.version = *hello.versions.end();
         node.up += u32::from(is_new);
         Ok(Risen {
             id,

@@ -9,7 +9,7 @@ use crate::frame::{HEADER_BYTES, header};
 /// One send carries at most so many bytes, unless a single frame is longer.
 const SEND_BYTES_MAX: u64 = 1 << 20;
 /// What a frame costs in memory beside its bytes. So frames without bytes have a bound, too.
-const FRAME_COST_BYTES: u64 = 128;
+pub(crate) const FRAME_COST_BYTES: u64 = 128;
 /// Shorter frames are copied: the kernel takes one slice faster than several.
 const COPIED_BYTES: u32 = 1024;
 const SCRATCH_BYTES: usize = 16 << 10;
@@ -54,6 +54,10 @@ impl Outbox {
         self.bytes += cost;
         self.frames.push_back(Waiting { parts, bytes });
         true
+    }
+
+    pub(crate) fn set_bytes_max(&mut self, bytes_max: u64) {
+        self.bytes_max = bytes_max;
     }
 
     pub(crate) fn is_empty(&self) -> bool {

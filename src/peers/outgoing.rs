@@ -38,26 +38,55 @@ pub(crate) struct Target {
     pub(crate) lane: Lane,
 }
 
+impl Target {
+    /// Every node has this core.
+    pub(crate) fn first(node: NodeId) -> Self {
+        Self {
+            node,
+            core: CoreId(0),
+            lane: Lane::Urgent,
+        }
+    }
+
+    /// Where the core listens if core 0 does at `first`.
+    fn at(self, mut first: SocketAddr) -> Option<SocketAddr> {
+        first.set_port(first.port().checked_add(self.core.0)?);
+        Some(first)
+    }
+}
+
 impl<R: Runtime> Inner<R> {
     /// Connects whenever somebody wants to send, until the link is closed.
     pub(crate) async fn drive(self: Rc<Self>, to: Target, link: Link) {
-        let mut rest = REST_MIN;
         // The log has a line for the present series of failed attempts.
         let mut is_logged = false;
+        let (mut rest, mut failures) = (REST_MIN, 0);
         while link.wanted().await {
             let closed = async {
                 link.stop.notified().await;
                 None
             };
-            let lived = match or(closed, async { Some(self.reach(to).await) }).await {
+            let (first, alternatives) = self.nodes.with(|nodes| {
+                let node = nodes.node(to.node);
+                (node.address(failures), node.alternatives.len())
+            });
+            let address = first.and_then(|first| to.at(first));
+            let lived = match or(closed, async { Some(self.reach(to, address).await) }).await {
                 None => continue,
                 Some(Ok((stream, hello))) => {
-                    is_logged = false;
+                    (failures, is_logged) = (0, false);
+                    self.nodes
+                        .with(|nodes| nodes.node(to.node).reached_at = first);
                     self.hold(to, &link, stream, &hello).await
                 }
                 Some(Err(why)) => {
-                    is_logged = is_logged || self.log_failure(to, &why);
-                    self.failed(to, &link, &why);
+                    failures += 1;
+                    is_logged = is_logged || log_failure(to, address, &why);
+                    self.failed(to, address, &link, &why);
+                    // Each address gets its turn, also if nothing more is sent.
+                    if failures < 2 * alternatives {
+                        link.want();
+                    }
                     Duration::ZERO
                 }
             };
@@ -70,18 +99,13 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Where a core listens, as far as this end has been told.
-    fn address(&self, to: Target) -> Option<SocketAddr> {
-        let node = |place: crate::Place| place.address;
-        let place = self.nodes.with(|nodes| nodes.node(to.node).place);
-        let mut address = place.map(node)?;
-        address.set_port(address.port().checked_add(to.core.0)?);
-        Some(address)
-    }
-
-    async fn reach(&self, to: Target) -> Result<(R::Stream, Hello), Failed> {
+    async fn reach(
+        &self,
+        to: Target,
+        address: Option<SocketAddr>,
+    ) -> Result<(R::Stream, Hello), Failed> {
         let nowhere = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        let address = self.address(to).ok_or(nowhere)?;
+        let address = address.ok_or(nowhere)?;
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let connecting = timeout(&self.rt, CONNECT_WAIT, self.rt.connect(address));
         let stream = connecting.await.map_err(late)??;
@@ -92,23 +116,9 @@ impl<R: Runtime> Inner<R> {
         Ok((stream, hello))
     }
 
-    /// Names the address and port that can't be reached, which a firewall may close for one core only. False if there
-    /// was nothing to say: refusals have lines of their own, and the bulk lane uses the same port.
-    fn log_failure(&self, to: Target, why: &Failed) -> bool {
-        let (Failed::Io(error), Some(address), Lane::Urgent) = (why, self.address(to), to.lane)
-        else {
-            return false;
-        };
-        tracing::info!(node = %to.node, %address, "cannot connect to a peer: {error}");
-        true
-    }
-
-    fn failed(self: &Rc<Self>, to: Target, link: &Link, why: &Failed) {
+    fn failed(self: &Rc<Self>, to: Target, address: Option<SocketAddr>, link: &Link, why: &Failed) {
         match why {
-            Failed::Refused(node, why) => {
-                let address = self.address(to);
-                self.tell_refusal(address, *node, *why);
-            }
+            Failed::Refused(node, why) => self.tell_refusal(address, *node, *why),
             Failed::Io(error) => tracing::debug!(?to, %error, "connect to a peer"),
         }
         match link.fail() {
@@ -151,6 +161,16 @@ impl<R: Runtime> Inner<R> {
         }
         self.rt.now().since(began)
     }
+}
+
+/// Names the address and port that can't be reached, which a firewall may close for one core only. False if there
+/// was nothing to say: refusals have lines of their own, and the bulk lane uses the same port.
+fn log_failure(to: Target, address: Option<SocketAddr>, why: &Failed) -> bool {
+    let (Failed::Io(error), Some(address), Lane::Urgent) = (why, address, to.lane) else {
+        return false;
+    };
+    tracing::info!(node = %to.node, %address, "cannot connect to a peer: {error}");
+    true
 }
 
 /// Sends all that has gathered, again and again, until that fails.

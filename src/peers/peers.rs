@@ -1,5 +1,6 @@
 //! One core's end of the way to other nodes.
 
+use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -22,6 +23,7 @@ use crate::pulse::{Pulse, SWEEP};
 use crate::question::Introduction;
 use crate::receiver::{Dropped, Lane, Reach, Receiver, Sent};
 use crate::refusal::Refusal;
+use crate::relay::Relays;
 
 /// Clones are the same end.
 pub struct Peers<R: Runtime>(pub(crate) Rc<Inner<R>>);
@@ -40,10 +42,13 @@ pub(crate) struct Inner<R: Runtime> {
     receiver: Shared<Option<Rc<dyn Receiver>>>,
     /// No borrow of it is held while the receiver is called.
     pub(crate) nodes: Shared<Nodes>,
+    /// Empty if this core connects to all cores by itself.
+    pub(crate) relays: OnceCell<Relays>,
     listening: SocketAddr,
     /// End what runs as long as this end is open.
     no_accepts: Notify,
     no_sweeps: Notify,
+    no_carrying: Notify,
     gate: Gate,
 }
 
@@ -64,6 +69,8 @@ impl<R: Runtime> Peers<R> {
             listening: listener.local_addr()?,
             no_accepts: Notify::new(),
             no_sweeps: Notify::new(),
+            no_carrying: Notify::new(),
+            relays: OnceCell::new(),
             gate: Gate::new(),
         });
         let accepting = Rc::clone(&inner);
@@ -96,7 +103,13 @@ impl<R: Runtime> Peers<R> {
     /// Where a node is; replaces what was known, but for the incarnation if that one took the place of this one.
     /// Connections of another incarnation end.
     pub fn know(&self, node: NodeId, place: Place) {
+        self.know_any_of(node, place, Vec::new());
+    }
+
+    /// As [`Peers::know`], for a node that may listen at one of the `alternatives` instead. All are tried in turn.
+    pub fn know_any_of(&self, node: NodeId, place: Place, alternatives: Vec<SocketAddr>) {
         let (outdated, links) = self.0.nodes.with(|nodes| {
+            nodes.node(node).alternatives = alternatives;
             let outdated = nodes.know(node, place);
             let links: Vec<Link> = nodes.node(node).links.values().cloned().collect();
             (outdated, links)
@@ -109,6 +122,19 @@ impl<R: Runtime> Peers<R> {
     pub fn share(&self, directories: &Directories) {
         let directories = directories.clone();
         self.0.nodes.with(|nodes| nodes.directories = directories);
+    }
+
+    /// Shares connections with the node's other cores, which are given the same `relays`.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn relay(&self, relays: &Relays) {
+        assert!(self.0.relays.set(relays.clone()).is_ok());
+        relays.open(self.0.me.core);
+        let (inner, relays) = (Rc::clone(&self.0), relays.clone());
+        self.0.spawn(async move {
+            or(inner.no_carrying.notified(), inner.carry(&relays)).await;
+        });
     }
 
     /// Whether the last attempt to connect with some core of a node has failed: the node may be elsewhere.
@@ -129,19 +155,12 @@ impl<R: Runtime> Peers<R> {
     /// Sends the parts as one frame to a core of another node. Never blocks. What is dropped is
     /// counted, and the log says when that begins and when it ends.
     pub fn send(&self, to: NodeId, core: CoreId, lane: Lane, parts: Vec<Bytes>) -> Sent {
-        let bytes: usize = parts.iter().map(Bytes::len).sum();
-        let fitting = u32::try_from(bytes).ok();
-        let fitting = fitting.filter(|bytes| *bytes <= self.0.options.frame_bytes_max);
         let target = Target {
             node: to,
             core,
             lane,
         };
-        let sent = match (fitting, self.0.link(target)) {
-            (Some(bytes), Ok(link)) => link.send(parts, bytes),
-            (None, _) => Sent::Dropped(Dropped::TooLong),
-            (_, Err(why)) => Sent::Dropped(why),
-        };
+        let sent = self.0.route(target, parts);
         if let Sent::Dropped(why) = sent {
             self.0.dropped(to, 1, why);
         }
@@ -171,6 +190,8 @@ impl<R: Runtime> Peers<R> {
                 .collect();
             (links, strangers, nodes.pulses())
         });
+        self.0.stop_carrying();
+        self.0.no_carrying.notify();
         links.iter().for_each(Link::close);
         strangers.iter().for_each(Notify::notify);
         pulses.iter().for_each(|(_, pulse)| pulse.stop.notify());
@@ -251,13 +272,8 @@ impl<R: Runtime> Inner<R> {
 
     /// Nothing connects this core with a node. It tries the first core there, which every node has.
     pub(crate) fn look_for(self: &Rc<Self>, node: NodeId) {
-        let first = Target {
-            node,
-            core: CoreId(0),
-            lane: Lane::Urgent,
-        };
         // A node that nobody has told the place of is not looked for.
-        if let Ok(link) = self.link(first) {
+        if let Ok(link) = self.link(Target::first(node)) {
             link.want();
         }
     }
@@ -275,6 +291,7 @@ impl<R: Runtime> Inner<R> {
     /// Frames for a node were queued, and may not arrive. So many have surely not left.
     pub(crate) fn lost(&self, node: NodeId, frames: u64) {
         self.dropped(node, frames, Dropped::Unreachable);
+        self.doubt_carried(node);
         if !self.nodes.with(|nodes| nodes.closed)
             && let Some(receiver) = self.receiver()
         {
@@ -318,6 +335,7 @@ impl<R: Runtime> Inner<R> {
     async fn sweep(&self) {
         loop {
             self.rt.sleep(SWEEP).await;
+            self.report_doubts();
             let (pulses, ledgers) = self.nodes.with(|nodes| {
                 let nodes_ = nodes.nodes.iter();
                 let ledgers = nodes_.map(|(id, node)| (*id, node.ledger.clone()));
@@ -333,7 +351,7 @@ impl<R: Runtime> Inner<R> {
             }
             for (node, ledger) in ledgers {
                 if let Some(dropped) = ledger.with(|ledger| ledger.sweep()) {
-                    tracing::info!(%node, dropped, "messages for a node leave again");
+                    tracing::info!(%node, dropped, "messages for a node are sent again");
                 }
             }
         }

@@ -16,7 +16,7 @@ pub enum Lane {
 /// What one send of a peer was.
 pub struct Frame {
     pub from: NodeId,
-    /// The core that sent it: the one to reply to.
+    /// The core at the other end of the connection. It may carry the frame for another core: see [`crate::Relays`].
     pub core: CoreId,
     pub lane: Lane,
     /// Small frames share memory with their neighbours: copy what is kept for long.

@@ -56,10 +56,23 @@ impl fmt::Display for PeerName {
 /// # Errors
 /// Why the name has no address.
 pub(crate) fn first_address(host: &str) -> Result<IpAddr, String> {
-    in_order((host, 0).to_socket_addrs()).map(|all| all[0])
+    addresses_of(host).map(|all| all[0])
 }
 
-/// Where a name leads, each address once. A node listens on the first one, and the others look for it
+/// As [`first_address`], with all addresses at which other nodes look for the host.
+pub(crate) fn addresses_of(host: &str) -> Result<Vec<IpAddr>, String> {
+    in_order((host, 0).to_socket_addrs()).map(for_others)
+}
+
+/// Some systems add 127.0.1.1 to a machine's real addresses. No node listens there.
+pub(crate) fn for_others(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+    if addresses.iter().any(|address| !address.is_loopback()) {
+        addresses.retain(|address| !address.is_loopback());
+    }
+    addresses
+}
+
+/// Where a name leads, each address once. Nodes of version 0.1 listen on the first one, and look for others only
 /// there. So the order is the same for all, whatever a name server makes of it; addresses that only one
 /// machine reaches come last.
 ///

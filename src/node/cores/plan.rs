@@ -54,10 +54,22 @@ impl Plan {
         Context {
             dir: &self.dir,
             name: self.node.peers.as_ref().map(ToString::to_string),
-            transport_plan: self.transport_plan.as_ref(),
+            peers: self
+                .transport_plan
+                .as_ref()
+                .map(|plan| (&plan.secret, &plan.directories)),
             split_brain: &self.split_brain,
             staleness: &self.staleness,
         }
+    }
+
+    /// For a log line that says whom this node waits for: they may be looking for it elsewhere.
+    pub(super) fn listens(&self) -> Option<String> {
+        let (name, listen) = (
+            self.node.peers.as_ref()?,
+            self.transport_plan.as_ref()?.listen.first()?,
+        );
+        Some(format!("{name}, listening on {listen}"))
     }
 
     pub(super) fn quorum(&self) -> Quorum {

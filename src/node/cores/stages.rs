@@ -15,7 +15,7 @@ use corelog_broker::{AdminReply, AdminRequest, Broker, Error, Lanes, NoPeers, Op
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::{Runtime, Shared};
-use futures_lite::future::{or, zip};
+use futures_lite::future::zip;
 
 use crate::cores::plan::Plan;
 use crate::membership::metadata_link::run_on_core;
@@ -232,7 +232,7 @@ async fn execute<R: Runtime>(
         }
         (Order::Compare, stage) => {
             if let Stage::Opened(_, Some(transport), _) = &stage {
-                compare(rt, transport, &plan.dir, plan.quorum(), &plan.staleness).await;
+                compare(rt, transport, &plan.dir, plan.quorum(), &plan.staleness).await?;
             }
             Ok((stage, Report::Compared))
         }
@@ -273,13 +273,10 @@ async fn await_metadata<R: Runtime>(
     transport: Option<&Transport<R>>,
     scanned: Scanned,
 ) -> Result<(), String> {
-    match transport {
-        Some(transport) => {
-            transport.attach(broker);
-            or(broker.ready(), transport.meet()).await;
-        }
-        None => broker.ready().await,
+    if let Some(transport) = transport {
+        transport.attach(broker);
     }
+    broker.ready().await;
     // Only then the first start is finished: the next one goes by what the log has.
     let is_first = plan.is_replaced && !scanned.is_known;
     if (is_first || plan.staleness.is_set()) && !broker.flush().await {

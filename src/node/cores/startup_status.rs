@@ -57,7 +57,13 @@ impl Drop for StartupStatus {
 
 /// After a while: whoever waits for a port that opens means a broker that serves, and a connection
 /// of this time is closed when the cores take over.
+///
+/// Only a single node answers. In a cluster, a client would take this node's answer for the list of all brokers, and
+/// never try the ones that serve. A refused connection sends it on to them.
 async fn answer(plan: Arc<Plan>) {
+    if plan.voters.len() + plan.learners.len() > 1 {
+        return;
+    }
     tokio::time::sleep(ANSWER_AFTER).await;
     let wait = plan.door.frame_wait;
     let mut doors = JoinSet::new();
@@ -103,6 +109,7 @@ async fn tell(plan: Arc<Plan>, board: Arc<Board>, waits: watch::Receiver<Option<
     loop {
         let recovered = plan.recovered.load(Ordering::Relaxed);
         let waits = waits.borrow().clone().filter(|_| recovered);
+        let own = plan.listens().filter(|_| waits.is_some());
         let is_news = waits.as_ref() != Some(&said.0);
         let words = waits.unwrap_or_else(|| {
             let read = plan.recovered_bytes.load(Ordering::Relaxed).min(all);
@@ -111,7 +118,7 @@ async fn tell(plan: Arc<Plan>, board: Arc<Board>, waits: watch::Receiver<Option<
         });
         let every = if is_news { SAY_EVERY } else { SAY_AGAIN_EVERY };
         if said.1.elapsed() >= every {
-            tracing::info!("{words}");
+            tracing::info!(this_node = own, "{words}");
             said = (words.clone(), Instant::now());
         }
         board.set_unready(Some(words));

@@ -161,8 +161,8 @@ impl Member {
         let before = self.clone();
         self = self.of(&founded);
         self.level = self.level.max(member_list.level);
-        if member_list.members.len() > 1 {
-            self.name = self.name.or(name);
+        if member_list.members.len() > 1 || self.name.is_some() {
+            self.name = name.or(self.name);
         }
         for peer in self.all_mut() {
             let mut known = before.all();

@@ -6,6 +6,8 @@
 use std::fs;
 use std::path::Path;
 
+use corelog_peers::connections_between;
+
 use crate::config::Settings;
 
 /// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
@@ -14,6 +16,9 @@ const BASE_BYTES: u64 = 128 << 20;
 const CONNECTION_BYTES: u64 = 256 << 10;
 /// Fewer connections than this are of no use.
 const CONNECTIONS_LEAST: u64 = 64;
+
+/// A core that has fewer descriptors left for clients is of no use in a cluster.
+const CLIENT_DESCRIPTORS_LEAST: u64 = 16;
 
 /// What bounds this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +37,7 @@ impl Limits {
     }
 
     /// Connections that each core may hold: as many as were asked for, unless descriptors or memory
-    /// are short. `others` are the nodes that form a cluster with this one.
+    /// are short. `others` has the number of cores of each other node.
     ///
     /// # Errors
     /// Memory is too short for the budgets alone; how much is needed, and what to do.
@@ -40,12 +45,16 @@ impl Limits {
         self,
         settings: &Settings,
         cores: u16,
-        others: usize,
+        others: &[u16],
     ) -> Result<u32, String> {
-        let cores = u64::from(cores.max(1));
+        let sockets = others
+            .iter()
+            .map(|other| connections_between(cores, *other));
+        let (sockets, cores) = (sockets.sum::<u64>(), u64::from(cores.max(1)));
         // What waits to be sent are records that the log's budgets hold already.
-        let received = others as u64 * corelog_peers::Options::default().held_bytes_max;
+        let received = others.len() as u64 * corelog_peers::Options::default().held_bytes_max;
         let budgets = BASE_BYTES + cores * (core_bytes(settings) + received);
+        let budgets = budgets + sockets * corelog_peers::CONNECTION_BYTES;
         let needed = budgets + cores * CONNECTIONS_LEAST * CONNECTION_BYTES;
         if self.memory_bytes < needed {
             return Err(format!(
@@ -59,7 +68,19 @@ impl Limits {
         }
         let by_memory = (self.memory_bytes - budgets) / cores / CONNECTION_BYTES;
         // A quarter is for segments, an eighth for journals, HTTP and all else.
-        let by_descriptors = self.descriptors / 8 * 5 / cores;
+        let for_sockets = self.descriptors / 8 * 5;
+        let needed = sockets + cores * CLIENT_DESCRIPTORS_LEAST;
+        if sockets > 0 && for_sockets < needed {
+            return Err(format!(
+                "this process may open {} files and sockets, and needs {} for {cores} cores and up to {sockets} \
+                 connections with {} other nodes: raise it with ulimit -n, or LimitNOFILE in the unit file, or take \
+                 fewer --cores",
+                self.descriptors,
+                needed.div_ceil(5) * 8,
+                others.len(),
+            ));
+        }
+        let by_descriptors = (for_sockets - sockets) / cores;
         let most = by_memory.min(by_descriptors).max(1);
         let most = u32::try_from(most).unwrap_or(u32::MAX);
         Ok(settings.connections_max.min(most))
@@ -152,7 +173,7 @@ mod tests {
             memory_bytes,
             descriptors,
         };
-        let connections = |limits: Limits| limits.connections_max(&settings, 2, 0);
+        let connections = |limits: Limits| limits.connections_max(&settings, 2, &[]);
         assert_eq!(connections(limits(u64::MAX, 1 << 20)), Ok(16_384));
         assert_eq!(connections(limits(u64::MAX, 1024)), Ok(320));
         let budgets = BASE_BYTES + 2 * ((256 + 192 + 64 + 64 + 32) << 20);
@@ -161,8 +182,29 @@ mod tests {
         let refused = connections(limits(least - 1, 1 << 20)).unwrap_err();
         assert!(refused.contains("lower kafka.memory_bytes"), "{refused}");
         // Two other nodes may send 16 MiB to each core.
-        let in_cluster = |bytes| limits(bytes, 1 << 20).connections_max(&settings, 2, 2);
+        let in_cluster = |bytes| limits(bytes, 1 << 20).connections_max(&settings, 2, &[2, 2]);
         assert!(in_cluster(least).is_err());
-        assert_eq!(in_cluster(least + 2 * 2 * (16 << 20)), Ok(64));
+        let needed = least + 2 * 2 * (16 << 20) + 24 * (64 << 10);
+        assert!(in_cluster(needed - 1).is_err());
+        assert_eq!(in_cluster(needed), Ok(64));
+    }
+
+    #[test]
+    fn connections_with_other_nodes_come_before_those_of_clients() {
+        let connections = |descriptors, cores, others: &[u16]| {
+            let limits = Limits {
+                memory_bytes: u64::MAX,
+                descriptors,
+            };
+            limits.connections_max(&Settings::default(), cores, others)
+        };
+        assert_eq!(connections(1024, 16, &[15, 14]), Ok((640 - 236) / 16));
+        let refused = connections(1024, 64, &[63]).unwrap_err();
+        assert!(
+            refused.contains("needs 2448 for 64 cores and up to 504"),
+            "{refused}"
+        );
+        assert_eq!(connections(2448, 64, &[63]), Ok(16));
+        assert_eq!(connections(1024, 64, &[]), Ok(10));
     }
 }

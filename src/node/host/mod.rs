@@ -2,6 +2,8 @@
 //! Nothing here knows about a cluster.
 
 pub(crate) mod checks;
+pub(crate) mod default_ports;
+mod default_route;
 pub(crate) mod latency;
 pub(crate) mod memory;
 pub(crate) mod peer_address;

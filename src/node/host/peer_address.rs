@@ -8,6 +8,7 @@ use crate::config::Settings;
 use crate::config::listeners::HostPort;
 use crate::config::peer_name::{PeerName, UNRESOLVED, in_order, list};
 use crate::config::settings::KAFKA_PORT;
+use crate::host::{default_ports, default_route};
 
 /// Of several nodes on one machine, the first has this port.
 const PEERS_PORT: u16 = 9292;
@@ -34,7 +35,7 @@ struct Resolution {
 
 /// Finds this node, whose own name is among `names` if there are any, and fills in what the settings leave open:
 /// it serves Kafka's clients on the same address, under the same name. None if it listens for no peers. `last` is
-/// where a member's name has led before.
+/// where a member's name has led before, and `others` is where the other members were.
 ///
 /// # Errors
 /// What to add to the command line.
@@ -42,6 +43,7 @@ pub(crate) async fn locate(
     settings: &mut Settings,
     names: &[PeerName],
     last: Option<IpAddr>,
+    others: &[IpAddr],
 ) -> Result<Option<PeerAddress>, String> {
     let own = match (names, settings.peers_listen) {
         ([], None) => return Ok(None),
@@ -59,7 +61,7 @@ pub(crate) async fn locate(
             listen,
         },
         (names, listen) => {
-            let led = resolve_all(names, last).await;
+            let led = resolve_all(names, last, others).await;
             let listen = listen.or_else(|| listen_beside_clients(settings, &led));
             find(&led, listen, settings.peers_advertise.as_ref())?
         }
@@ -68,6 +70,22 @@ pub(crate) async fn locate(
         default_kafka_listener(settings, &own);
     }
     Ok(Some(own))
+}
+
+/// How a name fits the address on which this node is told to listen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fit {
+    Exact,
+    OtherPort,
+    /// It leads to another address of this machine.
+    OtherAddress,
+    /// Or it leads nowhere.
+    OtherMachine,
+}
+
+/// `last` is where the name has led before.
+pub(crate) async fn fit(name: &PeerName, last: Option<IpAddr>, listen: Option<SocketAddr>) -> Fit {
+    Resolution::find(name.clone(), last).await.fit(listen)
 }
 
 /// Whether a blank node is one of those that it names.
@@ -85,7 +103,7 @@ pub(crate) async fn find_among(
     settings: &mut Settings,
     names: &[PeerName],
 ) -> Result<Match, String> {
-    let led = resolve_all(names, None).await;
+    let led = resolve_all(names, None, &[]).await;
     let found = pick(
         led,
         settings.peers_listen,
@@ -111,10 +129,9 @@ fn pick(
     for one in led.iter_mut().filter(|one| is_shared(one)) {
         one.here.clear();
     }
-    let port = listen.map(|listen| listen.port());
     let may_be = |led: &Resolution| match advertise {
         Some(name) => led.name == *name,
-        None => !led.here.is_empty() && port.is_none_or(|port| port == led.name.port),
+        None => led.fit(listen) == Fit::Exact,
     };
     if led.iter().any(|one| may_be(one) && !is_shared(one)) {
         return find(&led, listen, advertise).map(Match::Here);
@@ -140,7 +157,8 @@ pub(crate) async fn facing(
 ) -> Result<PeerAddress, String> {
     let own = match (settings.peers_advertise.clone(), settings.peers_listen) {
         (Some(name), listen) => {
-            let led = resolve_all(std::slice::from_ref(&name), None).await;
+            let others = resolve(member).await.unwrap_or_default();
+            let led = resolve_all(std::slice::from_ref(&name), None, &others).await;
             find(&led, listen, Some(&name))?
         }
         (None, Some(listen)) if !listen.ip().is_unspecified() => PeerAddress {
@@ -167,13 +185,15 @@ pub(crate) async fn facing(
 
 /// Where a node listens for others if nobody has said so: beside Kafka's clients, so that nodes can join one that
 /// runs alone. They are told what clients are told.
-pub(crate) fn by_default(settings: &Settings) -> Option<PeerAddress> {
+pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress> {
     let listeners = settings.listeners().ok()?;
     let first = listeners.first()?;
-    let name = format!("{}:{PEERS_PORT}", first.host);
+    let wanted = SocketAddr::new(first.at.ip(), PEERS_PORT);
+    let listen = default_ports::for_peers(settings, wanted, cores)?;
+    let name = format!("{}:{}", first.host, listen.port());
     Some(PeerAddress {
         name: name.parse().ok()?,
-        listen: SocketAddr::new(first.at.ip(), PEERS_PORT),
+        listen,
     })
 }
 
@@ -214,12 +234,38 @@ fn source(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-async fn resolve_all(names: &[PeerName], last: Option<IpAddr>) -> Vec<Resolution> {
+/// Resolves all names at once, because each may wait for a silent name server. `others` are addresses of other nodes.
+async fn resolve_all(
+    names: &[PeerName],
+    last: Option<IpAddr>,
+    others: &[IpAddr],
+) -> Vec<Resolution> {
+    let tasks = names
+        .iter()
+        .map(|name| tokio::spawn(Resolution::find(name.clone(), last)));
     let mut led = Vec::with_capacity(names.len());
-    for name in names {
-        led.push(Resolution::find(name, last).await);
+    for task in tasks.collect::<Vec<_>>() {
+        led.push(task.await.expect("it does not panic, and nobody aborts it"));
+    }
+    if led.iter().any(|one| one.here.len() > 1) {
+        let named = led.iter().flat_map(|one| one.addresses.iter().flatten());
+        let remote = named.chain(others).copied().filter(|at| !is_here(*at));
+        let from = |to| source(SocketAddr::new(to, PEERS_PORT)).ok();
+        let facing: Vec<IpAddr> = remote.filter_map(from).collect();
+        let outward = default_route::gateway().and_then(from);
+        led.iter_mut()
+            .for_each(|one| prefer(&mut one.here, &facing, outward));
     }
     led
+}
+
+/// A machine's name may lead to all of its addresses, also to a bridge for containers. The first choice is one from
+/// which this machine reaches other nodes, then the one of its default route.
+fn prefer(here: &mut [IpAddr], facing: &[IpAddr], outward: Option<IpAddr>) {
+    here.sort_by_key(|at| match facing.contains(at) {
+        true => 0,
+        false => 1 + u8::from(Some(*at) != outward),
+    });
 }
 
 /// Where a name leads; see [`in_order`].
@@ -236,14 +282,28 @@ pub(crate) async fn resolve(name: &PeerName) -> Result<Vec<IpAddr>, String> {
 
 impl Resolution {
     /// A name that leads nowhere at the moment is taken to lead where it did last.
-    async fn find(name: &PeerName, last: Option<IpAddr>) -> Self {
-        let addresses = resolve(name).await;
+    async fn find(name: PeerName, last: Option<IpAddr>) -> Self {
+        let addresses = resolve(&name).await;
         let addresses = addresses.or_else(|why| last.map(|last| vec![last]).ok_or(why));
         let here = addresses.iter().flatten().copied();
         Self {
-            name: name.clone(),
+            name,
             here: here.filter(|address| is_here(*address)).collect(),
             addresses,
+        }
+    }
+
+    fn fit(&self, listen: Option<SocketAddr>) -> Fit {
+        let leads_to = |at: IpAddr| {
+            // Some systems give a machine's name to 127.0.1.1, and other machines know better.
+            let is_hidden = self.here.iter().all(IpAddr::is_loopback) && !at.is_loopback();
+            at.is_unspecified() || self.here.contains(&at) || is_hidden
+        };
+        match listen {
+            _ if self.here.is_empty() => Fit::OtherMachine,
+            Some(at) if !leads_to(at.ip()) => Fit::OtherAddress,
+            Some(at) if at.port() != self.name.port => Fit::OtherPort,
+            _ => Fit::Exact,
         }
     }
 
@@ -311,22 +371,24 @@ fn choose<'a>(
             format!("peers.advertise is {name}, which is none of the nodes in --join {names}")
         });
     }
+    let is_single = led.len() == 1;
     // A single name is this node's, even while it leads nowhere.
     let here = led
         .iter()
-        .filter(|one| led.len() == 1 || !one.here.is_empty());
+        .filter(|one| is_single || !one.here.is_empty());
     let here: Vec<&Resolution> = here.collect();
     let only = |fits: &dyn Fn(&Resolution) -> bool| {
         let mut fitting = here.iter().copied().filter(|led| fits(led));
         fitting.next().filter(|_| fitting.next().is_none())
     };
     if let Some(listen) = listen {
-        let fits = |led: &Resolution| led.name.port == listen.port();
+        let is_other = |led: &Resolution| led.fit(Some(listen)) == Fit::OtherAddress;
+        let fits = |led: &Resolution| led.name.port == listen.port() && (is_single || !is_other(led));
         let exactly = only(&|led| fits(led) && led.here.contains(&listen.ip()));
         return exactly.or_else(|| only(&fits)).ok_or_else(|| {
             format!(
                 "peers.listen is {listen}, and it is not clear which node of --join {names} that is: add \
-                 --advertise-peers HOST:PORT with one of these names"
+                 --advertise-peers HOST:PORT with one of these names. A member may take a new name in that way"
             )
         });
     }
@@ -349,7 +411,7 @@ fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, String> {
     let Some(address) = mine.here.first() else {
         return Err(format!(
             "{name} does not lead to an address of this machine ({}): say where to listen with \
-             --listen-peers ADDRESS:{}",
+             --listen-peers ADDRESS:{}. If this node has moved, give it its new name with --advertise-peers HOST:PORT",
             mine.leads(),
             name.port
         ));

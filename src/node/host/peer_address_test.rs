@@ -126,7 +126,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
         for listen in listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let own = locate(&mut settings, &names, last.parse().ok()).await;
+        let own = locate(&mut settings, &names, last.parse().ok(), &[]).await;
         own.map(|own| own.unwrap().listen.to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
@@ -134,7 +134,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     for last in ["", "192.0.2.1"] {
         let mut settings = Settings::default();
         settings.set("kafka.listen", "0.0.0.0:7").unwrap();
-        let own = locate(&mut settings, &names, last.parse().ok()).await;
+        let own = locate(&mut settings, &names, last.parse().ok(), &[]).await;
         assert_eq!(own.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
@@ -185,6 +185,8 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
     assert_eq!(find(here, None).await, here);
     for (names, listen) in [
         (here, Some("127.0.0.1:9392")),
+        // Another node of this machine has the same port.
+        ("127.0.0.3:9292", Some("127.0.0.5:9292")),
         ("192.0.2.1:9292", None),
         // Only its owner can say that this leads here.
         ("192.0.2.1:9292", Some("127.0.0.1:9292")),
@@ -201,7 +203,7 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let own = by_default(&settings);
+        let own = by_default(&settings, 1);
         let own = own.map(|own| [own.name.to_string(), own.listen.to_string()]);
         assert_eq!(own, expected.map(|all| all.map(str::to_owned)));
     };
@@ -217,7 +219,7 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
 async fn clients_are_served_under_the_same_name() {
     let mut settings = Settings::default();
     let names = crate::config::peer_name::names("localhost:9292,localhost:9392").unwrap();
-    let own = locate(&mut settings, &names, None).await;
+    let own = locate(&mut settings, &names, None, &[]).await;
     let own = own.unwrap().unwrap();
     assert_eq!(own.name.to_string(), "localhost:9292");
     let listeners = settings.listeners().unwrap();
@@ -226,7 +228,7 @@ async fn clients_are_served_under_the_same_name() {
     let mut settings = Settings::default();
     settings.set("kafka.listen", "127.0.0.1:7").unwrap();
     settings.set("kafka.advertise", "x:8").unwrap();
-    locate(&mut settings, &names, None).await.unwrap();
+    locate(&mut settings, &names, None, &[]).await.unwrap();
     let listeners = settings.listeners().unwrap();
     assert_eq!(listeners[0].at.port(), 7);
     assert_eq!(told(&listeners[0]), "PLAINTEXT://x:8");
@@ -259,4 +261,19 @@ fn a_name_that_also_leads_elsewhere_is_nobodys_own() {
     ] {
         check(&[("b:1", &addresses)], None, "this is b:1");
     }
+}
+
+#[test]
+fn a_bridge_for_containers_is_the_last_choice() {
+    let all = ["10.8.0.1", "10.77.0.2", "192.168.0.2"].map(|at| at.parse::<IpAddr>().unwrap());
+    let [bridge, private, public] = all;
+    let first = |facing: &[IpAddr], outward| {
+        let mut here = all;
+        prefer(&mut here, facing, outward);
+        here[0]
+    };
+    assert_eq!(first(&[private], Some(public)), private);
+    assert_eq!(first(&[public, private], Some(public)), private);
+    assert_eq!(first(&[], Some(public)), public);
+    assert_eq!(first(&[], None), bridge, "nothing tells them apart");
 }

@@ -1,24 +1,31 @@
 //! Nodes that want to become members of this cluster. A core hears their calls; the housekeeping thread asks each
 //! back, because a call may be repeated by somebody who has overheard it, and lets it in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::NodeId;
 use corelog_cluster::Admission;
 use corelog_peers::{Directories, Introduction, Secret};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use crate::membership::metadata_link::{JoinRequest, MetadataLink};
-use crate::membership::query::ask;
+use crate::membership::query::{ANSWER_MAX, ask};
 
 /// Calls that wait. Whoever is not heard calls again.
 const CALLS_MAX: usize = 16;
 /// Nodes that are told why they have to wait.
 const REFUSED_MAX: usize = 64;
 
-/// Why nodes are no members yet, by their names.
-type Refused = Arc<Mutex<BTreeMap<String, String>>>;
+/// By the names of the nodes that have called.
+#[derive(Default)]
+struct Calls {
+    /// Each name waits once. Otherwise a caller that can't be asked back would take the turns of all others.
+    waiting: BTreeSet<String>,
+    /// Why they are no members yet, or can't be reached.
+    refused: BTreeMap<String, String>,
+}
 
 /// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::membership::split_brain`].
 pub(crate) async fn attend(
@@ -27,23 +34,26 @@ pub(crate) async fn attend(
     link: &MetadataLink,
     members: impl Fn(Introduction),
 ) {
-    let refused = Refused::default();
+    let state = Arc::new(Mutex::new(Calls::default()));
     let (call, mut calls) = mpsc::channel(CALLS_MAX);
-    let known = Arc::clone(&refused);
+    let shared = Arc::clone(&state);
     directories.attend(move |name| {
-        let _ = call.try_send(name.to_owned());
-        let known = known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(name).cloned()
+        let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if !state.waiting.contains(name) && call.try_send(name.to_owned()).is_ok() {
+            state.waiting.insert(name.to_owned());
+        }
+        state.refused.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
         let answer = admit_caller(&name, secret, link, &members).await;
-        let mut refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
-        refused.remove(&name);
+        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.waiting.remove(&name);
+        state.refused.remove(&name);
         if let Err(why) = answer {
-            if refused.len() >= REFUSED_MAX {
-                refused.clear();
+            if state.refused.len() >= REFUSED_MAX {
+                state.refused.clear();
             }
-            refused.insert(name, why);
+            state.refused.insert(name, why);
         }
     }
 }
@@ -74,15 +84,14 @@ async fn admit_caller(
         ));
     }
     if says.founded.is_some() {
-        // It has been let in since it called, or belongs to another cluster.
+        // It is a member that has moved or is new to this node, or it belongs to another cluster.
         members(says);
         return Ok(());
     }
-    // Before this node has the metadata, it can't let anybody in.
+    // Before this node has the metadata, it can't let anybody in. It may need the next caller to get it.
     let mut member_list = link.member_list.clone();
-    let level = member_list
-        .wait_for(|member_list| member_list.level > 0)
-        .await;
+    let level = timeout(ANSWER_MAX, member_list.wait_for(|list| list.level > 0)).await;
+    let level = level.map_err(|_| "it is starting")?;
     let level = level
         .map(|member_list| member_list.level)
         .map_err(|_| "it is stopping")?;

@@ -1,12 +1,12 @@
 //! Which cluster a node belongs to: what the data directory says, what `--join` asks for, and whether
 //! the two fit.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use corelog_base::entropy;
 use corelog_cluster::LEVELS;
 use corelog_front::http::Board;
-use corelog_peers::{Directories, Founded, Introduction};
+use corelog_peers::{Directories, Founded, Introduction, Relays};
 
 use crate::config::Settings;
 use crate::config::peer_name::{PeerName, list};
@@ -141,27 +141,25 @@ fn reclaiming(
     ))
 }
 
-/// Where the name of this node has led last; see [`locate`].
-pub(crate) fn last(past: &DirState) -> Option<IpAddr> {
-    let (DirState::Blank(member) | DirState::Member(_, member)) = past;
-    Some(member.me()?.address?.ip())
-}
-
 /// Finds where the names of all members lead. One that leads nowhere at the moment keeps the address that it had.
-async fn locate(member: &mut Member) {
+async fn locate(member: &mut Member, listen: SocketAddr) {
     let looks = member.all().map(|peer| {
         let name = peer.name.parse::<PeerName>();
         // All at once: each waits for a name server that may be silent.
         tokio::spawn(async move {
             let name = name?;
             let addresses = resolve(&name).await?;
-            Ok::<_, String>(SocketAddr::new(addresses[0], name.port))
+            // Of this node's own addresses, the one that it has chosen.
+            let own = addresses
+                .iter()
+                .find(|at| SocketAddr::new(**at, name.port) == listen);
+            Ok::<_, String>(SocketAddr::new(*own.unwrap_or(&addresses[0]), name.port))
         })
     });
     let looks: Vec<_> = looks.collect();
     for (peer, look) in member.all_mut().zip(looks) {
-        if let Ok(Ok(form)) = look.await {
-            peer.address = Some(form);
+        if let Ok(Ok(found)) = look.await {
+            peer.address = Some(found);
         }
     }
 }
@@ -173,9 +171,9 @@ pub(crate) async fn transport_plan(
     member: &mut Member,
     own: &PeerAddress,
     listen: Vec<SocketAddr>,
-) -> Result<TransportPlan, String> {
+) -> TransportPlan {
     let before = member.clone();
-    locate(member).await;
+    locate(member, own.listen).await;
     // Where names lead is looked up at each start: a disk without room can do without the note.
     if *member != before
         && let Err(why) = member.persist(&settings.data).await
@@ -201,7 +199,7 @@ pub(crate) async fn transport_plan(
         ..introduce(own, member, &join, cores)
     });
     let [a, b, c, ..] = entropy().to_le_bytes();
-    Ok(TransportPlan {
+    TransportPlan {
         listen,
         incarnation: member.incarnation,
         process: [a, b, c],
@@ -209,8 +207,9 @@ pub(crate) async fn transport_plan(
         secret: settings.secret(),
         known,
         directories,
-        resolver: Resolver::start()?,
-    })
+        resolver: Resolver::new(),
+        relays: Relays::new(cores),
+    }
 }
 
 #[cfg(test)]
@@ -304,7 +303,7 @@ mod tests {
             listen,
         };
         let transport_plan = transport_plan(&settings, identity, &mut member, &own, vec![listen]);
-        let directories = transport_plan.await.unwrap().directories;
+        let directories = transport_plan.await.directories;
         assert!(!directories.replace(NodeId(2), lost));
         assert!(directories.replace(NodeId(2), member.voters[1].incarnation));
     }

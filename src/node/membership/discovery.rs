@@ -1,20 +1,21 @@
 //! Finds this node among those that `--join` names, or among the members of their cluster: a node that has lost
 //! its data directory may name any of them. One that is no member is to become one.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced, Refusal};
+use corelog_peers::{Founded, Introduced};
+use tokio::task::JoinSet;
 
 use crate::config::Settings;
 use crate::config::peer_name::PeerName;
 use crate::data_dir::identity::{DirState, Identity};
 use crate::data_dir::member::Member;
 use crate::host::peer_address::{self, Match, PeerAddress};
-use crate::membership::bootstrap::last;
 use crate::membership::decision::waits_for;
-use crate::membership::query::{Unanswered, ask};
+use crate::membership::query::ask;
+use crate::membership::relocation;
 
 /// Between two rounds of questions, while no node of `--join` answers from a cluster.
 const SEEK_EVERY: Duration = Duration::from_millis(500);
@@ -53,9 +54,16 @@ pub(crate) async fn locate(
             {
                 return Ok(Some(own));
             }
-            peer_address::locate(settings, names, last(past)).await
+            relocation::locate(settings, member, names).await
         }
-        DirState::Blank(_) => peer_address::locate(settings, names, last(past)).await,
+        DirState::Blank(member) => {
+            let last = member.me().and_then(|me| me.address).map(|at| at.ip());
+            let mut others = Vec::new();
+            for (_, addresses) in resolve_each(&names_of_peers(member)).await {
+                others.extend(addresses);
+            }
+            peer_address::locate(settings, names, last, &others).await
+        }
     }
 }
 
@@ -68,10 +76,7 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
     let (mut silent, mut is_wrong) = (Vec::new(), true);
     for name in &each_address(names).await {
         let answer = ask(&name.to_string(), &settings.secret()).await;
-        is_wrong &= matches!(
-            answer,
-            Err(Unanswered::Refused(Refusal::Secret | Refusal::Stranger))
-        );
+        is_wrong &= answer.as_ref().is_err_and(|why| why.is_final());
         let answer = answer.map_err(|why| why.to_string());
         let founded = answer.and_then(|says| says.founded.ok_or("has no cluster yet".into()));
         let members = match founded {
@@ -109,8 +114,7 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
 /// A name with several addresses may stand for several nodes: then each address is asked.
 async fn each_address(names: &[PeerName]) -> Vec<PeerName> {
     let mut all = Vec::new();
-    for name in names {
-        let mut addresses = peer_address::resolve(name).await.unwrap_or_default();
+    for (name, mut addresses) in resolve_each(names).await {
         addresses.retain(|address| !address.is_loopback());
         let at = |address| PeerName::of(SocketAddr::new(address, name.port));
         match addresses.len() {
@@ -119,6 +123,25 @@ async fn each_address(names: &[PeerName]) -> Vec<PeerName> {
         }
     }
     all
+}
+
+/// All at once, because each may wait for a silent name server. A name that doesn't resolve has no address.
+async fn resolve_each(names: &[PeerName]) -> Vec<(PeerName, Vec<IpAddr>)> {
+    let resolve = |name: PeerName| async move {
+        let addresses = peer_address::resolve(&name).await;
+        (name, addresses.unwrap_or_default())
+    };
+    let tasks: JoinSet<_> = names.iter().cloned().map(resolve).collect();
+    let mut all = tasks.join_all().await;
+    all.sort();
+    all
+}
+
+fn names_of_peers(member: &Member) -> Vec<PeerName> {
+    member
+        .all()
+        .filter_map(|peer| peer.name.parse().ok())
+        .collect()
 }
 
 /// The members' names, as the node called `asked` tells them.

@@ -1,6 +1,5 @@
-//! Nodes that name each other in `--join` look for each other and form their cluster, on the
-//! housekeeping thread and before any core runs. [`crate::membership::formation`] decides; here it is asked, answered
-//! and written. A start of a member looks for the others in the same way, to tell whom it waits for.
+//! Runs `formation.rs` for a node without a cluster: asks, answers, and writes what was decided. This happens on the
+//! housekeeping thread, before any core runs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,11 +18,10 @@ use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::{self, Identity};
 use crate::data_dir::member::Member;
 use crate::host::peer_address::PeerAddress;
-use crate::membership::decision::{Decision, waits_for};
+use crate::membership::decision::Decision;
 use crate::membership::formation::Formation;
 use crate::membership::query::{ASK_EVERY, ASKERS_MAX, ask, call};
 use crate::membership::responder::{Contact, QuietPeriod, answer_all};
-use crate::membership::secession::{SAVE, seceded_to};
 
 /// How often the log repeats what the start waits for.
 const SAY_EVERY: Duration = Duration::from_secs(5);
@@ -78,6 +76,7 @@ pub(crate) async fn form(
     let (call, called) = watch::channel(None);
     let mut asked = BTreeSet::new();
     let mut waiting = Waiting::new(board);
+    waiting.this_node = Some(format!("{}, listening on {}", own.name, own.listen));
     loop {
         hear_contacts(&mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
@@ -165,6 +164,8 @@ fn store_membership(
 pub(crate) struct Waiting<'a> {
     board: &'a Board,
     why: String,
+    /// Its name and its address, once they are known: the others may be looking for it elsewhere.
+    this_node: Option<String>,
     /// When the log says it.
     due: Instant,
 }
@@ -174,6 +175,7 @@ impl<'a> Waiting<'a> {
         Self {
             board,
             why: String::new(),
+            this_node: None,
             due: Instant::now(),
         }
     }
@@ -184,14 +186,14 @@ impl<'a> Waiting<'a> {
             self.why = why;
             self.due = Instant::now() + SAY_AFTER;
         } else if Instant::now() >= self.due {
-            tracing::info!("{why}");
+            tracing::info!(this_node = self.this_node, "{why}");
             self.due = Instant::now() + SAY_EVERY;
         }
     }
 }
 
 /// What a node says of itself, by the name under which it was asked.
-type Heard = (String, Result<Introduction, String>);
+pub(super) type Heard = (String, Result<Introduction, String>);
 
 /// A node that is to let this one in, and the name by which it can ask back.
 #[derive(Clone)]
@@ -218,149 +220,5 @@ async fn ask_again(
             return;
         }
         sleep(ASK_EVERY).await;
-    }
-}
-
-/// A member starts, and cannot be ready before a majority of the metadata's voters is there. `waits` is told who is
-/// missing. Runs until it is dropped, unless this data has nothing to do with the nodes that run.
-pub(crate) async fn look_for_others(
-    identity: Identity,
-    member: &Member,
-    secret: &Secret,
-    waits: &watch::Sender<Option<String>>,
-) -> String {
-    let others = member
-        .voters
-        .iter()
-        .filter(|voter| voter.replica.node != identity.node);
-    let mut missing: Vec<Heard> = others
-        .map(|v| (v.name.clone(), Err("not asked yet".into())))
-        .collect();
-    let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
-    let mut tasks = JoinSet::new();
-    for (name, _) in &missing {
-        let (_, nobody) = watch::channel(None);
-        tasks.spawn(ask_again(
-            name.clone(),
-            secret.clone(),
-            heard.clone(),
-            nobody,
-        ));
-    }
-    loop {
-        waits.send_replace(Some(words(identity, member, &missing)));
-        let Some((name, answer)) = answers.recv().await else {
-            // Nobody else decides about the metadata.
-            return std::future::pending().await;
-        };
-        let mut known = missing.iter_mut().filter(|(other, _)| *other == name);
-        if let Some((_, known)) = known.next() {
-            *known = answer;
-        }
-        if let Some(why) = stranger(identity, member, &missing) {
-            return why;
-        }
-    }
-}
-
-fn words(identity: Identity, member: &Member, others: &[Heard]) -> String {
-    let missing = others.iter().filter_map(|(name, answer)| {
-        let why = match answer {
-            Err(why) => why.clone(),
-            Ok(says) => {
-                let cluster = seceded_to(identity, member, says)?;
-                format!("went on without this node as cluster {cluster}: {SAVE}")
-            }
-        };
-        Some((name, why))
-    });
-    let missing: Vec<_> = missing.collect();
-    let silent = missing.iter().map(|(name, why)| (*name, &**why));
-    waits_for(silent).unwrap_or_else(|| "waits for the cluster's metadata".into())
-}
-
-/// So many of this cluster's members belong to another cluster that the rest is no majority: whoever copied a
-/// directory took the wrong one.
-fn stranger(identity: Identity, member: &Member, others: &[Heard]) -> Option<String> {
-    let founded = |(name, answer): &Heard| {
-        let cluster = ClusterId(answer.as_ref().ok()?.founded.as_ref()?.cluster);
-        (cluster != identity.cluster).then(|| (cluster, name.clone()))
-    };
-    let elsewhere: Vec<(ClusterId, String)> = others.iter().filter_map(founded).collect();
-    let (cluster, _) = elsewhere.first()?;
-    if elsewhere.len() * 2 < member.voters.len() {
-        return None;
-    }
-    let says = |(name, answer): &Heard| {
-        let cluster = seceded_to(identity, member, answer.as_ref().ok()?)?;
-        Some(format!(
-            "{name} went on without this node as cluster {cluster}: {SAVE}"
-        ))
-    };
-    if let Some(why) = others.iter().find_map(says) {
-        return Some(why);
-    }
-    let names: Vec<&str> = elsewhere.iter().map(|(_, name)| &**name).collect();
-    Some(format!(
-        "this data directory belongs to cluster {}, and {} to cluster {cluster}: start each node from \
-         its own data directory",
-        identity.cluster,
-        names.join(" and ")
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use corelog_base::NodeId;
-    use corelog_peers::{Founded, Introduced};
-
-    /// So many of a cluster's nodes, this one included, answer from another cluster.
-    fn check(nodes: i32, elsewhere: usize, ends: bool) {
-        let member = |node: i32| Introduced {
-            node,
-            name: format!("{node}:1"),
-            incarnation: u64::from(node.unsigned_abs()),
-            replica: 0,
-            is_learner: false,
-            is_new: false,
-        };
-        let members: Vec<Introduced> = (1..=nodes).map(member).collect();
-        let founded = |cluster| Founded {
-            cluster: [cluster; 16],
-            members: members.clone(),
-            next_replica: 0,
-        };
-        let answer = |(number, member): (usize, &Introduced)| {
-            let cluster = if number < elsewhere { 8 } else { 7 };
-            let about = Introduction {
-                incarnation: member.incarnation,
-                name: member.name.clone(),
-                join: Vec::new(),
-                node_id: None,
-                cores: 1,
-                versions: LEVELS,
-                agreed: None,
-                founded: Some(founded(cluster)),
-                hears: None,
-                refuses: None,
-            };
-            (member.name.clone(), Ok(about))
-        };
-        let others: Vec<Heard> = members[1..].iter().enumerate().map(answer).collect();
-        let identity = Identity {
-            node: NodeId(1),
-            cluster: ClusterId([7; 16]),
-        };
-        let why = stranger(identity, &Member::new().of(&founded(7)), &others);
-        assert_eq!(why.is_some(), ends, "{elsewhere} of {nodes}: {why:?}");
-    }
-
-    #[test]
-    fn a_start_ends_once_no_majority_can_come() {
-        for (nodes, elsewhere) in [(2, 1), (3, 2), (4, 2), (5, 3)] {
-            check(nodes, elsewhere - 1, false);
-            check(nodes, elsewhere, true);
-        }
     }
 }

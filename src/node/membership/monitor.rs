@@ -1,64 +1,35 @@
-//! A member keeps up with who else is one, and looks after those that it doesn't hear. One may come back with an
-//! empty data directory: see [`crate::membership::replacement`]. Or this node itself has another directory by now, or was removed
-//! from the cluster, and this directory is out.
+//! A member keeps track of the others, and polls those that it isn't connected with. One may come back with an empty
+//! data directory (see `replacement.rs`), or under another name (see `sightings.rs`). Or this node itself has another
+//! directory by now, or was removed from the cluster, and this directory is out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use corelog_base::{NodeId, succeeds};
-use corelog_cluster::ClusterId;
-use corelog_peers::{Directories, Introduction, Secret};
-use tokio::sync::mpsc;
+use corelog_base::NodeId;
+use corelog_peers::{Directories, Founded, Introduction, Secret};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{interval, sleep, timeout};
 
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::{Member, MemberList, Peer};
 use crate::data_dir::removal;
 use crate::end::End;
-use crate::membership::admission::{attend, knows};
+use crate::membership::admission::attend;
+use crate::membership::events::{Event, Heard, is_removed, news, standing};
 use crate::membership::metadata_link::MetadataLink;
-use crate::membership::query::{ask, call};
-use crate::membership::secession::seceded_to;
+use crate::membership::query::{ASKERS_MAX, ask, call};
+use crate::membership::sightings::{Sighted, Sightings, misses};
 use crate::membership::split_brain;
 use crate::membership::staleness::Staleness;
-use crate::membership::transport::TransportPlan;
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Every so many looks, one that is heard is asked all the same: it may know that this node was removed.
 const LOOKS_PER_QUESTION: u32 = 10;
-/// A node that runs is heard again sooner, whatever its connections have suffered.
-const SILENCE_MIN: Duration = Duration::from_secs(2);
-
-/// What somebody says who is at the address of a member.
-struct Heard {
-    node: NodeId,
-    says: Introduction,
-    /// For how long somebody answers there, and the member is not heard.
-    silent: Duration,
-}
-
-/// What follows from that.
-#[derive(PartialEq, Eq, Debug)]
-enum Event {
-    Nothing,
-    /// The member has lost its data directory, and comes back with this incarnation.
-    Back(u64),
-    /// The same, but its version of corelog can't read the metadata.
-    Older(u64),
-    /// This node's own directory is out.
-    Out,
-    /// This node is no member any more.
-    Removed,
-    /// The member has left for a cluster of its own, and has everything that it had.
-    WentOn(ClusterId),
-    /// A node with the member's name has formed a cluster of its own, or is about to.
-    Alone,
-}
 
 /// What the monitor shares with the rest of the node.
 pub(crate) struct Context<'a> {
@@ -66,35 +37,48 @@ pub(crate) struct Context<'a> {
     /// By which others know this node.
     pub(crate) name: Option<String>,
     /// None in a cluster of one that other nodes can't join.
-    pub(crate) transport_plan: Option<&'a TransportPlan>,
+    pub(crate) peers: Option<(&'a Secret, &'a Directories)>,
     /// Gets the reason why this node takes no more writes.
     pub(crate) split_brain: &'a OnceLock<String>,
     pub(crate) staleness: &'a Staleness,
 }
 
+/// What nodes have said of themselves outside of the monitor's own polls.
+pub(crate) struct Introductions {
+    pub(crate) sender: mpsc::Sender<Introduction>,
+    receiver: mpsc::Receiver<Introduction>,
+}
+
+impl Introductions {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = mpsc::channel(ASKERS_MAX);
+        Self { sender, receiver }
+    }
+}
+
 /// Runs until it is dropped, unless this data directory is out; then it says so.
 pub(crate) async fn monitor(
     context: Context<'_>,
-    identity: Identity,
-    member: Member,
+    (identity, member): (Identity, Member),
     link: MetadataLink,
+    introductions: Introductions,
 ) -> End {
-    let Some(TransportPlan {
-        secret,
-        directories,
-        ..
-    }) = context.transport_plan
-    else {
+    let Some((secret, directories)) = context.peers else {
         return pending().await;
     };
-    let mut member_list = link.member_list.clone();
-    let (caller, mut callers) = mpsc::channel(1);
+    let Introductions { sender, receiver } = introductions;
     // A member that is not heard calls again.
     let attending = attend(directories, secret, &link, |says| {
-        drop(caller.try_send(says))
+        drop(sender.try_send(says))
     });
-    let (told, mut heard) = mpsc::channel(1);
-    let mut watch = Monitor {
+    let (told, heard) = mpsc::channel(1);
+    let removed = Arc::new(Notify::new());
+    // The monitor may wait for the disk, and a node is often removed because its disk hangs. So a removal doesn't wait
+    // for the monitor's turn.
+    let (mut list, me) = (link.member_list.clone(), member.clone());
+    let delisted =
+        list.wait_for(|list| is_removed(identity, &me, &list.members, list.next_replica));
+    let monitor = Monitor {
         dir: context.dir,
         name: context.name,
         directories,
@@ -102,37 +86,25 @@ pub(crate) async fn monitor(
         identity,
         member,
         member_list: MemberList::default(),
+        sightings: Sightings::default(),
         told,
+        removed: Arc::clone(&removed),
         tasks: JoinSet::new(),
         looks: BTreeMap::new(),
         seceded_to: BTreeSet::new(),
         older: BTreeMap::new(),
     };
-    watch.poll_all();
-    // One piece of news at a time: the next one waits until the last one is written down.
-    let watching = async {
-        loop {
-            let out = tokio::select! {
-                Some(heard) = heard.recv() => watch.hear(heard).await,
-                Some(says) = callers.recv() => {
-                    watch.called_by(&says, context.split_brain).await;
-                    None
-                }
-                Ok(()) = member_list.changed() => {
-                    let member_list = member_list.borrow_and_update().clone();
-                    watch.update_from(member_list).await
-                }
-            };
-            if let Some(why) = out {
-                return why;
-            }
-        }
-    };
-    tokio::select! {
-        why = watching => why,
-        why = context.staleness.restart() => why,
+    let end = tokio::select! {
+        end = monitor.run(heard, receiver, &link, context.split_brain) => end,
+        Ok(_) = delisted => End::Removed(removal::words(identity)),
+        () = removed.notified() => End::Removed(removal::words(identity)),
+        end = context.staleness.restart() => end,
         () = attending => pending().await,
+    };
+    if let End::Removed(_) = end {
+        removal::note(context.dir, identity).await;
     }
+    end
 }
 
 struct Monitor<'a> {
@@ -145,7 +117,10 @@ struct Monitor<'a> {
     member: Member,
     /// What the metadata has said last.
     member_list: MemberList,
+    sightings: Sightings,
     told: mpsc::Sender<Heard>,
+    /// A poll has shown that this node was removed.
+    removed: Arc<Notify>,
     tasks: JoinSet<()>,
     /// Who looks after each other member, and under which name.
     looks: BTreeMap<NodeId, (String, AbortHandle)>,
@@ -156,15 +131,45 @@ struct Monitor<'a> {
 }
 
 impl Monitor<'_> {
+    /// One event at a time: the next one waits until the last one is written down.
+    async fn run(
+        mut self,
+        mut heard: mpsc::Receiver<Heard>,
+        mut introductions: mpsc::Receiver<Introduction>,
+        link: &MetadataLink,
+        split_brain: &OnceLock<String>,
+    ) -> End {
+        let (mut member_list, mut looks) = (link.member_list.clone(), interval(LOOK_EVERY));
+        self.tell();
+        self.poll_all();
+        loop {
+            let out = tokio::select! {
+                Some(heard) = heard.recv() => self.hear(heard).await,
+                Some(says) = introductions.recv() => self.introduced(&says, split_brain).await,
+                Ok(()) = member_list.changed() => {
+                    let member_list = member_list.borrow_and_update().clone();
+                    self.update_from(member_list).await
+                }
+                _ = looks.tick() => {
+                    if self.sightings.expire(Instant::now()) {
+                        self.tell();
+                        self.poll_all();
+                    }
+                    None
+                }
+            };
+            if let Some(end) = out {
+                return end;
+            }
+        }
+    }
+
     fn poll_all(&mut self) {
-        let others = self
-            .member
-            .all()
-            .map(|peer| (peer.replica.node, &peer.name));
-        let others = others.filter(|(node, _)| *node != self.identity.node);
-        let others: BTreeMap<NodeId, &String> = others.collect();
+        let members = self.sightings.apply(self.known()).members.into_iter();
+        let mut others: BTreeMap<_, _> = members.map(|one| (NodeId(one.node), one.name)).collect();
+        others.remove(&self.identity.node);
         self.looks.retain(|node, (name, task)| {
-            let stays = others.get(node) == Some(&&*name);
+            let stays = others.get(node) == Some(name);
             if !stays {
                 task.abort();
             }
@@ -172,10 +177,15 @@ impl Monitor<'_> {
         });
         for (node, name) in others {
             if !self.looks.contains_key(&node) {
-                let (secret, directories) = (self.secret.clone(), self.directories.clone());
-                let looking = poll(node, name.clone(), secret, directories, self.told.clone());
-                let task = self.tasks.spawn(looking);
-                self.looks.insert(node, (name.clone(), task));
+                let poll = Poll {
+                    me: (self.identity, self.member.clone()),
+                    secret: self.secret.clone(),
+                    directories: self.directories.clone(),
+                    told: self.told.clone(),
+                    removed: Arc::clone(&self.removed),
+                };
+                let task = self.tasks.spawn(poll.run(node, name.clone()));
+                self.looks.insert(node, (name, task));
             }
         }
         while self.tasks.try_join_next().is_some() {}
@@ -186,6 +196,14 @@ impl Monitor<'_> {
         match news(self.identity, &self.member, &heard) {
             Event::Nothing => {
                 self.meet(&heard.says);
+                let known = self.known();
+                let me = known
+                    .members
+                    .iter()
+                    .find(|one| one.node == self.identity.node.0);
+                if me.is_some_and(|me| misses(&heard.says, known.cluster, me)) {
+                    self.call(heard.says.name);
+                }
                 None
             }
             Event::Back(incarnation) => {
@@ -212,25 +230,12 @@ impl Monitor<'_> {
                 }
                 None
             }
-            Event::Out => Some(End::Failed(format!(
-                "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
-                 the only replica of some partitions. If the other one came from a start without the disk, run \
-                 `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
-                self.identity.node,
-                self.identity.cluster,
-                dir = self.dir.display()
-            ))),
+            Event::Out => Some(self.replaced()),
             Event::Alone => {
-                if let Some(me) = self.name.clone() {
-                    let secret = self.secret.clone();
-                    // It is called again after the next look.
-                    let calling = async move { drop(call(&heard.says.name, &secret, &me).await) };
-                    self.tasks.spawn(calling);
-                    while self.tasks.try_join_next().is_some() {}
-                }
+                self.call(heard.says.name);
                 None
             }
-            Event::Removed => Some(self.removed().await),
+            Event::Removed => Some(self.removed()),
             Event::WentOn(cluster) => {
                 if self.seceded_to.insert(heard.node) {
                     let (node, name) = (heard.node.0, heard.says.name);
@@ -246,8 +251,31 @@ impl Monitor<'_> {
         }
     }
 
-    /// A member of some cluster has called. `noted` gets why this node takes no more writes, if that follows.
-    async fn called_by(&self, says: &Introduction, noted: &OnceLock<String>) {
+    /// Makes the node at `name` ask this one. It is called again after the next poll, if that is still needed.
+    fn call(&mut self, name: String) {
+        if let Some(me) = self.name.clone() {
+            let secret = self.secret.clone();
+            self.tasks
+                .spawn(async move { drop(call(&name, &secret, &me).await) });
+            while self.tasks.try_join_next().is_some() {}
+        }
+    }
+
+    /// A member of some cluster has called, or was found by the start. `noted` gets why this node takes no more writes,
+    /// if that follows. Gives why this directory is out, if it is.
+    async fn introduced(&mut self, says: &Introduction, noted: &OnceLock<String>) -> Option<End> {
+        if says.incarnation == self.member.incarnation {
+            tracing::warn!(
+                "another process has called under the name of this node. If it was started on a copy of this data \
+                 directory, it is refused, and this node goes on"
+            );
+            return None;
+        }
+        match standing(self.identity, &self.member, says) {
+            Some(Event::Removed) => return Some(self.removed()),
+            Some(_) => return Some(self.replaced()),
+            None => self.meet(says),
+        }
         let me = (self.identity, &self.member);
         let name = self.name.as_deref();
         if let Some(why) = name.and_then(|name| split_brain::judge(self.dir, me, name, says))
@@ -256,33 +284,47 @@ impl Monitor<'_> {
             tracing::error!("{why}");
             split_brain::note(self.dir, why).await;
         }
+        None
     }
 
     /// Without the metadata, this node can't know who has joined while it was away. One of those may lead the
     /// metadata, and could only say so if this node knew where it is.
     fn meet(&mut self, says: &Introduction) {
         let founded = says.founded.as_ref();
-        let founded = founded.filter(|founded| founded.cluster == self.identity.cluster.0);
-        if let Some(founded) = founded.filter(|_| self.member_list.members.is_empty()) {
-            let met = self.member.clone().meet(founded);
-            if met != self.member {
-                self.member = met;
-                self.poll_all();
-                self.tell();
+        let Some(founded) = founded.filter(|of| of.cluster == self.identity.cluster.0) else {
+            return;
+        };
+        if self.member_list.members.is_empty() {
+            self.member = self.member.clone().meet(founded);
+        }
+        let is_me = |node: NodeId| node == self.identity.node;
+        if !founded.node_of(says.incarnation).is_some_and(is_me) {
+            match self.sightings.note(&self.known(), says, Instant::now()) {
+                Some(Sighted::Moved(member)) => {
+                    tracing::info!(node = member.node, name = member.name, "a member has moved");
+                }
+                Some(Sighted::Joined(member)) => {
+                    self.directories
+                        .admit(NodeId(member.node), member.incarnation);
+                }
+                None => {}
             }
         }
+        self.poll_all();
+        self.tell();
     }
 
     /// Takes over what the metadata says of the members. Gives why this directory is out, if it is.
     async fn update_from(&mut self, member_list: MemberList) -> Option<End> {
         let me = self.identity.node.0;
         if member_list.members.iter().all(|member| member.node != me) {
-            // Metadata from before this node was let in lack it too, and a removal is for good.
-            let me = self.member.me();
-            if me.is_some_and(|me| me.replica.id >= member_list.next_replica) {
-                return None;
-            }
-            return Some(self.removed().await);
+            let MemberList {
+                members,
+                next_replica,
+                ..
+            } = &member_list;
+            return is_removed(self.identity, &self.member, members, *next_replica)
+                .then(|| self.removed());
         }
         let next = self
             .member
@@ -309,99 +351,83 @@ impl Monitor<'_> {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }
             self.member = next;
-            self.poll_all();
         }
         self.member_list = member_list;
+        self.poll_all();
         self.tell();
         None
     }
 
-    /// What others are answered from now on.
-    fn tell(&self) {
+    /// The cluster as the metadata has it, but with this node's present name.
+    fn known(&self) -> Founded {
         let mut founded = self.member.founded(self.identity.cluster.0);
         founded.next_replica = self.member_list.next_replica;
         for member in &mut founded.members {
             let mut known = self.member_list.members.iter();
             member.is_new = known.any(|known| known.node == member.node && known.is_new);
+            if let Some(name) = self
+                .name
+                .as_ref()
+                .filter(|_| member.node == self.identity.node.0)
+            {
+                member.name.clone_from(name);
+            }
         }
-        self.directories.found(founded);
+        founded
     }
 
-    async fn removed(&self) -> End {
-        removal::note(self.dir, self.identity).await;
+    /// What others are answered from now on.
+    fn tell(&self) {
+        self.directories.found(self.sightings.apply(self.known()));
+    }
+
+    fn removed(&self) -> End {
         End::Removed(removal::words(self.identity))
+    }
+
+    fn replaced(&self) -> End {
+        End::Failed(format!(
+            "node {} of cluster {} has another data directory since {dir} was in use. Keep this one: it may have \
+                 the only replica of some partitions. If the other one came from a start without the disk, run \
+                 `corelog log reclaim {dir}` and start again. Otherwise start the node from the other one",
+            self.identity.node,
+            self.identity.cluster,
+            dir = self.dir.display()
+        ))
     }
 }
 
-async fn poll(
-    node: NodeId,
-    name: String,
+/// What the task needs that polls one member.
+struct Poll {
+    me: (Identity, Member),
     secret: Secret,
     directories: Directories,
     told: mpsc::Sender<Heard>,
-) {
-    let mut last = Instant::now();
-    for look in 1u32.. {
-        sleep(LOOK_EVERY).await;
-        if directories.is_heard(node) {
-            last = Instant::now();
-            if !look.is_multiple_of(LOOKS_PER_QUESTION) {
-                continue;
-            }
-        }
-        let Ok(says) = ask(&name, &secret).await else {
-            last = Instant::now();
-            continue;
-        };
-        let silent = last.elapsed();
-        if told.send(Heard { node, says, silent }).await.is_err() {
-            return;
-        }
-    }
+    removed: Arc<Notify>,
 }
 
-fn news(identity: Identity, member: &Member, heard: &Heard) -> Event {
-    let Heard { node, says, silent } = heard;
-    let cluster = Some(identity.cluster.0);
-    if let Some(founded) = &says.founded
-        && Some(founded.cluster) == cluster
-    {
-        let mut members = founded.members.iter();
-        let me = members.find(|member| member.node == identity.node.0);
-        // A node that was away may still know an earlier one that had this id. That says nothing of this one.
-        let is_earlier = me
-            .zip(member.me())
-            .is_some_and(|(known, me)| known.replica < me.replica.id);
-        match (me, member.me()) {
-            _ if is_earlier => {}
-            (Some(me), _) if succeeds(me.incarnation, member.incarnation) => return Event::Out,
-            (None, Some(me)) if me.replica.id < founded.next_replica => return Event::Removed,
-            _ => {}
+impl Poll {
+    async fn run(self, node: NodeId, name: String) {
+        let mut last = Instant::now();
+        for look in 1u32.. {
+            sleep(LOOK_EVERY).await;
+            if self.directories.is_heard(node) {
+                last = Instant::now();
+                if !look.is_multiple_of(LOOKS_PER_QUESTION) {
+                    continue;
+                }
+            }
+            let Ok(says) = ask(&name, &self.secret).await else {
+                last = Instant::now();
+                continue;
+            };
+            if standing(self.me.0, &self.me.1, &says) == Some(Event::Removed) {
+                return self.removed.notify_one();
+            }
+            let silent = last.elapsed();
+            // While the monitor waits for the disk, the polls go on.
+            drop(timeout(LOOK_EVERY, self.told.send(Heard { node, says, silent })).await);
         }
-    }
-    if let Some(cluster) = seceded_to(identity, member, says) {
-        return Event::WentOn(cluster);
-    }
-    let is_here = says.agreed == cluster || says.founded.as_ref().map(|f| f.cluster) == cluster;
-    let known = member.all().find(|peer| peer.replica.node == *node);
-    let is_alone = match &says.founded {
-        Some(founded) => founded.members.len() == 1,
-        None => says.join.len() == 1,
-    };
-    if is_alone && !is_here && known.is_some_and(|known| known.name == says.name) {
-        return Event::Alone;
-    }
-    // It may have become a new member, because its old directory was given up.
-    let founded = says.founded.as_ref();
-    let is_another =
-        founded.is_some_and(|f| f.node_of(says.incarnation).is_some_and(|n| n != *node));
-    let is_later = known.is_some_and(|known| {
-        !is_another && known.name == says.name && succeeds(says.incarnation, known.incarnation)
-    });
-    match is_here && is_later && *silent >= SILENCE_MIN {
-        true if knows(says, member.level) => Event::Back(says.incarnation),
-        true => Event::Older(says.incarnation),
-        false => Event::Nothing,
     }
 }
 

@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use corelog_base::successor;
+use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced};
 use futures_lite::future::poll_once;
 use tempfile::TempDir;
@@ -10,7 +11,9 @@ use tempfile::TempDir;
 use super::*;
 use crate::data_dir::blocking::hung::Hung;
 use crate::host::peer_address::PeerAddress;
+use crate::membership::events::SILENCE_MIN;
 use crate::membership::formation_driver::introduce;
+use crate::membership::responder::answer_all;
 
 const CLUSTER: [u8; 16] = [7; 16];
 
@@ -79,6 +82,8 @@ impl Node {
             },
             member,
             member_list: MemberList::default(),
+            sightings: Sightings::default(),
+            removed: Arc::default(),
             told: mpsc::channel(1).0,
             tasks: JoinSet::new(),
             looks: BTreeMap::new(),
@@ -139,14 +144,63 @@ async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
     assert_eq!(written.voters[0].incarnation, back);
 }
 
-#[tokio::test]
-async fn a_removal_is_a_planned_end_and_is_written_down() {
+/// Node 3 joins, and the write of that hangs. Then this node is removed. It has that from its own metadata, or only
+/// from the answers of node 1.
+async fn check_removal(is_in_own_metadata: bool) {
     let node = Node::new();
-    let mut watch = node.watch();
-    let before_it_joined = member_list(&[1], 2);
-    assert_eq!(watch.update_from(before_it_joined).await, None);
-    assert!(!removal::is_noted(node.dir.path(), watch.identity));
-    let end = watch.update_from(member_list(&[1], 3)).await;
-    assert!(matches!(end, Some(End::Removed(_))), "{end:?}");
-    assert!(removal::is_noted(node.dir.path(), watch.identity));
+    let Monitor {
+        identity,
+        mut member,
+        ..
+    } = node.watch();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let name = listener.local_addr().unwrap().to_string();
+    member.voters[0].name.clone_from(&name);
+    let (answer, answers) = tokio::sync::watch::channel(about(1, 1));
+    tokio::spawn(answer_all(listener, Secret::default(), answers, drop));
+    let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
+    let link = MetadataLink {
+        member_list: member_list_of_core,
+        join_requests: flume::bounded(1).0,
+    };
+    let context = Context {
+        dir: node.dir.path(),
+        name: None,
+        peers: Some((&node.secret, &node.directories)),
+        split_brain: &OnceLock::new(),
+        staleness: &Staleness::default(),
+    };
+    let hung = Hung::at(node.dir.path().join("member.json.new"));
+    let mut running = pin!(monitor(
+        context,
+        (identity, member),
+        link,
+        Introductions::new()
+    ));
+    for (nodes, next_replica) in [(&[1][..], 2), (&[1, 2, 3], 4)] {
+        list.send_replace(member_list(nodes, next_replica));
+        assert_eq!(poll_once(&mut running).await, None);
+    }
+    assert!(!removal::is_noted(node.dir.path(), identity));
+    let without = member_list(&[1, 3], 4);
+    match is_in_own_metadata {
+        true => drop(list.send_replace(without)),
+        false => answer.send_modify(|about| {
+            about.founded = Some(Founded {
+                cluster: CLUSTER,
+                members: without.members,
+                next_replica: 4,
+            });
+        }),
+    }
+    let end = running.await;
+    hung.release();
+    assert!(matches!(end, End::Removed(_)), "{end:?}");
+    assert!(removal::is_noted(node.dir.path(), identity));
+}
+
+#[tokio::test]
+async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write_hangs() {
+    check_removal(true).await;
+    check_removal(false).await;
 }

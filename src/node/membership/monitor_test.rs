@@ -5,7 +5,9 @@ use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced};
 
 use super::*;
+use corelog_base::succeeds;
 use crate::membership::decision::Decision;
+use crate::membership::events::SILENCE_MIN;
 use crate::membership::formation::Formation;
 
 const CLUSTER: [u8; 16] = [7; 16];

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use corelog_peers::{AgeKeeper, Quorum};
 use corelog_rt::Runtime;
-use futures_lite::future::{or, pending};
 use tokio::sync::Notify;
 
 use crate::end::End;
@@ -51,18 +50,17 @@ impl Staleness {
 }
 
 /// On core 0: compares with a quorum, and counts on from then on.
+///
+/// # Errors
+/// As [`AgeKeeper::prove`].
 pub(crate) async fn compare<R: Runtime>(
     rt: &R,
     transport: &Transport<R>,
     dir: &Path,
     quorum: Quorum,
     staleness: &Arc<Staleness>,
-) {
-    let meeting = async {
-        transport.meet().await;
-        pending().await
-    };
-    let keeper: AgeKeeper<R> = or(transport.prove_age(dir, quorum), meeting).await;
+) -> Result<(), String> {
+    let keeper: AgeKeeper<R> = transport.prove_age(dir, quorum).await?;
     if keeper.was_outdated() {
         tracing::warn!(
             "the data directory is older than what the other nodes have heard from this node, as a backup or a \
@@ -78,4 +76,5 @@ pub(crate) async fn compare<R: Runtime>(
             staleness.later.notify_one();
         }
     });
+    Ok(())
 }

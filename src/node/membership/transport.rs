@@ -13,18 +13,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{CoreId, NodeId};
 use corelog_broker::{Broker, Traffic};
-use corelog_cluster::{ClusterId, Endpoint, Node};
+use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
 use corelog_peers::{
-    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Secret, Sent,
+    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Relays, Secret,
+    Sent,
 };
 use corelog_rt::{Runtime, Shared};
+use futures_lite::future::zip;
 
 use crate::config::peer_name::PeerName;
 use crate::host::resolver::Resolver;
 
 /// How often a node that isn't reached is looked for under its name.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
-/// How often a node that waits for the metadata looks for members that it doesn't know.
+/// How often core 0 looks for members that its metadata doesn't have yet.
 const MEET_EVERY: Duration = Duration::from_millis(500);
 
 /// What all cores of a node know about reaching other nodes.
@@ -43,6 +45,7 @@ pub(crate) struct TransportPlan {
     /// cluster.
     pub(crate) directories: Directories,
     pub(crate) resolver: Resolver,
+    pub(crate) relays: Relays,
 }
 
 /// Clones share the connections.
@@ -95,9 +98,13 @@ impl<R: Runtime> Transport<R> {
             secret: transport_plan.secret.clone(),
         };
         let listen = transport_plan.listen[usize::from(core.0)];
-        let options = corelog_peers::Options::default();
+        let options = corelog_peers::Options {
+            long_frames_version: Some(LEVEL_OF_SAFETY_RULES),
+            ..Default::default()
+        };
         let peers = Peers::open(rt.clone(), me, listen, options).await?;
         peers.share(&transport_plan.directories);
+        peers.relay(&transport_plan.relays);
         let transport = Self {
             rt: rt.clone(),
             me: node.id,
@@ -113,34 +120,62 @@ impl<R: Runtime> Transport<R> {
             }
             corelog_broker::Peers::know(&transport, node);
         }
+        if core == CoreId(0) {
+            let transport = transport.clone();
+            rt.spawn(async move { transport.meet().await });
+        }
         Ok(transport)
     }
 
     /// Tells the transport where a node is, and again when it has moved: machines that start together get
     /// their names late, and a node may come back with another address.
+    ///
+    /// It is looked for under its registered name, and under the one that it has announced: see `sightings.rs`.
     async fn find(&self, node: &Node) {
-        let Some(Endpoint { host, port }) = &node.peers else {
-            return;
+        let announced = || {
+            let mut members = self.directories.members().into_iter();
+            let member = members.find(|member| member.node == node.id.0)?;
+            let name = reached(node.id, &member.name, member.incarnation)?.peers;
+            name.filter(|name| Some(name) != node.peers.as_ref())
         };
+        let found = Shared::new([Vec::new(), Vec::new()]);
+        // Each by itself, because the old name may hang in the resolver.
+        let registered = self.track(node, (&found, 0), || node.peers.clone());
+        zip(registered, self.track(node, (&found, 1), announced)).await;
+    }
+
+    /// Keeps the addresses of one name in its slot of `found`, until the metadata has news of the node.
+    async fn track(
+        &self,
+        node: &Node,
+        (found, slot): (&Shared<[Vec<SocketAddr>; 2]>, usize),
+        name: impl Fn() -> Option<Endpoint>,
+    ) {
         let is_latest = || self.nodes.with(|nodes| nodes.get(&node.id) == Some(node));
-        let mut known = None;
         while is_latest() {
-            if (known.is_none() || self.peers.fails(node.id))
-                && let Some(found) = self.resolver.address(host).await
-                && known != Some(found)
-                && is_latest()
+            let is_missing = found.with(|found| found[0].is_empty());
+            if (is_missing || self.peers.fails(node.id))
+                && let Some(Endpoint { host, port }) = name()
             {
-                known = Some(found);
-                let address = SocketAddr::new(found, *port);
-                self.peers.know(node.id, place(node, address));
+                let addresses = self.resolver.addresses(&host).await.into_iter();
+                let addresses: Vec<_> = addresses.map(|at| SocketAddr::new(at, port)).collect();
+                let is_news = found.with(|found| found[slot] != addresses);
+                if is_news && !addresses.is_empty() && is_latest() {
+                    let mut all = found.with(|found| {
+                        found[slot] = addresses;
+                        found.concat()
+                    });
+                    let first = place(node, all.remove(0));
+                    self.peers.know_any_of(node.id, first, all);
+                }
             }
             self.rt.sleep(LOOK_UP_EVERY).await;
         }
     }
 
-    /// Gets to know the members that others tell of, until it is dropped: while this node has no metadata, nobody
-    /// else says where they are.
-    pub(crate) async fn meet(&self) {
+    /// Gets to know the members that the housekeeping thread has heard of. Until this node has the latest metadata,
+    /// nobody else says where they are. Never returns.
+    async fn meet(&self) {
         loop {
             for member in self.directories.members() {
                 let id = NodeId(member.node);
@@ -156,9 +191,13 @@ impl<R: Runtime> Transport<R> {
     }
 
     /// See [`AgeKeeper::prove`].
-    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> AgeKeeper<R> {
-        let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await;
-        self.age_keeper.with(|slot| slot.insert(keeper).clone())
+    pub(crate) async fn prove_age(
+        &self,
+        dir: &Path,
+        quorum: Quorum,
+    ) -> Result<AgeKeeper<R>, String> {
+        let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await?;
+        Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }
 
     pub(crate) fn age_keeper(&self) -> Option<AgeKeeper<R>> {
@@ -261,6 +300,7 @@ mod tests {
             secret: Secret::default(),
             known: Vec::new(),
             resolver,
+            relays: Relays::new(1),
             directories: Directories::default(),
         }
     }
@@ -325,10 +365,21 @@ mod tests {
         // The first answer is the address that it had before.
         let moved = AtomicBool::new(false);
         let find = move |_: &str| match moved.swap(true, Ordering::Relaxed) {
-            false => Ok(IpAddr::from([127, 0, 0, 1])),
-            true => Ok(IpAddr::from([127, 0, 0, 2])),
+            false => Ok(vec![IpAddr::from([127, 0, 0, 1])]),
+            true => Ok(vec![IpAddr::from([127, 0, 0, 2])]),
         };
-        let transport_plan = transport_plan(Resolver::start_with(Duration::ZERO, find).unwrap());
+        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
+        check(&transport_plan, there, move |transport| async move {
+            transport.know(&node(2, port));
+        });
+    }
+
+    #[test]
+    fn a_node_is_found_at_the_last_of_its_addresses() {
+        let there = TcpListener::bind("127.0.0.3:0").unwrap();
+        let port = there.local_addr().unwrap().port();
+        let find = |_: &str| Ok([1, 2, 3].map(|n| IpAddr::from([127, 0, 0, n])).to_vec());
+        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
         check(&transport_plan, there, move |transport| async move {
             transport.know(&node(2, port));
         });
@@ -338,8 +389,8 @@ mod tests {
     fn a_member_that_others_tell_of_is_found_without_the_metadata() {
         let there = TcpListener::bind("127.0.0.1:0").unwrap();
         let name = there.local_addr().unwrap().to_string();
-        let find = |_: &str| Ok(IpAddr::from([127, 0, 0, 1]));
-        let transport_plan = transport_plan(Resolver::start_with(Duration::ZERO, find).unwrap());
+        let find = |_: &str| Ok(vec![IpAddr::from([127, 0, 0, 1])]);
+        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
         let about = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,
@@ -348,8 +399,6 @@ mod tests {
         transport_plan
             .directories
             .introduce(serde_json::from_str(&about).unwrap());
-        check(&transport_plan, there, |transport| async move {
-            transport.meet().await
-        });
+        check(&transport_plan, there, |_| async {});
     }
 }

@@ -11,24 +11,19 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_broker::{Left, Remains as Found};
 use corelog_cluster::{ClusterId, LEVEL, core_of};
 use corelog_log::{Options, scan};
 use corelog_peers::{Introduction, Secret};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::data_dir::identity::{Identity, known, lock, new_cluster, store_recovered};
 use crate::data_dir::member::{self, Member, Peer};
 use crate::data_dir::placement::Placement;
-use crate::membership::query::ask;
+use crate::membership::query::{Unanswered, ask};
 use crate::offline::log_tools::on_core;
 
-/// How long another node has to take a connection.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Free space that each core's log needs, beside what is not in segments yet.
 const SPACE_BYTES: u64 = 64 << 20;
 
@@ -186,8 +181,8 @@ async fn are_gone(
         let why = match ask(&peer.name, secret).await {
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
-            Err(why) if is_there(peer).await => format!("{why}; {NEEDS_SECRET}"),
-            Err(_) => continue,
+            Err(Unanswered::Unreachable(_)) => continue,
+            Err(why) => format!("{why}; {NEEDS_SECRET}"),
         };
         return Err(format!(
             "somebody answers at {}, where node {} was ({why}). If that node is not lost, {way_back}. If it is given \
@@ -196,11 +191,6 @@ async fn are_gone(
         ));
     }
     Ok(())
-}
-
-async fn is_there(peer: &Peer) -> bool {
-    let named = timeout(ANSWER_MAX, TcpStream::connect(&peer.name)).await;
-    matches!(named, Ok(Ok(_)))
 }
 
 /// The node could not read files that another user has made.

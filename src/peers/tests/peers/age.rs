@@ -73,6 +73,7 @@ impl Three {
                 is_voter: true,
             };
             let proven = AgeKeeper::prove(&core.peers, Path::new(DIR), quorum).await;
+            let proven = proven.unwrap();
             keeper.with(|keeper| *keeper = Some(proven.clone()));
             let verdict = match proven.was_outdated() {
                 true => State::Outdated,

@@ -1,7 +1,7 @@
 //! Memory and time have bounds, and the urgent lane is not held up.
 
 use corelog_base::{CoreId, NodeId};
-use corelog_peers::{Dropped, Frame, Lane, Options, Sent};
+use corelog_peers::{Dropped, Frame, Lane, Me, Options, Sent};
 
 use crate::world::{MS, SECOND, World, me, number, send};
 
@@ -10,6 +10,7 @@ const KIB: usize = 1 << 10;
 fn small() -> Options {
     Options {
         frame_bytes_max: 512 << 10,
+        long_frames_version: Some(2),
         held_bytes_max: 1 << 20,
         queue_bytes_max: 2 << 20,
         connections_max: 3,
@@ -137,4 +138,25 @@ fn nobody_is_sent_to_who_is_not_known() {
     world.sim.run_for(MS * 5);
     let unreachable = Sent::Dropped(Dropped::Unreachable);
     assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 10), unreachable);
+}
+
+#[test]
+fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
+    let mut world = World::new(9, 3);
+    world.options = small();
+    let newer = |node| Me {
+        versions: 1..=2,
+        ..me(node, 0)
+    };
+    let (one, other) = (world.start(newer(0)), world.start(newer(1)));
+    let _older = world.start(me(2, 0));
+    for node in [1, 2] {
+        assert_eq!(send(&one, (node, 0), Lane::Urgent, 0, 1), Sent::Queued);
+        world.until(SECOND, || one.last_reach(node).is_some());
+    }
+    let too_long = Sent::Dropped(Dropped::TooLong);
+    assert_eq!(send(&one, (2, 0), Lane::Bulk, 1, 3000 * KIB), too_long);
+    assert_eq!(send(&one, (1, 0), Lane::Urgent, 1, 3000 * KIB), too_long);
+    assert_eq!(send(&one, (1, 0), Lane::Bulk, 1, 3000 * KIB), Sent::Queued);
+    world.until(SECOND, || other.frames().iter().any(|f| number(f) == 1));
 }

@@ -333,3 +333,22 @@ fn a_restart_is_noticed_although_the_node_was_always_there() {
         .with(|log| log.reaches.iter().map(|r| r.2).collect());
     assert_eq!(told, [Reach::Connected, Reach::Lost, Reach::Connected]);
 }
+
+#[test]
+fn each_address_of_a_node_is_tried_and_the_right_one_is_kept() {
+    let world = World::new(11, 4);
+    let (one, other) = (world.start(me(0, 0)), world.start(me(3, 0)));
+    // Another node is at the first address, and nobody listens at the second one.
+    let _wrong = world.start(me(1, 0));
+    let address = |node| crate::world::place(NodeId(node)).address;
+    let first = corelog_peers::Place {
+        address: address(1),
+        ..crate::world::place(NodeId(3))
+    };
+    one.peers
+        .know_any_of(NodeId(3), first, vec![address(2), address(3)]);
+    assert_eq!(send(&one, (3, 0), Lane::Urgent, 1, 10), Sent::Queued);
+    world.until(SECOND, || one.last_reach(3) == Some(Reach::Connected));
+    assert_eq!(send(&one, (3, 0), Lane::Bulk, 2, 10), Sent::Queued);
+    world.until(SECOND, || other.frames().iter().any(|f| number(f) == 2));
+}

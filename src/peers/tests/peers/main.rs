@@ -5,4 +5,5 @@ mod bounds;
 mod faults;
 mod greeting;
 mod loopback;
+mod relay;
 mod world;

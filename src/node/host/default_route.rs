@@ -1,0 +1,33 @@
+//! The gateway of this machine's default route. A bridge for containers never leads there.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+/// None without a default route for IPv4.
+pub(crate) fn gateway() -> Option<IpAddr> {
+    parse(&std::fs::read_to_string("/proc/net/route").ok()?)
+}
+
+/// Each line has the interface, the destination and the gateway; addresses are words of this machine in hex.
+fn parse(table: &str) -> Option<IpAddr> {
+    table.lines().find_map(|line| {
+        let mut fields = line.split_whitespace().skip(1);
+        let mut word = || u32::from_str_radix(fields.next()?, 16).ok();
+        let (destination, gateway) = (word()?, word()?);
+        (destination == 0 && gateway != 0).then(|| Ipv4Addr::from(gateway.to_ne_bytes()).into())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_route_counts() {
+        let word = |bytes| u32::from_ne_bytes(bytes);
+        let bridge = format!("podman0\t{:08X}\t00000000\t0001\n", word([10, 8, 0, 0]));
+        let default = format!("eth0\t00000000\t{:08X}\t0003\n", word([10, 77, 0, 1]));
+        let table = format!("Iface\tDestination\tGateway\tFlags\n{bridge}");
+        assert_eq!(parse(&table), None);
+        assert_eq!(parse(&(table + &default)), Some([10, 77, 0, 1].into()));
+    }
+}

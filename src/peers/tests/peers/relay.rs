@@ -1,0 +1,124 @@
+//! Cores pass frames to each other, so that not each of them connects to each core of another node.
+
+use std::collections::BTreeSet;
+
+use corelog_base::NodeId;
+use corelog_peers::{Dropped, Lane, Me, Place, Reach, Relays, Sent, connections_between};
+
+use crate::world::{Core, MS, SECOND, World, me, number, place, send};
+
+const CORES: [u16; 2] = [7, 6];
+
+/// Node 0 has relays. Node 1 has none, as one of an earlier version.
+fn start(world: &World, node: i32) -> Vec<Core> {
+    let (cores, other) = (CORES[node as usize], 1 - node);
+    let relays = Relays::new(cores);
+    let core = |core| {
+        let started = world.start(Me {
+            cores,
+            ..me(node, core)
+        });
+        let there = Place {
+            cores: CORES[other as usize],
+            ..place(NodeId(other))
+        };
+        started.peers.know(NodeId(other), there);
+        if node == 0 {
+            started.peers.relay(&relays);
+        }
+        started
+    };
+    (0..cores).map(core).collect()
+}
+
+#[test]
+fn all_cores_reach_all_cores_in_order_over_few_connections() {
+    let world = World::new(1, 2);
+    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    for round in 0..20 {
+        for (from, sender) in (0..).zip(&senders) {
+            for to in 0..CORES[1] {
+                for lane in [Lane::Urgent, Lane::Bulk] {
+                    let sent = send(sender, (1, to), lane, from * 100 + round, 2000);
+                    assert_eq!(sent, Sent::Queued);
+                }
+            }
+        }
+        world.sim.run_for(MS);
+    }
+    world.sim.run_for(SECOND);
+    let mut connections = BTreeSet::new();
+    for (to, receiver) in receivers.iter().enumerate() {
+        let frames = receiver.frames();
+        connections.extend(frames.iter().map(|frame| (frame.core, to, frame.lane)));
+        for lane in [Lane::Urgent, Lane::Bulk] {
+            for from in 0..u64::from(CORES[0]) {
+                let numbers = frames.iter().filter(|f| f.lane == lane).map(number);
+                let rounds = numbers.filter(|n| n / 100 == from).map(|n| n % 100);
+                assert_eq!(Vec::from_iter(rounds), Vec::from_iter(0..20));
+            }
+        }
+    }
+    // Only one node has sent. Without carriers there would be 84.
+    assert_eq!(connections.len(), 24);
+    assert_eq!(connections_between(CORES[0], CORES[1]), 2 * 24);
+}
+
+#[test]
+fn a_core_that_only_sends_by_a_carrier_hears_of_losses_and_of_a_dead_node() {
+    let world = World::new(2, 2);
+    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let sender = &senders[5];
+    assert_eq!(send(sender, (1, 2), Lane::Bulk, 1, 10), Sent::Queued);
+    world.until(SECOND, || sender.last_reach(1) == Some(Reach::Connected));
+    world.until(SECOND, || !receivers[2].frames().is_empty());
+    // Only the carrier's connection ends.
+    let closing = receivers[2].peers.clone();
+    let closing = async move { closing.close().await };
+    world.sim.block_on(&world.hosts[1], closing);
+    world.until(SECOND, || sender.log.with(|log| log.lost == [NodeId(1)]));
+    assert_eq!(sender.last_reach(1), Some(Reach::Connected));
+    // The carrier drops this one.
+    assert_eq!(send(sender, (1, 2), Lane::Bulk, 2, 10), Sent::Queued);
+    world.until(SECOND, || sender.log.with(|log| log.lost.len() == 2));
+    world.hosts[1].kill();
+    world.until(SECOND, || sender.last_reach(1) == Some(Reach::Lost));
+    let unreachable = Sent::Dropped(Dropped::Unreachable);
+    world.until(SECOND, || {
+        send(sender, (1, 2), Lane::Bulk, 3, 10) == unreachable
+    });
+}
+
+#[test]
+fn a_core_connects_by_itself_once_its_carrier_has_stopped() {
+    let world = World::new(3, 2);
+    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    let carrier = senders[2].peers.clone();
+    let closing = async move { carrier.close().await };
+    world.sim.block_on(&world.hosts[0], closing);
+    assert_eq!(send(&senders[5], (1, 2), Lane::Bulk, 7, 10), Sent::Queued);
+    world.sim.run_for(SECOND);
+    let frames = receivers[2].frames();
+    let arrived: Vec<_> = frames.iter().map(|f| (f.core.0, number(f))).collect();
+    assert_eq!(arrived, [(5, 7)]);
+}
+
+#[test]
+fn each_sender_has_its_share_of_a_carriers_queue() {
+    let mut world = World::new(4, 2);
+    world.options.queue_bytes_max = 100_000;
+    let (senders, receivers) = (start(&world, 0), start(&world, 1));
+    for sender in &senders {
+        for number in 0..3 {
+            assert_eq!(
+                send(sender, (1, 2), Lane::Bulk, number, 30_000),
+                Sent::Queued
+            );
+        }
+    }
+    // The carrier doesn't run meanwhile, as if it hung.
+    let more = (0..100).map(|_| send(&senders[0], (1, 3), Lane::Bulk, 0, 30_000));
+    assert_eq!(more.filter(|sent| *sent == Sent::Queued).count(), 23);
+    world.sim.run_for(SECOND);
+    assert_eq!(receivers[2].frames().len(), 3 * senders.len());
+}
