@@ -1,5 +1,7 @@
 //! Nodes that join a cluster that is there, be it of one node.
 
+mod addresses;
+
 use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

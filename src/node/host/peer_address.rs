@@ -373,9 +373,7 @@ fn choose<'a>(
     }
     let is_single = led.len() == 1;
     // A single name is this node's, even while it leads nowhere.
-    let here = led
-        .iter()
-        .filter(|one| is_single || !one.here.is_empty());
+    let here = led.iter().filter(|one| is_single || !one.here.is_empty());
     let here: Vec<&Resolution> = here.collect();
     let only = |fits: &dyn Fn(&Resolution) -> bool| {
         let mut fitting = here.iter().copied().filter(|led| fits(led));
@@ -383,7 +381,8 @@ fn choose<'a>(
     };
     if let Some(listen) = listen {
         let is_other = |led: &Resolution| led.fit(Some(listen)) == Fit::OtherAddress;
-        let fits = |led: &Resolution| led.name.port == listen.port() && (is_single || !is_other(led));
+        let fits =
+            |led: &Resolution| led.name.port == listen.port() && (is_single || !is_other(led));
         let exactly = only(&|led| fits(led) && led.here.contains(&listen.ip()));
         return exactly.or_else(|| only(&fits)).ok_or_else(|| {
             format!(

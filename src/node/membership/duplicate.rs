@@ -56,7 +56,7 @@ pub(crate) async fn check(
     // A call under its own name makes the other process log this. It may be out of reach.
     drop(call(name, secret, name).await);
     Err(format!(
-        "node {} of cluster {} is running already, as {name}, and this data directory is a copy of that one. Stop that \
+        "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
          process first. To add a node, start it with an empty --data DIR and --join",
         identity.node, identity.cluster
     ))

@@ -282,7 +282,7 @@ impl Formation {
             }
             if other.incarnation == self.me.incarnation {
                 return Some(format!(
-                    "{name} has a copy of this node's data directory: empty one of them"
+                    "{name} has the same data directory as this node, or a copy of that directory: empty one of them"
                 ));
             }
             let mut theirs = other.join.clone();

@@ -5,10 +5,10 @@ use corelog_cluster::ClusterId;
 use corelog_peers::{Founded, Introduced};
 
 use super::*;
-use corelog_base::succeeds;
 use crate::membership::decision::Decision;
 use crate::membership::events::SILENCE_MIN;
 use crate::membership::formation::Formation;
+use corelog_base::succeeds;
 
 const CLUSTER: [u8; 16] = [7; 16];
 const NAMES: [&str; 5] = ["a:1", "b:1", "c:1", "d:1", "e:1"];

@@ -293,7 +293,7 @@ impl Machine {
             voters: voters.len(),
             is_voter: voters.iter().any(|voter| voter.node == self.id),
         };
-        let keeper = transports[0].prove_age(quorum).await;
+        let keeper = transports[0].prove_age(quorum).await?;
         if keeper.was_outdated() {
             tracing::warn!("the data directory is outdated");
             opened.iter().for_each(Opened::lose_state);

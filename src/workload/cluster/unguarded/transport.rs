@@ -88,9 +88,9 @@ impl Transport {
         }
     }
 
-    pub(super) async fn prove_age(&self, quorum: Quorum) -> AgeKeeper<SimRuntime> {
-        let keeper = AgeKeeper::prove(&self.peers, Path::new(DIR), quorum).await;
-        self.age_keeper.with(|slot| slot.insert(keeper).clone())
+    pub(super) async fn prove_age(&self, quorum: Quorum) -> Result<AgeKeeper<SimRuntime>, String> {
+        let keeper = AgeKeeper::prove(&self.peers, Path::new(DIR), quorum).await?;
+        Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }
 
     /// Lets other nodes in: the directory has this core's broker now.
