@@ -103,7 +103,8 @@ impl fmt::Display for Error {
             }
             Error::InvalidBatch(why) => write!(f, "invalid batch: {why}"),
             Error::TooLarge => f.write_str(
-                "the batch is larger than the journal takes; see log.journal_file_bytes",
+                "the batch is larger than three quarters of log.journal_file_bytes; or it has over 63 MiB, and the \
+                 upgrade of the cluster is not finalized",
             ),
             Error::Storage(why) => write!(f, "storage: {why}"),
             Error::ReadOnly(why) => write!(f, "the partition is read only for good: {why}"),

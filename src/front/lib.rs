@@ -14,6 +14,7 @@ pub mod native;
 mod node;
 mod operation;
 mod recovering;
+mod socket;
 
 pub use connection::{Budget, Counters, Door, Options};
-pub use recovering::listen;
+pub use socket::{Socket, SocketListener, connect, listen};

@@ -3,21 +3,20 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use bytes::{Bytes, BytesMut};
+use corelog_rt::{Listener, Stream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::socket::SocketListener;
+
 /// Connections at a time, and what each may send at once: the node has not yet set aside memory.
 const CONNECTIONS_MAX: usize = 64;
 pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
-const BACKLOG: u32 = 1024;
 
 /// What a door says meanwhile.
 pub(crate) trait Answers: Send + Sync + 'static {
@@ -31,26 +30,11 @@ pub(crate) trait Answers: Send + Sync + 'static {
     fn reply(&self, frame: &[u8]) -> Option<Vec<Bytes>>;
 }
 
-/// Listens beside the cores' own listeners, which come later.
-///
-/// # Errors
-/// What the kernel says.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
-
 /// Answers until it is dropped; every connection ends with it. `wait` is how long a client may take
 /// for the next frame, and to receive its answer.
 pub(crate) fn answer<A: Answers>(
     answers: A,
-    listener: TcpListener,
+    listener: SocketListener,
     wait: Duration,
 ) -> impl Future<Output = ()> + Send {
     let answers = Arc::new(answers);
@@ -61,7 +45,7 @@ pub(crate) fn answer<A: Answers>(
             let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
                 return;
             };
-            let Ok((stream, _)) = listener.accept().await else {
+            let Ok(stream) = listener.accept().await else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
@@ -76,29 +60,41 @@ pub(crate) fn answer<A: Answers>(
     }
 }
 
-async fn serve<A: Answers>(answers: &A, mut stream: TcpStream, wait: Duration) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+async fn serve<A: Answers>(answers: &A, stream: impl Stream, wait: Duration) -> io::Result<()> {
     loop {
-        let Some(frame) = timeout(wait, next(answers, &mut stream)).await?? else {
+        let Some(frame) = timeout(wait, next(answers, &stream)).await?? else {
             return Ok(());
         };
         let Some(parts) = answers.reply(&frame) else {
             return Ok(());
         };
         // Who reads nothing would keep one of the few places until the node serves.
-        timeout(wait, stream.write_all(&parts.concat())).await??;
+        timeout(wait, stream.send(parts)).await??;
     }
 }
 
 /// The next frame; None if its prefix is no request's.
-async fn next<A: Answers>(answers: &A, stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
-    let mut frame = vec![0; A::PREFIX_BYTES];
-    stream.read_exact(&mut frame).await?;
+async fn next<A: Answers>(answers: &A, stream: &impl Stream) -> io::Result<Option<Vec<u8>>> {
+    let mut frame = Vec::new();
+    fill(stream, &mut frame, A::PREFIX_BYTES).await?;
     let bytes = answers.frame_bytes(&frame);
     let Some(bytes) = bytes.filter(|n| *n >= A::PREFIX_BYTES) else {
         return Ok(None);
     };
-    frame.resize(bytes, 0);
-    stream.read_exact(&mut frame[A::PREFIX_BYTES..]).await?;
+    fill(stream, &mut frame, bytes).await?;
     Ok(Some(frame))
+}
+
+/// Receives until `frame` has so many bytes, and nothing of the next frame.
+async fn fill(stream: &impl Stream, frame: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
+    while frame.len() < bytes {
+        let (received, part) = stream
+            .recv(BytesMut::with_capacity(bytes - frame.len()))
+            .await;
+        if received? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        frame.extend_from_slice(&part);
+    }
+    Ok(())
 }

@@ -32,14 +32,14 @@ impl From<io::Error> for Failed {
     }
 }
 
-async fn receive<S: Stream>(stream: &S) -> io::Result<[u8; HEAD_BYTES]> {
+pub(crate) async fn receive<S: Stream>(stream: &S) -> io::Result<[u8; HEAD_BYTES]> {
     let mut head = [0; HEAD_BYTES];
     fill(stream, &mut head).await?;
     Ok(head)
 }
 
 /// Reads so much and not one byte more: what follows belongs to frames.
-async fn fill<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::Result<()> {
+pub(crate) async fn fill<S: Stream>(stream: &S, bytes: &mut [u8]) -> io::Result<()> {
     let mut count = 0;
     while count < bytes.len() {
         let missing = bytes.len() - count;

@@ -3,7 +3,7 @@
 //! [`Peers`] is one core's end. It listens on a port of its own, connects when there is something
 //! to send, and tells its [`Receiver`] what has arrived and which nodes can be reached. Frames may
 //! be lost, and the sender is told when it is known at once: the protocols above repeat themselves.
-//! [`Question`] and [`answer`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
+//! [`ask`] and [`respond`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
 //! data directory is a restored copy.
 //!
 //! This crate does not know what frames carry. It resolves no names, and decodes nothing of a peer
@@ -13,13 +13,13 @@ mod age;
 mod age_file;
 mod age_keeper;
 mod directories;
+mod exchange;
 mod frame;
 mod greet;
 mod head;
 mod hello;
 mod inbox;
 mod incoming;
-mod knock;
 mod ledger;
 mod link;
 mod nodes;
@@ -39,8 +39,8 @@ mod secret;
 pub use age::Quorum;
 pub use age_keeper::AgeKeeper;
 pub use directories::{Callers, Directories};
+pub use exchange::{Knock, ask, respond};
 pub use head::HEAD_BYTES;
-pub use knock::Knock;
 pub use ledger::Counts;
 pub use options::{CONNECTION_BYTES, Options};
 pub use outgoing::REDIAL_MAX;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{EntryKind, LogIndex, Offset, ProducerId, TimestampMs};
+use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_log::Kind;
 use corelog_partition::{Admission, CommitWaiters, Origin, Refusal};
 use corelog_record::{BatchHeader, stamp, stamp_append_time};
@@ -19,8 +20,8 @@ use crate::job::{IdsJob, Job};
 use crate::visits::ItemId;
 use crate::{Error, Result};
 
-/// Between nodes, a batch travels in one frame, which has 64 MiB at most. One that is longer would never get to the
-/// other replicas, and keep all that follow it waiting.
+/// Between nodes, a batch travels in one frame. Nodes of version 0.1 take 64 MiB at most: a longer batch would never get
+/// to them, and keep all that follow it waiting. Later ones take any batch, so only the journal bounds it.
 const COPIED_BYTES_MAX: u64 = 63 << 20;
 
 /// A batch on its way into a partition.
@@ -216,7 +217,8 @@ impl Replica {
         if in_sync && !has_in_sync(self, lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
         }
-        if bytes > COPIED_BYTES_MAX && !self.assigned.is_lone() {
+        let may_be_old = cx.image.level() < LEVEL_OF_SAFETY_RULES;
+        if bytes > COPIED_BYTES_MAX && may_be_old && !self.assigned.is_lone() {
             return Err(Error::TooLarge);
         }
         match cx.outside.admit(self.log, bytes) {

@@ -1,5 +1,7 @@
 //! The door while the node recovers: it says so, with an error that clients retry.
 //!
+//! Only a single node answers so: a client takes the list of brokers for the whole cluster.
+//!
 //! Answered are ApiVersions, Metadata of named
 //! topics and Produce; who asks for anything else is closed, and comes again.
 
@@ -12,13 +14,13 @@ use corelog_wire::kafka::{
     MetadataResponse, MetadataResponseBroker, MetadataResponseTopic, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceResponse, frame_bytes,
 };
-use tokio::net::TcpListener;
 
 use super::api::{Api, advertised, unsupported};
 use super::call::Head;
 use super::handlers::api_versions;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
+use crate::socket::SocketListener;
 
 /// Who answers.
 pub struct Recovering {
@@ -43,7 +45,7 @@ impl Answers for Recovering {
 
 impl Recovering {
     /// Answers until it is dropped; every connection ends with it.
-    pub async fn answer(self, listener: TcpListener) {
+    pub async fn answer(self, listener: SocketListener) {
         let wait = self.wait;
         answer(self, listener, wait).await;
     }

@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
 use super::Recovering;
-use crate::recovering::listen;
+use crate::socket::listen;
+use corelog_rt::Listener as _;
 
 const WAIT: Duration = Duration::from_secs(1);
 

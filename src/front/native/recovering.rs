@@ -9,12 +9,12 @@ use corelog_cluster::ClusterId;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::HelloResponse;
 use corelog_wire::native::{Header, Outbound, PREFIX_BYTES, View};
-use tokio::net::TcpListener;
 
 use super::context::Address;
 use super::door::limits;
 use super::handlers::hello::ranges;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
+use crate::socket::SocketListener;
 
 /// Who answers.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub struct Recovering {
 
 impl Recovering {
     /// Answers at the port of one core until it is dropped; every connection ends with it.
-    pub async fn answer(self, core: u16, listener: TcpListener) {
+    pub async fn answer(self, core: u16, listener: SocketListener) {
         let wait = self.wait;
         answer(AtCore { of: self, core }, listener, wait).await;
     }
@@ -80,7 +80,8 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::recovering::listen;
+    use crate::socket::listen;
+    use corelog_rt::Listener as _;
 
     fn recovering() -> Recovering {
         Recovering {

@@ -150,7 +150,7 @@ mod tests {
             join_requests,
         };
         tokio::select! {
-            () = answer_all(listener, secret.clone(), about, drop) => unreachable!("it answers until it is dropped"),
+            () = answer_all(listener.into(), secret.clone(), about, drop) => unreachable!("it answers until it is dropped"),
             _ = async {
                 // The call comes before this node has the metadata.
                 tokio::task::yield_now().await;

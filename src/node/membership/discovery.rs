@@ -238,7 +238,7 @@ mod tests {
             let (tell, about) =
                 watch::channel(introduce(&PeerAddress { name, listen }, &member, &names, 1));
             tokio::spawn(answer_all(
-                socket.listen(8).unwrap(),
+                socket.listen(8).unwrap().into(),
                 Secret::default(),
                 about,
                 drop,
@@ -265,7 +265,7 @@ mod tests {
         let about = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
         let (_tell, about) = watch::channel(about);
         tokio::spawn(answer_all(
-            listener,
+            listener.into(),
             Secret::new("another one"),
             about,
             drop,

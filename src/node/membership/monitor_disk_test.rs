@@ -157,7 +157,12 @@ async fn check_removal(is_in_own_metadata: bool) {
     let name = listener.local_addr().unwrap().to_string();
     member.voters[0].name.clone_from(&name);
     let (answer, answers) = tokio::sync::watch::channel(about(1, 1));
-    tokio::spawn(answer_all(listener, Secret::default(), answers, drop));
+    tokio::spawn(answer_all(
+        listener.into(),
+        Secret::default(),
+        answers,
+        drop,
+    ));
     let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
     let link = MetadataLink {
         member_list: member_list_of_core,

@@ -5,10 +5,11 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use corelog_base::{Random, entropy};
-use corelog_peers::{HEAD_BYTES, Introduction, Question, Refusal, Secret};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use corelog_front::Socket;
+use corelog_peers::{Introduction, Question, Refusal, Secret};
+use corelog_rt::Stream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -66,7 +67,7 @@ impl fmt::Display for Unanswered {
 }
 
 pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, Unanswered> {
-    query(name, secret, |question| question.encode().to_vec()).await
+    query(name, secret, None).await
 }
 
 /// Tells the node at `name` that it can ask this node, under the name `me`.
@@ -75,16 +76,12 @@ pub(crate) async fn call(
     secret: &Secret,
     me: &str,
 ) -> Result<Introduction, Unanswered> {
-    query(name, secret, |question| question.call(me)).await
+    query(name, secret, Some(me)).await
 }
 
 /// Asks at all addresses of the name at once. The node that has this name counts; otherwise what comes nearest to an
 /// answer.
-async fn query(
-    name: &str,
-    secret: &Secret,
-    write: impl Fn(&Question) -> Vec<u8>,
-) -> Result<Introduction, Unanswered> {
+async fn query(name: &str, secret: &Secret, me: Option<&str>) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
     let addresses = resolve(&parsed).await.map_err(Unanswered::Unreachable)?;
     let mut queries = JoinSet::new();
@@ -92,8 +89,8 @@ async fn query(
         let mut nonce = [0; 16];
         Random::new(entropy()).fill(&mut nonce);
         let question = Question::new(nonce, secret.clone());
-        let (address, written) = (SocketAddr::new(address, parsed.port), write(&question));
-        queries.spawn(async move { (place, query_at(address, &question, &written).await) });
+        let (address, me) = (SocketAddr::new(address, parsed.port), me.map(str::to_owned));
+        queries.spawn(async move { (place, query_at(address, &question, me.as_deref()).await) });
     }
     let mut outcomes = Vec::new();
     while let Some(Ok((place, outcome))) = queries.join_next().await {
@@ -112,59 +109,43 @@ async fn query(
 async fn query_at(
     address: SocketAddr,
     question: &Question,
-    written: &[u8],
+    me: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let deadline = Instant::now() + ANSWER_MAX;
-    let mut stream = send(address, written, deadline).await?;
-    let mut head = [0; HEAD_BYTES];
-    match receive(&mut stream, &mut head, deadline).await {
-        Err(Unanswered::Closed) if is_kafka(address, deadline).await => {
-            return Err(Unanswered::Kafka);
-        }
-        received => received?,
+    let stream = connect(address, deadline).await?;
+    match timeout_at(deadline, corelog_peers::ask(&stream, question, me)).await {
+        Ok(Ok(answer)) => answer.map_err(Unanswered::Refused),
+        Ok(Err(_)) => match timeout_at(deadline, is_kafka(address)).await {
+            Ok(Ok(true)) => Err(Unanswered::Kafka),
+            _ => Err(Unanswered::Closed),
+        },
+        Err(_) => Err(Unanswered::Mute),
     }
-    let mut json = vec![0; question.length(&head).map_err(Unanswered::Refused)?];
-    receive(&mut stream, &mut json, deadline).await?;
-    question.read(&head, &json).map_err(Unanswered::Refused)
 }
 
 /// A listener for Kafka's clients takes a question for a request that is too long, and closes. People name it often,
 /// because it is the port that they know.
-async fn is_kafka(address: SocketAddr, deadline: Instant) -> bool {
-    let Ok(mut stream) = send(address, API_VERSIONS, deadline).await else {
-        return false;
-    };
-    let mut start = [0; 8];
-    receive(&mut stream, &mut start, deadline).await.is_ok() && start[4..] == API_VERSIONS[8..12]
-}
-
-async fn send(
-    address: SocketAddr,
-    bytes: &[u8],
-    deadline: Instant,
-) -> Result<TcpStream, Unanswered> {
-    let unreachable = |error: io::Error| match error.kind() {
-        ErrorKind::ConnectionRefused => Unanswered::Unreachable("not started".into()),
-        _ => Unanswered::Unreachable(error.to_string()),
-    };
-    let connected = timeout_at(deadline, TcpStream::connect(address)).await;
-    let connected = connected.map_err(|_| Unanswered::Unreachable("no answer".into()))?;
-    let mut stream = connected.map_err(unreachable)?;
-    // It fits into the socket's buffer.
-    stream
-        .write_all(bytes)
-        .await
-        .map_err(|_| Unanswered::Closed)?;
-    Ok(stream)
-}
-
-async fn receive(
-    stream: &mut TcpStream,
-    bytes: &mut [u8],
-    deadline: Instant,
-) -> Result<(), Unanswered> {
-    match timeout_at(deadline, stream.read_exact(bytes)).await {
-        Ok(received) => received.map(drop).map_err(|_| Unanswered::Closed),
-        Err(_) => Err(Unanswered::Mute),
+async fn is_kafka(address: SocketAddr) -> io::Result<bool> {
+    let stream = corelog_front::connect(address).await?;
+    stream.send(vec![Bytes::from_static(API_VERSIONS)]).await?;
+    // The length of the response, and its correlation id.
+    let mut start = BytesMut::with_capacity(8);
+    while start.len() < 8 {
+        let received;
+        (received, start) = stream.recv(start).await;
+        if received? == 0 {
+            return Ok(false);
+        }
     }
+    Ok(start[4..8] == API_VERSIONS[8..12])
+}
+
+async fn connect(address: SocketAddr, deadline: Instant) -> Result<Socket, Unanswered> {
+    let why = match timeout_at(deadline, corelog_front::connect(address)).await {
+        Ok(Ok(stream)) => return Ok(stream),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => "not started".into(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer".into(),
+    };
+    Err(Unanswered::Unreachable(why))
 }

@@ -1,14 +1,13 @@
 //! A node without a cluster answers questions, and notes who takes it for a member.
 
-use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
-use corelog_peers::{HEAD_BYTES, Introduction, Knock, REDIAL_MAX, Secret, answer, caller};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use corelog_front::SocketListener;
+use corelog_peers::{Introduction, Knock, REDIAL_MAX, Secret, respond};
+use corelog_rt::{Listener, Stream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -69,7 +68,7 @@ impl QuietPeriod {
 
 /// Answers other nodes until it is dropped.
 pub(crate) async fn answer_all(
-    listener: TcpListener,
+    listener: SocketListener,
     secret: Secret,
     about: watch::Receiver<Introduction>,
     knocked: impl Fn(Contact) + Clone + Send + Sync + 'static,
@@ -80,47 +79,26 @@ pub(crate) async fn answer_all(
             askers.join_next().await;
         }
         while askers.try_join_next().is_some() {}
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok(stream) = listener.accept().await else {
             // No descriptors: some will be free again.
             sleep(ASK_EVERY).await;
             continue;
         };
         let (secret, about, knocked) = (secret.clone(), about.borrow().clone(), knocked.clone());
         askers.spawn(async move {
+            let from = stream.peer_addr().ip();
+            let knocked = |knock| match knock {
+                Knock::Hello { cluster, node } => knocked(Contact::Dialing {
+                    cluster: ClusterId(cluster),
+                    node,
+                    from,
+                }),
+                Knock::Call(name) => knocked(Contact::Named(name)),
+            };
             // Whoever asked will ask again.
-            let _ = timeout(ANSWER_MAX, answer_one(stream, &secret, &about, knocked)).await;
+            let _ = timeout(ANSWER_MAX, respond(&stream, &secret, &about, knocked)).await;
         });
     }
-}
-
-async fn answer_one(
-    mut stream: TcpStream,
-    secret: &Secret,
-    about: &Introduction,
-    knocked: impl Fn(Contact),
-) -> io::Result<()> {
-    let mut head = [0; HEAD_BYTES];
-    stream.read_exact(&mut head).await?;
-    match Knock::of(&head) {
-        Some(Knock::Hello { cluster, node }) => knocked(Contact::Dialing {
-            cluster: ClusterId(cluster),
-            node,
-            from: stream.peer_addr()?.ip(),
-        }),
-        Some(Knock::Call { name_bytes }) => {
-            let mut name = vec![0; name_bytes];
-            stream.read_exact(&mut name).await?;
-            if let Ok(name) = caller(&head, &name, secret) {
-                knocked(Contact::Named(name.to_owned()));
-            }
-        }
-        None => {}
-    }
-    match answer(&head, secret, about) {
-        Ok(answer) => stream.write_all(&answer).await?,
-        Err(refusal) => stream.write_all(&refusal.encode()).await?,
-    }
-    stream.shutdown().await
 }
 
 #[cfg(test)]

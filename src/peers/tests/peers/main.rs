@@ -2,6 +2,7 @@
 
 mod age;
 mod bounds;
+mod exchange;
 mod faults;
 mod greeting;
 mod loopback;

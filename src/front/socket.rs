@@ -1,0 +1,150 @@
+//! Sockets of the housekeeping thread, behind the same traits as those of the cores. Protocols are written against
+//! [`Stream`], so whatever wraps a stream serves both.
+
+use std::io::{self, ErrorKind};
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use corelog_rt::{Listener, Stream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+const BACKLOG: u32 = 1024;
+
+/// A connection. It ends with its last clone.
+#[derive(Clone)]
+pub struct Socket {
+    stream: Arc<TcpStream>,
+    peer: SocketAddr,
+}
+
+pub struct SocketListener(Arc<TcpListener>);
+
+/// Listens beside the cores' own listeners, which come later.
+///
+/// # Errors
+/// What the kernel says.
+pub fn listen(address: SocketAddr) -> io::Result<SocketListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG).map(SocketListener::from)
+}
+
+/// # Errors
+/// What the kernel says.
+pub async fn connect(address: SocketAddr) -> io::Result<Socket> {
+    Ok(Socket::new(TcpStream::connect(address).await?, address))
+}
+
+impl From<TcpListener> for SocketListener {
+    fn from(listener: TcpListener) -> Self {
+        Self(Arc::new(listener))
+    }
+}
+
+impl Listener for SocketListener {
+    type Stream = Socket;
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    fn accept(&self) -> impl Future<Output = io::Result<Socket>> + 'static {
+        let listener = Arc::clone(&self.0);
+        async move {
+            let (stream, peer) = listener.accept().await?;
+            Ok(Socket::new(stream, peer))
+        }
+    }
+}
+
+impl Socket {
+    fn new(stream: TcpStream, peer: SocketAddr) -> Self {
+        // It only fails for a connection that has ended, and the first read says so.
+        drop(stream.set_nodelay(true));
+        let stream = Arc::new(stream);
+        Self { stream, peer }
+    }
+}
+
+impl Stream for Socket {
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer
+    }
+
+    fn recv(
+        &self,
+        mut buf: BytesMut,
+    ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
+        let stream = Arc::clone(&self.stream);
+        async move {
+            loop {
+                match stream
+                    .readable()
+                    .await
+                    .and_then(|()| stream.try_read_buf(&mut buf))
+                {
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                    received => return (received, buf),
+                }
+            }
+        }
+    }
+
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
+        let stream = Arc::clone(&self.stream);
+        async move {
+            for mut part in parts {
+                while !part.is_empty() {
+                    stream.writable().await?;
+                    match stream.try_write(&part) {
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                        sent => part.advance(sent?),
+                    }
+                }
+            }
+            Ok(())
+        }
+    }
+
+    fn close(&self) {
+        // tokio has no shutdown for a shared stream. If this fails, the connection has ended or ends with the drop.
+        if let Ok(descriptor) = self.stream.as_fd().try_clone_to_owned() {
+            drop(std::net::TcpStream::from(descriptor).shutdown(Shutdown::Both));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_parts_arrive_in_order_and_a_close_ends_a_receive() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let one = connect(listener.local_addr().unwrap()).await.unwrap();
+        let other = listener.accept().await.unwrap();
+        // More than the kernel's buffers hold.
+        let parts: Vec<Bytes> = (0..3).map(|n| vec![n; 4 << 20].into()).collect();
+        let all = parts.concat();
+        let mut received = BytesMut::with_capacity(all.len());
+        let receiving = async {
+            while received.len() < all.len() {
+                let (count, buf) = other.recv(std::mem::take(&mut received)).await;
+                assert!(count.unwrap() > 0);
+                received = buf;
+            }
+        };
+        tokio::join!(one.send(parts), receiving).0.unwrap();
+        assert!(received == all);
+        let closing = async { other.close() };
+        let ((count, _), ()) = tokio::join!(other.recv(BytesMut::with_capacity(1)), closing);
+        assert_eq!(count.unwrap(), 0);
+    }
+}

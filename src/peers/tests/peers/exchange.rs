@@ -1,0 +1,51 @@
+//! Questions and calls to a node that has no cluster yet, on simulated sockets.
+
+use corelog_base::{CoreId, NodeId};
+use corelog_peers::{Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond};
+use corelog_rt::{Listener, Runtime, Shared};
+
+use crate::world::{SECOND, World, me, place, send};
+
+#[test]
+fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
+    let world = World::new(1, 2);
+    let (address, secret) = (place(NodeId(1)).address, me(1, 0).secret);
+    let about =
+        r#"{"incarnation":1,"name":"b:1","join":[],"cores":1,"versions":{"start":1,"end":1}}"#;
+    let about: Introduction = serde_json::from_str(about).unwrap();
+    let knocks = Shared::new(Vec::new());
+    let rt = world.hosts[1].runtime(CoreId(0));
+    let listener = world
+        .sim
+        .block_on(&world.hosts[1], rt.listen(address))
+        .unwrap();
+    let (known, told, noted) = (secret.clone(), about.clone(), knocks.clone());
+    rt.spawn(async move {
+        loop {
+            let stream = listener.accept().await.unwrap();
+            let note = |knock| noted.with(|knocks| knocks.push(knock));
+            respond(&stream, &known, &told, note).await.unwrap();
+        }
+    });
+    let query = |secret: &Secret, me: Option<&'static str>| {
+        let connecting = world.hosts[0].runtime(CoreId(0)).connect(address);
+        let question = Question::new([3; 16], secret.clone());
+        let asking = async move { ask(&connecting.await.unwrap(), &question, me).await };
+        world.sim.block_on(&world.hosts[0], asking).unwrap()
+    };
+    assert_eq!(query(&secret, None), Ok(about));
+    assert_eq!(query(&Secret::default(), None), Err(Refusal::Secret));
+    assert_eq!(
+        query(&Secret::default(), Some("x:1")),
+        Err(Refusal::Starting)
+    );
+    assert_eq!(query(&secret, Some("a:1")), Err(Refusal::Starting));
+    let member = world.start(me(0, 0));
+    let _ = send(&member, (1, 0), Lane::Urgent, 0, 1);
+    world.until(SECOND, || knocks.with(|knocks| knocks.len() > 1));
+    let hello = Knock::Hello {
+        cluster: [1; 16],
+        node: NodeId(0),
+    };
+    knocks.with(|knocks| assert_eq!(knocks[..2], [Knock::Call("a:1".into()), hello]));
+}
