@@ -144,6 +144,29 @@ fn a_node_that_cannot_be_reached_is_told() {
     assert!(!nodes[1].has("node.json"));
 }
 
+/// It is longer than the frames that version 0.1 takes.
+#[test]
+fn a_large_batch_of_a_single_node_gets_a_second_replica() {
+    let (mut nodes, _) = nodes(2);
+    let (name, broker) = (nodes[0].name(), nodes[0].kafka());
+    nodes[0].start(&["--listen-peers", &name]);
+    nodes[0].is_ready();
+    let large = "max.message.bytes=100000000";
+    until(&broker, &["topic", "create", "t", "-p", "1", "-c", large]);
+    let record = "x".repeat(68_000_000) + "\n";
+    let produce = || {
+        let (code, _, why) = run(&broker, &["produce", "t"], &record);
+        assert_eq!(code, 0, "{why}");
+    };
+    produce();
+    nodes[1].join(&name);
+    nodes[1].is_ready();
+    until(&broker, &["topic", "alter", "t", "--replicas", "2"]);
+    let is_done = |moves: &Value| moves.as_array().is_some_and(Vec::is_empty);
+    until_json(&broker, &["cluster", "moves"], is_done);
+    produce();
+}
+
 /// The data directory that a released version has left when it was stopped.
 pub(super) fn released(version: &str) -> TempDir {
     let dir = scratch();
