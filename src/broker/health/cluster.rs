@@ -73,12 +73,15 @@ fn not_finalized(image: &Image) -> Option<String> {
     }
     let first = match old.is_empty() {
         true => String::new(),
-        false => format!(". First upgrade these nodes: {}", listed(&old)),
+        false => format!(
+            ". First upgrade these nodes, which also don't notice a data directory that was restored from a backup: {}",
+            listed(&old)
+        ),
     };
     Some(format!(
         "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
          permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
-         file and clock; a data directory that was restored from a backup is noticed{first}"
+         file and clock{first}"
     ))
 }
 

@@ -294,7 +294,10 @@ fn what_does_not_fit_is_told() {
         &["c:1 was started with --join a:1,c:1", "--join a:1,b:1,c:1"],
     );
     waits(&with(|c| c.name = "b:1".into()), &["c:1 leads to", "b:1"]);
-    waits(&with(|c| c.incarnation = 1), &["c:1 has the same data directory"]);
+    waits(
+        &with(|c| c.incarnation = 1),
+        &["c:1 has the same data directory"],
+    );
     waits(&with(|c| c.versions = 3..=4), &["c:1 runs a version"]);
     waits(
         &with(|c| c.agreed = Some([9; 16])),
