@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use super::{bench, cluster, common, completions, consume, group, produce, topic, txn};
+use super::{bench, cluster, common, completions, consume, group, produce, reference, topic, txn};
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
@@ -37,6 +37,8 @@ enum Command<L: Local> {
     Cluster(cluster::Cluster),
     Bench(bench::Bench),
     Completions(completions::Completions),
+    /// Print the help of all commands as Markdown.
+    Reference,
     /// Print the version of this program.
     Version,
 }
@@ -59,6 +61,10 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Cluster(cluster) => cluster.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
+        Command::Reference => {
+            let page = reference::markdown(Arguments::<L>::command());
+            common::run(async move { common::print(&page) })
+        }
         Command::Version => {
             let version = Arguments::<L>::command().render_version();
             common::run(async move { common::print(&version) })

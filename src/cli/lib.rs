@@ -36,6 +36,7 @@ mod patience;
 mod produce;
 mod quantity;
 mod recover;
+mod reference;
 mod selection;
 mod start;
 mod stop;

@@ -1,9 +1,9 @@
-//! `corelog cluster recover`: partitions that have lost the majority of their copies go on with what is left.
+//! `corelog cluster recover`: partitions that have lost the quorum of their replicas go on with what is left.
 
 use std::collections::BTreeSet;
 
 use clap::Args;
-use corelog_client::{Client, ClusterHealth, LostMajority};
+use corelog_client::{Client, ClusterHealth, Election, LostMajority, Prospect};
 use serde_json::json;
 
 use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
@@ -16,7 +16,7 @@ const QUORUM_LOST: &str = "controller_quorum_lost";
 pub(super) struct Recover {
     /// The nodes whose records are given up, by their ids: all that can't be reached, and those that the listing names
     /// because their replicas are corrupt or have lost their state. Each partition without a quorum then goes on with
-    /// the sound replica that has most, or empty if there is none.
+    /// the intact replica that has most, or empty if there is none.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<i32>,
     #[command(flatten)]
@@ -41,6 +41,7 @@ impl Recover {
                     "topic": one.partition.topic,
                     "partition": one.partition.partition.0,
                     "left": one.left,
+                    "lost": one.lost,
                 })
             });
             print_json(&json!(left.collect::<Vec<_>>()))?;
@@ -57,7 +58,7 @@ impl Recover {
 
     async fn give_up(&self, client: &Client, left: &[LostMajority]) -> Result<(), Failure> {
         // The others get their leaders by themselves.
-        let given_up = left.iter().filter(|one| Need::of(one) != Need::Time);
+        let given_up = left.iter().filter(|one| one.prospect != Prospect::Elects);
         let given_up: Vec<&LostMajority> = given_up.collect();
         let mut failed = Vec::new();
         for one in &given_up {
@@ -77,7 +78,7 @@ impl Recover {
         match self.common.is_json() || given_up.is_empty() {
             true => Ok(()),
             false => print(
-                "They have leaders again. Other nodes get copies now: 'corelog cluster moves' shows how far they are. Until \
+                "They have leaders again. Other nodes get replicas now: 'corelog cluster moves' shows how far they are. Until \
                  then, one disk acknowledges what producers write to these partitions, whatever min.insync.replicas asks \
                  for: 'corelog cluster health' names them.\n",
             ),
@@ -89,16 +90,14 @@ impl Recover {
         let mut one = one.clone();
         loop {
             check_named(&self.lost, &one)?;
-            let done = match Need::of(&one) {
-                Need::Replica => client.start_empty(partition).await,
+            let done = match one.prospect {
+                Prospect::NoReplica => client.start_empty(partition).await,
                 _ => client.elect_unclean(partition).await,
             };
-            match done.map_err(|error| error.to_string()) {
-                // The broker has waited, and a large replica takes longer than one request may.
-                Err(why) if why.contains("still reads its replica") => {}
-                done => return done,
+            if done.map_err(|error| error.to_string())? == Election::Done {
+                return Ok(());
             }
-            // The next request chooses anew, and the read may have found this replica corrupt.
+            // The next request chooses again, and the read may have found this replica corrupt.
             let left = client.lost_majorities().await;
             let mut left = left.map_err(|error| error.to_string())?.into_iter();
             match left.find(|now| now.partition == *partition) {
@@ -123,13 +122,9 @@ fn check_named(lost: &[i32], one: &LostMajority) -> Result<(), String> {
     ))
 }
 
-/// The nodes whose records a partition would give up. Brokers say it in words only.
+/// The nodes whose records a partition would give up.
 fn missed(one: &LostMajority) -> impl Iterator<Item = i32> {
-    let nodes = one
-        .left
-        .split_once("; lost: ")
-        .map_or("", |(_, nodes)| nodes);
-    nodes.split(", ").filter_map(|node| node.parse().ok())
+    one.lost.iter().copied()
 }
 
 fn unreachable(health: &ClusterHealth) -> BTreeSet<i32> {
@@ -149,7 +144,7 @@ fn judge(lost: &[i32], health: &ClusterHealth, left: &[LostMajority]) -> Result<
     for node in lost {
         if health.nodes.iter().all(|known| known.node.0 != *node) {
             return Err(format!(
-                "the cluster has no node {node}. If it was removed, it has no copies that could be given up: {}",
+                "the cluster has no node {node}. If it was removed, it has no replicas that could be given up: {}",
                 match unreachable.is_empty() {
                     true => "no node is lost".to_owned(),
                     false => format!("say --lost {}", list(unreachable)),
@@ -190,34 +185,10 @@ fn lines(left: &[LostMajority]) -> String {
     lines.collect()
 }
 
-/// What a partition without a leader needs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Need {
-    /// It gets a leader by itself.
-    Time,
-    /// A node is there that doesn't say what it has.
-    Answer,
-    /// Replicas that are lost, or that somebody gives those up.
-    Nodes,
-    /// The same, and no replica is left that could be used.
-    Replica,
-}
-
-impl Need {
-    fn of(one: &LostMajority) -> Self {
-        match &one.left {
-            left if left.starts_with("no copy is left") => Self::Replica,
-            left if left.contains("doesn't say what it has") => Self::Answer,
-            left if left.contains("; lost: ") => Self::Nodes,
-            _ => Self::Time,
-        }
-    }
-}
-
 /// How these partitions get their leaders back.
 fn advice(left: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
-    let needs = |need| left.iter().any(|one| Need::of(one) == need);
-    if !needs(Need::Nodes) && !needs(Need::Replica) {
+    let needs = |prospect| left.iter().any(|one| one.prospect == prospect);
+    if !needs(Prospect::NeedsNodes) && !needs(Prospect::NoReplica) {
         return "Nothing has to be given up: look again in a few seconds.\n".to_owned();
     }
     let mut lost: BTreeSet<i32> = left.iter().flat_map(missed).collect();
@@ -272,7 +243,7 @@ mod tests {
 
     #[test]
     fn each_lost_node_is_named_and_no_other_one() {
-        let left = [lost("node 1 has offsets 0 to 9; lost: 2, 4")];
+        let left = [lost(Prospect::NeedsNodes, &[2, 4])];
         let check = |said: &[i32], expected: &str| match judge(said, &health(&[2, 3]), &left) {
             Ok(()) => assert_eq!("", expected),
             Err(why) => assert!(!expected.is_empty() && why.contains(expected), "{why}"),
@@ -284,35 +255,36 @@ mod tests {
         check(&[1, 2, 3], "node 1 can be reached");
         check(
             &[2, 3, 7],
-            "no node 7. If it was removed, it has no copies that could be given up: say --lost 2,3",
+            "no node 7. If it was removed, it has no replicas that could be given up: say --lost 2,3",
         );
     }
 
-    fn lost(left: &str) -> LostMajority {
+    fn lost(prospect: Prospect, lost: &[i32]) -> LostMajority {
         LostMajority {
             partition: TopicPartition::new("orders", PartitionIndex(0)),
-            left: left.to_owned(),
+            left: "node 1 has some".to_owned(),
+ prospect,
+ lost: lost.to_vec(),
         }
     }
 
     /// Nothing is given up for partitions that don't miss it.
     #[test]
     fn the_advice_follows_from_what_partitions_miss() {
-        let check = |left: &[&str], unreachable: &[i32], expected: &[&str]| {
-            let left: Vec<LostMajority> = left.iter().map(|left| lost(left)).collect();
+        let check = |left: &[&LostMajority], unreachable: &[i32], expected: &[&str]| {
+            let left: Vec<LostMajority> = left.iter().map(|one| (*one).clone()).collect();
             let said = advice(&left, &unreachable.iter().copied().collect());
             let has_all = expected.iter().all(|words| said.contains(words));
             assert!(has_all && said.lines().count() == expected.len(), "{said}");
         };
-        let soon = "enough copies are there: it gets a leader by itself";
-        let silent =
-            "node 2 is there, but doesn't say what it has: ask again soon. If it is lost, stop it";
-        let two = "node 1 has offsets 0 to 9; lost: 2, 3";
-        let none = "no copy is left, so it would start empty; lost: 2, 3";
+        let soon = &lost(Prospect::Elects, &[]);
+        let silent = &lost(Prospect::AwaitsAnswer, &[]);
+        let two = &lost(Prospect::NeedsNodes, &[2, 3]);
+        let none = &lost(Prospect::NoReplica, &[2, 3]);
         check(&[soon, silent], &[], &["look again"]);
         check(&[soon], &[4], &["look again"]);
         check(&[two], &[2, 3, 4], &["--lost 2,3,4"]);
-        // The copy of node 2 is damaged.
+        // The replica of node 2 is corrupt.
         check(&[soon, two], &[3], &["their state: 2.", "--lost 2,3"]);
         check(&[two], &[], &["their state: 2,3.", "--lost 2,3"]);
         check(&[none], &[], &["corelog log salvage", "--lost 2,3"]);
@@ -321,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_listing_says_how_to_go_on() {
-        let left = [lost("node 1 has offsets 0 to 9; lost: 2, 3")];
+        let left = [lost(Prospect::NeedsNodes, &[2, 3])];
         let said = tell(&left, &[], &health(&[2, 3]));
         assert!(said.starts_with("orders:0  node 1 has") && said.ends_with("--lost 2,3\n"));
         assert_eq!(tell(&left, &[2, 3], &health(&[2, 3])).lines().count(), 1);

@@ -18,6 +18,7 @@ mod nearest;
 mod preflight;
 mod produce;
 mod recover;
+mod reference;
 mod rejoin;
 mod restored;
 mod service;

@@ -24,6 +24,8 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_nodes: ",
         "corelog_copies: ",
         "corelog_reason: ",
+        "corelog_prospect: ",
+        "corelog_lost: ",
         "unknown_tagged_fields: ",
         // Of a version that the oracle lacks.
         "is_cordoned: ",

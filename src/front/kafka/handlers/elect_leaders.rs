@@ -1,5 +1,5 @@
 //! ElectLeaders: leaderships go back to the preferred replicas without being told, so this only waits for
-//! that. An unclean election gives up copies that are lost.
+//! that. An unclean election gives up replicas that are lost.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use corelog_cluster::Kind;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode,
-    ReplicaElectionResult,
+    Prospect, ReplicaElectionResult,
 };
 
 use super::super::call::{Call, Fault, Malformed};
@@ -38,6 +38,24 @@ struct Limits {
     noticed: Monotonic,
 }
 
+/// What is answered of one partition.
+struct Outcome {
+    fault: Fault,
+    /// For `corelog cluster recover`, which must not depend on the words of the message.
+    prospect: Option<Prospect>,
+    lost: Vec<i32>,
+}
+
+impl<F: Into<Fault>> From<F> for Outcome {
+    fn from(fault: F) -> Self {
+        Self {
+            fault: fault.into(),
+            prospect: None,
+            lost: Vec::new(),
+        }
+    }
+}
+
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = ElectLeadersRequest::decode(call.version, call.body())?;
     let kind = request.election_type;
@@ -54,19 +72,19 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         elected: now + limit,
         noticed: now + ELECTION_MIN,
     };
-    let mut found: Vec<(String, Vec<(i32, Fault)>)> = Vec::new();
+    let mut found: Vec<(String, Vec<(i32, Outcome)>)> = Vec::new();
     match &request.topic_partitions {
         Some(topics) => {
             for topic in topics.iter() {
-                let mut faults = Vec::new();
+                let mut outcomes = Vec::new();
                 for index in topic.partitions.iter() {
-                    let fault = match key_of(&call.context, topic.topic, index) {
+                    let outcome = match key_of(&call.context, topic.topic, index) {
                         Ok(key) => elect(call, key, kind, limits).await,
-                        Err(error) => Fault::from(error),
+                        Err(error) => Outcome::from(error),
                     };
-                    faults.push((index, fault));
+                    outcomes.push((index, outcome));
                 }
-                found.push((topic.topic.to_owned(), faults));
+                found.push((topic.topic.to_owned(), outcomes));
             }
         }
         None => found = without_leader(call, kind, limits).await,
@@ -77,10 +95,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             topic,
             partition_result: partitions
                 .iter()
-                .map(|(partition_id, fault)| ElectLeadersPartitionResult {
+                .map(|(partition_id, outcome)| ElectLeadersPartitionResult {
                     partition_id: *partition_id,
-                    error_code: fault.code,
-                    error_message: fault.message.as_deref(),
+                    error_code: outcome.fault.code,
+                    error_message: outcome.fault.message.as_deref(),
+ corelog_prospect: outcome.prospect.map_or(0, |prospect| prospect as i8),
+ corelog_lost: outcome.lost.iter().copied().collect(),
                 })
                 .collect(),
         });
@@ -95,7 +115,7 @@ async fn without_leader<R: Runtime>(
     call: &Call<R>,
     kind: i8,
     limits: Limits,
-) -> Vec<(String, Vec<(i32, Fault)>)> {
+) -> Vec<(String, Vec<(i32, Outcome)>)> {
     let topics: Vec<(TopicId, String, u32)> = call.context.broker.image(|image| {
         let topics = image.topics();
         topics
@@ -106,9 +126,9 @@ async fn without_leader<R: Runtime>(
     for (topic, name, count) in topics {
         let mut needed = Vec::new();
         for partition in (0..).map(PartitionIndex).take(count as usize) {
-            let fault = elect(call, PartitionKey { topic, partition }, kind, limits).await;
-            if fault.code != ErrorCode::ELECTION_NOT_NEEDED {
-                needed.push((partition.0, fault));
+            let outcome = elect(call, PartitionKey { topic, partition }, kind, limits).await;
+            if outcome.fault.code != ErrorCode::ELECTION_NOT_NEEDED {
+                needed.push((partition.0, outcome));
             }
         }
         if !needed.is_empty() {
@@ -119,25 +139,25 @@ async fn without_leader<R: Runtime>(
 }
 
 /// What becomes of an election. The preferred replica is waited for as long as it lacks nothing.
-async fn elect<R: Runtime>(call: &Call<R>, key: PartitionKey, kind: i8, limits: Limits) -> Fault {
+async fn elect<R: Runtime>(call: &Call<R>, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
     let broker = &call.context.broker;
     let preferred = broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
         partition.replicas.first().map(|replica| replica.node)
     });
     let Some(preferred) = preferred else {
-        return Fault::from(Error::UnknownPartition);
+        return Outcome::from(Error::UnknownPartition);
     };
     if kind != PREFERRED {
         return match broker.led_by(key) {
-            Some(_) => not_needed("the partition has a leader"),
+            Some(_) => not_needed("the partition has a leader").into(),
             None => elect_unclean(call, key, kind, limits).await,
         };
     }
     let leader = broker.leadership(key).leader;
     let fault = judge(leader, preferred);
     if fault.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
-        return fault;
+        return fault.into();
     }
     let is_missing = || {
         broker
@@ -147,44 +167,48 @@ async fn elect<R: Runtime>(call: &Call<R>, key: PartitionKey, kind: i8, limits: 
     };
     while broker.runtime().now() < limits.elected && !is_missing() {
         if broker.leadership(key).leader == Some(preferred) {
-            return Fault::from(ErrorCode::NONE);
+            return Outcome::from(ErrorCode::NONE);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    fault
+    fault.into()
 }
 
-/// Without a majority, the copy with most leads alone, and all others are given up.
+/// Without a quorum, the replica with most leads alone, and all others are given up.
 async fn elect_unclean<R: Runtime>(
     call: &Call<R>,
     key: PartitionKey,
     kind: i8,
     limits: Limits,
-) -> Fault {
+) -> Outcome {
     let broker = &call.context.broker;
     let before = broker.leadership(key);
     let left = match broker.leaderless(key).await {
         Ok(left) => left,
-        Err(error) => return Fault::from(error),
+        Err(error) => return Outcome::from(error),
     };
     let leader = before.leader.filter(|leader| broker.can_reach(*leader));
     if leader.is_some() && left.can_elect() {
         // Its members are others than the metadata say: they are changing.
-        return not_needed("the partition has a leader");
+        return not_needed("the partition has a leader").into();
     }
     let copy = left.survivor();
     if !(kind == UNCLEAN && copy.is_some() || kind == EMPTY && left.is_empty()) {
-        return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&left));
+        return Outcome {
+            fault: Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, tell(&left)),
+            prospect: Some(prospect(&left)),
+            lost: left.lost.iter().map(|node| node.0).collect(),
+        };
     }
     if let Some(copy) = copy
-        && let Err(fault) = read(call, key, (&left, copy), limits).await
+        && let Err(outcome) = read(call, key, (&left, copy), limits).await
     {
-        return fault;
+        return outcome;
     }
     if broker.stays_led(key, limits.noticed).await {
         return not_needed(
-            "the partition has a leader, which reaches copies that this node does not",
-        );
+            "the partition has a leader, which reaches replicas that this node does not",
+        ).into();
     }
     let patience = broker.runtime().now() + ELECTION_MIN;
     // The controller looks once a second which nodes are there.
@@ -198,7 +222,7 @@ async fn elect_unclean<R: Runtime>(
             break;
         }
         if kind != Some(Kind::InvalidRequest) || broker.runtime().now() >= patience {
-            return Fault::from(error);
+            return Outcome::from(error);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
@@ -207,11 +231,11 @@ async fn elect_unclean<R: Runtime>(
     let is_led = || broker.led_by(key).is_some() && broker.leadership(key).epoch > before.epoch;
     while !is_led() {
         if broker.runtime().now() >= until {
-            return Fault::from(ErrorCode::REQUEST_TIMED_OUT);
+            return Outcome::from(ErrorCode::REQUEST_TIMED_OUT);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    Fault::new(ErrorCode::NONE, tell(&left))
+    Fault::new(ErrorCode::NONE, tell(&left)).into()
 }
 
 /// The replica that was chosen reads all that it has. That, and the time that it takes, must not change what is given
@@ -221,7 +245,7 @@ async fn read<R: Runtime>(
     key: PartitionKey,
     (left, copy): (&Leaderless, &CopyLeft),
     limits: Limits,
-) -> Result<(), Fault> {
+) -> Result<(), Outcome> {
     let broker = &call.context.broker;
     let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
     while !broker.has_read(key, copy).await {
@@ -230,7 +254,10 @@ async fn read<R: Runtime>(
                 "node {} still reads its replica: ask again",
                 copy.replica.node
             );
-            return Err(Fault::new(ErrorCode::REQUEST_TIMED_OUT, why));
+            return Err(Outcome {
+ prospect: Some(Prospect::Reading),
+ ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, why).into()
+ });
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
@@ -239,24 +266,34 @@ async fn read<R: Runtime>(
         return Ok(());
     }
     let why = format!("the replicas were read, and now {}", tell(&now));
-    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why))
+    Err(Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why).into())
 }
 
-/// What there is, and what may be lost with the rest.
+fn prospect(left: &Leaderless) -> Prospect {
+    match (left.silent.is_empty(), left.is_empty()) {
+        _ if left.can_elect() => Prospect::Elects,
+        (false, _) => Prospect::AwaitsAnswer,
+        (true, true) => Prospect::NoReplica,
+        (true, false) => Prospect::NeedsNodes,
+    }
+}
+
+/// What there is, and what may be lost with the rest. The command line of the release before 0.2.0 looks for
+/// "doesn't say what it has" and "; lost: ".
 fn tell(left: &Leaderless) -> String {
     if left.can_elect() {
-        return "enough copies are there: it gets a leader by itself".to_owned();
+        return "enough replicas are there: it gets a leader by itself".to_owned();
     }
     if let Some(node) = left.silent.first() {
         return format!(
             "node {node} is there, but doesn't say what it has: ask again soon. If it runs an older version of corelog, \
-             start the newer one there; if its copy is damaged, see its log; if it is lost, too, stop it"
+             start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }
     let lost: Vec<String> = left.lost.iter().map(ToString::to_string).collect();
     let lost = lost.join(", ");
     let Some(copy) = left.copies.first() else {
-        return format!("no copy is left, so it would start empty; lost: {lost}");
+        return format!("no replica is left, so it would start empty; lost: {lost}");
     };
     let (node, from, to) = (copy.replica.node, copy.offsets.start, copy.offsets.end);
     // A change of members may have stopped halfway, with nobody lost.

@@ -13,8 +13,14 @@ pub struct Key {
 }
 
 impl Key {
+    /// The help without the default.
+    pub fn meaning(&self) -> &'static str {
+        let (meaning, _) = self.help.rsplit_once('(').unwrap_or((self.help, ""));
+        meaning.trim_end()
+    }
+
     /// The end of the help, which stands in brackets.
-    pub(crate) fn default(&self) -> &'static str {
+    pub fn default(&self) -> &'static str {
         let (_, default) = self.help.rsplit_once('(').unwrap_or_default();
         default.trim_end_matches(')')
     }

@@ -39,5 +39,34 @@ message! {
         partition_id: i32 [0..],
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
+        @tagged {
+            /// corelog's own: the number of a [`Prospect`]. Brokers before 0.2.0 leave it out.
+            10_000: corelog_prospect: i8 [0..],
+            /// With it: the nodes whose records an unclean election would give up.
+            10_001: corelog_lost: Array<'a, i32> [0..],
+        }
+    }
+}
+
+/// How an offline partition gets a leader again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Prospect {
+    /// A quorum of its replicas is there, and elects one.
+    Elects = 1,
+    /// A node can be reached, and doesn't say what it has.
+    AwaitsAnswer = 2,
+    /// Lost nodes must come back, or an unclean election must give up their records.
+    NeedsNodes = 3,
+    /// The same, but no replica is left, so the partition would start empty.
+    NoReplica = 4,
+    /// An unclean election has chosen a replica, which still reads its log: ask for the election again.
+    Reading = 5,
+}
+
+impl Prospect {
+    /// None for 0, which brokers send that don't tell, and for a number of a later version.
+    pub fn of(number: i8) -> Option<Self> {
+        let all = [Self::Elects, Self::AwaitsAnswer, Self::NeedsNodes, Self::NoReplica, Self::Reading];
+        all.into_iter().find(|prospect| *prospect as i8 == number)
     }
 }

@@ -1,0 +1,247 @@
+//! The pages under `docs/reference` are made from the code's tables, and must be current. To write them again:
+//! `CORELOG_REWRITE=1 cargo test --test cli reference::`.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::net::TcpStream;
+
+use corelog_base::NodeId;
+use corelog_client::{Client, Options};
+use corelog_cluster::{
+    Access, Check, ConfigType, Definition, Local, broker_definitions, group_definitions,
+    topic_definitions,
+};
+use corelog_node::KEYS;
+use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+
+use super::until::WAIT_MAX;
+use super::*;
+
+const REWRITE: &str = "CORELOG_REWRITE=1 cargo test --test cli reference::";
+
+#[track_caller]
+fn check(name: &str, text: &str) {
+    let page = format!("<!-- Generated. To update this page, run: {REWRITE} -->\n{text}");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
+    if std::env::var_os("CORELOG_REWRITE").is_some() {
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join(name), &page).unwrap();
+    }
+    let found = fs::read_to_string(folder.join(name)).unwrap_or_default();
+    let differs = found.lines().zip(page.lines()).find(|(old, new)| old != new);
+    assert!(
+        found == page,
+        "docs/reference/{name} is out of date: run {REWRITE}\nfirst difference: {differs:?}"
+    );
+}
+
+fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut text = format!("| {} |\n|{}\n", head.join(" | "), "---|".repeat(head.len()));
+    for row in rows {
+        let cells: Vec<String> = row.iter().map(|cell| cell.replace('|', "\\|")).collect();
+        text += &format!("| {} |\n", cells.join(" | "));
+    }
+    text
+}
+
+fn codes<T: std::fmt::Display>(words: impl IntoIterator<Item = T>) -> String {
+    let codes: Vec<String> = words.into_iter().map(|word| code(&word.to_string())).collect();
+    codes.join(", ")
+}
+
+fn code(text: &str) -> String {
+    match text {
+        "" => "empty".to_owned(),
+        _ => format!("`{text}`"),
+    }
+}
+
+#[test]
+fn commands() {
+    let (code, page, error) = run("", &["reference"], "");
+    assert_eq!(code, 0, "{error}");
+    let undescribed = page.lines().find(|line| line.ends_with("|  |"));
+    assert_eq!(undescribed, None, "each command and option has a help text");
+    check("commands.md", &page);
+}
+
+fn values(definition: &Definition) -> String {
+    let is_unbounded = |max| max >= i64::from(i32::MAX);
+    match (definition.check, definition.kind) {
+        (Check::Range(min, max), _) if is_unbounded(max) => format!("{min} or more"),
+        (Check::Range(min, max), _) => format!("{min} to {max}"),
+        (Check::Bound(max), _) if is_unbounded(max) => "1 or more; -1 is no limit".to_owned(),
+        (Check::Bound(max), _) => format!("1 to {max}; -1 is no limit"),
+        (Check::Fraction, _) => "0 to 1".to_owned(),
+        (Check::OneOf(words), _) => codes(words),
+        (Check::Each(words), _) => format!("a list of {}", codes(words)),
+        (Check::Only(word, why), _) => format!("only {}: {why}", code(word)),
+        (Check::Throttled, _) => "`*`, or a list of `PARTITION:BROKER`".to_owned(),
+        (Check::Start, _) => "`latest`, `earliest`, `by_duration:PT1H`".to_owned(),
+        (_, ConfigType::Boolean) => codes([true, false]),
+        (_, ConfigType::List) => "a list".to_owned(),
+        (_, ConfigType::String | ConfigType::Password) => "text".to_owned(),
+        _ => "a number".to_owned(),
+    }
+}
+
+fn default(definition: &Definition) -> String {
+    definition.default.map_or("not set".to_owned(), code)
+}
+
+/// Of topics or of groups.
+fn settings_table(definitions: &[Definition]) -> String {
+    let rows = definitions.iter().map(|d| {
+        let inherited = codes(d.synonyms.iter().map(|(name, _)| name));
+        vec![code(d.name), default(d), values(d), inherited, d.documentation.to_owned()]
+    });
+    table(&["setting", "default", "values", "broker setting", "meaning"], rows)
+}
+
+fn broker_row(definition: &Definition) -> Vec<String> {
+    let mut file = Local::new(NodeId(0));
+    let mut values_to_try = definition.default.into_iter().chain(["1"]);
+    let is_set = values_to_try.any(|value| file.set(definition.name, value).is_ok());
+    let scope = if is_set && !file.shared().is_empty() { "cluster" } else { "node" };
+    let when = if definition.access == Access::Dynamic { "any time" } else { "start" };
+    let mut meaning = definition.documentation.to_owned();
+    let inherits = |other: &&Definition| other.synonyms.iter().any(|(name, _)| *name == definition.name);
+    for (kind, definitions) in [("Topic", topic_definitions()), ("Group", group_definitions())] {
+        if let Some(other) = definitions.iter().find(inherits) {
+            meaning += &format!(" {kind} setting: `{}`.", other.name);
+        }
+    }
+    let (name, changes) = (code(definition.name), format!("{scope}, {when}"));
+    vec![name, default(definition), values(definition), changes, meaning]
+}
+
+#[test]
+fn settings() {
+    let node = KEYS.iter().map(|key| vec![code(key.name), key.default().into(), key.meaning().into()]);
+    let node = table(&["setting", "default", "meaning"], node);
+    let (told, set): (Vec<_>, Vec<_>) = broker_definitions().iter().partition(|d| d.access == Access::Told);
+    let head = ["setting", "default", "values", "scope, changed at", "meaning"];
+    let broker = table(&head, set.into_iter().map(broker_row));
+    let told = told.into_iter().map(|d| vec![code(d.name), d.documentation.to_owned()]);
+    let told = table(&["setting", "meaning"], told);
+    let (topic, group) = (settings_table(topic_definitions()), settings_table(group_definitions()));
+    let page = format!(
+        "# Settings
+
+There are settings of the [node](#node), the [broker](#broker), a [topic](#topic) and a [group](#group). Times and sizes
+take units, such as `7d` or `64MiB`. `corelog config explain` shows the values that a node would start with, and names
+each of Kafka's settings that has no effect.
+
+## Node
+
+corelog's own settings, read at the start. `kafka.listen` is `listen` in the section `[kafka]` of the file,
+`CORELOG_KAFKA__LISTEN` in the environment, and `-s kafka.listen=VALUE` on the command line. A later one of these wins.
+
+{node}
+## Broker
+
+These have Kafka's names. Write them in the section `[broker]` of the file, in a `server.properties`, as
+`CORELOG_BROKER__NUM_PARTITIONS`, or as `-s broker.num.partitions=3`. `kafka-configs.sh` changes those marked \"any time\"
+while the cluster runs. A setting whose scope is \"cluster\" has one value for all nodes.
+
+{broker}
+### Read-only
+
+DescribeConfigs lists these for Kafka's tools. They report what the node does.
+
+{told}
+## Topic
+
+Set them with `corelog topic create -c KEY=VALUE` or `corelog topic alter --set KEY=VALUE`. A topic without its own value
+takes that of the broker setting, and else the default.
+
+{topic}
+## Group
+
+Set them with `kafka-configs.sh --entity-type groups`. A group without its own value takes that of the broker setting,
+and else the default.
+
+{group}"
+    );
+    check("settings.md", &page);
+}
+
+#[test]
+fn kafka_apis() {
+    let broker = Broker::start();
+    let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&[&broker.address], Options::default()).await.unwrap();
+        let node = client.describe_cluster().await.unwrap().nodes[0].broker.node;
+        let request = ApiVersionsRequest {
+            client_software_name: "reference",
+            client_software_version: "1",
+            ..Default::default()
+        };
+        client.call_node(node, 3..=4, &request, Duration::ZERO).await.unwrap()
+    });
+    let told: ApiVersionsResponse<'_> = reply.read().unwrap();
+    let range = |min, max| if min == max { format!("{min}") } else { format!("{min} to {max}") };
+    let apis = told.api_keys.iter().map(|api| {
+        let name = format!("{:?}", ApiKey::of(api.api_key).unwrap());
+        vec![api.api_key.to_string(), name, range(api.min_version, api.max_version)]
+    });
+    let features = told.supported_features.iter().map(|feature| {
+        let finalized = told.finalized_features.iter().find(|one| one.name == feature.name);
+        let level = finalized.map_or(0, |one| one.max_version_level).to_string();
+        vec![code(feature.name), range(feature.min_version, feature.max_version), level]
+    });
+    let page = format!(
+        "# Kafka APIs
+
+The APIs and versions that a broker lists in its answer to ApiVersions. It serves no other API. Produce is listed from
+version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 are refused.
+
+{}
+## Features
+
+{}",
+        table(&["key", "API", "versions"], apis),
+        table(&["feature", "supported", "finalized in a new cluster"], features),
+    );
+    check("kafka-apis.md", &page);
+}
+
+/// Once a core has reported its figures.
+fn scrape(address: &str) -> String {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        let (mut http, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+        http.write_all(request).unwrap();
+        http.read_to_string(&mut answer).unwrap();
+        if answer.contains("\ncorelog_replicas{") {
+            return answer;
+        }
+        assert!(Instant::now() < deadline, "{answer}");
+    }
+}
+
+#[test]
+fn metrics() {
+    let http = free_address();
+    let _broker = Broker::start_with(&["-s", &format!("http.listen={http}")]);
+    let text = scrape(&http);
+    let after = |prefix: String| text.lines().filter_map(move |line| line.strip_prefix(&prefix));
+    let rows = after("# HELP ".into()).map(|line| {
+        let (name, help) = line.split_once(' ').unwrap();
+        let kind = after(format!("# TYPE {name} ")).next().unwrap();
+        let pairs = after(format!("{name}{{")).flat_map(|sample| sample.split(','));
+        let labels: BTreeSet<&str> = pairs.filter_map(|pair| Some(pair.split_once('=')?.0)).collect();
+        vec![code(name), kind.to_owned(), codes(labels), help.to_owned()]
+    });
+    let page = format!(
+        "# Metrics
+
+Each node serves these at `/metrics` on `http.listen`, in Prometheus' text format. A metric with the label `core` has one
+series per core: sum them for the node.
+
+{}",
+        table(&["metric", "type", "labels", "meaning"], rows)
+    );
+    check("metrics.md", &page);
+}
