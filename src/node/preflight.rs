@@ -8,8 +8,8 @@ use crate::config::Settings;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::check_id;
 use crate::data_dir::member::Member;
-use crate::host::checks::place_cores;
-use crate::host::peer_address::find_among;
+use crate::host::checks::{check_ports, place_cores};
+use crate::host::peer_address::{Match, find_among};
 
 /// Whether `serve` would get past its own checks with these settings.
 ///
@@ -17,15 +17,12 @@ use crate::host::peer_address::find_among;
 /// All that it would refuse, one by one.
 pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
     let data = &settings.data;
-    let mut checked = vec![
-        check_folder(data),
-        check_owner(data),
-        check_id(data, settings.node_id),
-    ];
+    let mut checked = vec![check_folder(data), check_owner(data), check_id(data, settings.node_id)];
     let allowed = corelog_rt::allowed_cpus();
     let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
+    let cores = cpus.as_ref().map_or(1, Vec::len);
     checked.push(cpus.map(drop));
-    checked.push(check_addresses(settings.clone()).await);
+    checked.push(check_addresses(settings.clone(), u16::try_from(cores).unwrap_or(u16::MAX)).await);
     let wrong: Vec<String> = checked.into_iter().filter_map(Result::err).collect();
     match wrong.is_empty() {
         true => Ok(()),
@@ -45,11 +42,15 @@ fn check_folder(data: &Path) -> Result<(), String> {
     }
 }
 
-async fn check_addresses(mut settings: Settings) -> Result<(), String> {
-    let (member, join) = (Member::load(&settings.data)?, settings.join.clone());
+async fn check_addresses(mut settings: Settings, cores: u16) -> Result<(), String> {
+    let member = Member::load(&settings.data)?;
+    let (join, mut peers) = (settings.join.clone(), settings.peers_listen);
     // A member knows its own name, and doesn't look for it in `join`.
-    if !join.is_empty() && member.is_none_or(|member| member.voters.is_empty()) {
-        find_among(&mut settings, &join).await?;
+    if !join.is_empty()
+        && member.is_none_or(|member| member.voters.is_empty())
+        && let Match::Here(own) = find_among(&mut settings, &join).await?
+    {
+        peers = Some(own.listen);
     }
-    Ok(())
+    check_ports(&settings, peers, cores)
 }

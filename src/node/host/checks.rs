@@ -1,7 +1,8 @@
 //! Looks at the host before anything is started, and says in plain words what is missing.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use corelog_rt::{HeldPort, probe, probe_direct_io, raise_descriptor_limit};
@@ -138,6 +139,32 @@ pub(crate) async fn hold_ports(
         held.push(hold_port(setting, address, deadline).await?);
     }
     Ok(held)
+}
+
+/// What [`hold_ports`] would refuse even if every port were free. It takes none of them, because the broker may be
+/// running.
+///
+/// # Errors
+/// Two listeners need one port, or an address is not this machine's.
+pub(crate) fn check_ports(
+    settings: &Settings,
+    peers: Option<SocketAddr>,
+    cores: u16,
+) -> Result<(), String> {
+    let mut ports = own_ports(settings, peers, cores)?;
+    own_ports_differ(&ports, settings.http_listen)?;
+    ports.push(("http.listen", settings.http_listen));
+    let is_foreign = |at: &SocketAddr| {
+        let bound = UdpSocket::bind((at.ip(), 0));
+        bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    };
+    match ports.iter().find(|(_, at)| is_foreign(at)) {
+        Some((setting, at)) => Err(format!(
+            "{setting} is {at}, and {} is not an address of this machine",
+            at.ip()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Waits as [`hold_ports`] does, until the port for HTTP is free.
