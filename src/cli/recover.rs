@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use corelog_client::{Client, ClusterHealth, Election, LostMajority, Prospect};
+use corelog_client::{Client, ClusterHealth, LostMajority};
+use corelog_wire::kafka::Prospect;
 use serde_json::json;
 
 use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
@@ -94,7 +95,7 @@ impl Recover {
                 Prospect::NoReplica => client.start_empty(partition).await,
                 _ => client.elect_unclean(partition).await,
             };
-            if done.map_err(|error| error.to_string())? == Election::Done {
+            if done.map_err(|error| error.to_string())?.is_none() {
                 return Ok(());
             }
             // The next request chooses again, and the read may have found this replica corrupt.

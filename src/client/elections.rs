@@ -25,16 +25,6 @@ pub struct LostMajority {
     pub lost: Vec<i32>,
 }
 
-/// What has come of a request for an unclean election.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[must_use]
-pub enum Election {
-    /// The partition has a leader.
-    Done,
-    /// The chosen replica still reads its log, which may take longer than one request. Ask again.
-    Reading,
-}
-
 impl LostMajority {
     fn of(topic: &str, told: &ElectLeadersPartitionResult<'_>) -> Self {
         let left = told.error_message.unwrap_or_default();
@@ -78,23 +68,25 @@ impl Client {
     }
 
     /// Lets a partition go on with the best replica that is left. Records that only others have are lost. Nothing happens
-    /// if it has a leader. Apache Kafka calls this an unclean election.
+    /// if it has a leader. Apache Kafka calls this an unclean election. Gives None once the partition has a leader, and
+    /// [`Prospect::Reading`] if the caller must ask again.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses: enough replicas are there, or none.
-    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Election, Error> {
+    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Option<Prospect>, Error> {
         self.elect(partition, UNCLEAN).await
     }
 
-    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader.
+    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader. Gives
+    /// what [`Client::elect_unclean`] gives.
     ///
     /// # Errors
     /// If the cluster cannot be asked, is not corelog's, or refuses because a replica is left.
-    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<Election, Error> {
+    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<Option<Prospect>, Error> {
         self.elect(partition, EMPTY).await
     }
 
-    async fn elect(&self, partition: &TopicPartition, election_type: i8) -> Result<Election, Error> {
+    async fn elect(&self, partition: &TopicPartition, election_type: i8) -> Result<Option<Prospect>, Error> {
         let asked = ElectLeadersTopicPartitions {
             topic: &partition.topic,
             partitions: vec![partition.partition.0].into(),
@@ -112,12 +104,12 @@ impl Client {
         let result = topic.and_then(|topic| topic.partition_result.first());
         match result {
             Some(result) if Prospect::of(result.corelog_prospect) == Some(Prospect::Reading) => {
-                Ok(Election::Reading)
+                Ok(Some(Prospect::Reading))
             }
             Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
-                check(result.error_code, result.error_message, what).map(|()| Election::Done)
+                check(result.error_code, result.error_message, what).map(|()| None)
             }
-            _ => Ok(Election::Done),
+            _ => Ok(None),
         }
     }
 }
