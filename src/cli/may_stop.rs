@@ -18,8 +18,8 @@ use super::common::{Common, EXIT_REFUSED, Failure, print, print_json};
 use super::health::first_named;
 use super::start::now;
 
-/// Leaders look at their copies once a second: so long after a node has come back, they may not have said yet that its
-/// copies are behind.
+/// Leaders look at their replicas once a second: so long after a node has come back, they may not have said yet that its
+/// replicas are out of sync.
 const NEW_MAX: Duration = Duration::from_secs(3);
 
 /// As brokers call the log of their metadata.
@@ -45,25 +45,25 @@ struct Known {
     metadata: Metadata,
     moves: Vec<PartitionMove>,
     voters: Vec<NodeId>,
-    /// By topic: how many copies must be in sync for acks=all.
+    /// By topic: how many replicas must be in sync for acks=all.
     min_in_sync: BTreeMap<String, usize>,
 }
 
 /// What would become of a partition without the node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Harm {
-    OnlyCopy,
-    /// Nobody says which of its copies are in sync, and this one may be needed to elect a leader.
+    OnlyReplica,
+    /// Nobody says which of its replicas are in sync, and this one may be needed to elect a leader.
     NoLeader,
-    /// So few of its copies would be in sync: no majority.
-    NoMajority {
+    /// So few of its replicas would be in sync: no majority.
+    NoQuorum {
         in_sync: usize,
-        copies: usize,
+        replicas: usize,
     },
     /// A majority, but fewer than `min.insync.replicas`.
     TooFew {
         in_sync: usize,
-        copies: usize,
+        replicas: usize,
         least: usize,
     },
 }
@@ -174,15 +174,17 @@ impl Known {
         let mut reasons: Vec<StopObstacle> = self.unsettled(node, now).map(passing).collect();
         reasons.extend(self.metadata_harm(node));
         let mut harmed: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
-        let mut copies = BTreeSet::new();
+        let mut replicas = BTreeSet::new();
         for (name, topic) in &self.metadata.topics {
             let least = self.min_in_sync.get(name).copied().unwrap_or(1);
             for (index, partition) in &topic.partitions {
                 if !partition.replicas.contains(&node) {
                     continue;
                 }
-                copies.insert(TopicPartition::new(name.as_str(), *index));
-                if let Some(harm) = Harm::of(partition, least, |copy| self.is_left(copy, node)) {
+                replicas.insert(TopicPartition::new(name.as_str(), *index));
+                if let Some(harm) =
+                    Harm::of(partition, least, |replica| self.is_left(replica, node))
+                {
                     harmed
                         .entry(harm)
                         .or_default()
@@ -196,16 +198,14 @@ impl Known {
         }));
         let moving = self.moves.iter().filter(|one| {
             let mut nodes = one.adding.iter().chain(&one.removing);
-            copies.contains(&one.partition) || nodes.any(|moving| *moving == node)
+            replicas.contains(&one.partition) || nodes.any(|moving| *moving == node)
         });
         let moving =
             moving.map(|one| format!("{}-{}", one.partition.topic, one.partition.partition));
         let moving: Vec<String> = moving.collect();
         if !moving.is_empty() {
             let names = first_named(&moving, 0);
-            reasons.push(passing(format!(
-                "still on their way between nodes: {names}"
-            )));
+            reasons.push(passing(format!("still being reassigned: {names}")));
         }
         reasons
     }
@@ -232,19 +232,26 @@ impl Known {
         let lacking = self.health.lacking.iter();
         let metadata = lacking.filter(|lacking| lacking.topic == METADATA_NAME);
         let late: Vec<NodeId> = metadata
-            .flat_map(|lacking| lacking.behind.iter().map(|copy| copy.node))
+            .flat_map(|lacking| lacking.behind.iter().map(|replica| replica.node))
             .collect();
         let left = self.voters.iter();
         let left = left.filter(|voter| self.is_left(**voter, node) && !late.contains(voter));
         let left = left.count();
         let all = self.voters.len();
         (left <= all / 2).then(|| {
-            let whole = if late.is_empty() { "" } else { " and have all of it" };
+            let whole = if late.is_empty() {
+                ""
+            } else {
+                " and have all of it"
+            };
             let message = format!(
-                "the metadata would lose its majority: {left} of {all} nodes that decide about it would be there{whole}"
+                "the controller quorum would be lost: {left} of {all} voters would be there{whole}"
             );
             let is_by_design = left + 1 == all;
-            StopObstacle { message, is_by_design }
+            StopObstacle {
+                message,
+                is_by_design,
+            }
         })
     }
 }
@@ -256,18 +263,21 @@ impl Harm {
         least: usize,
         is_left: impl Fn(NodeId) -> bool,
     ) -> Option<Self> {
-        let copies = partition.replicas.len();
-        let in_sync = partition.in_sync.iter().filter(|copy| is_left(**copy));
+        let replicas = partition.replicas.len();
+        let in_sync = partition
+            .in_sync
+            .iter()
+            .filter(|replica| is_left(**replica));
         let in_sync = in_sync.count();
         // The broker asks for no more than there are.
-        let least = least.min(copies);
+        let least = least.min(replicas);
         match in_sync {
-            _ if copies == 1 => Some(Self::OnlyCopy),
+            _ if replicas == 1 => Some(Self::OnlyReplica),
             _ if partition.leader.is_none() => Some(Self::NoLeader),
-            _ if in_sync <= copies / 2 => Some(Self::NoMajority { in_sync, copies }),
+            _ if in_sync <= replicas / 2 => Some(Self::NoQuorum { in_sync, replicas }),
             _ if in_sync < least => Some(Self::TooFew {
                 in_sync,
-                copies,
+                replicas,
                 least,
             }),
             _ => None,
@@ -277,27 +287,27 @@ impl Harm {
     /// All other replicas are in sync, so waiting doesn't help.
     fn is_by_design(&self) -> bool {
         match *self {
-            Self::OnlyCopy => true,
+            Self::OnlyReplica => true,
             Self::NoLeader => false,
-            Self::NoMajority { in_sync, copies }
+            Self::NoQuorum { in_sync, replicas }
             | Self::TooFew {
-                in_sync, copies, ..
-            } => in_sync + 1 == copies,
+                in_sync, replicas, ..
+            } => in_sync + 1 == replicas,
         }
     }
 
     fn tell(&self, partitions: &[String]) -> String {
         let names = first_named(partitions, 0);
         match self {
-            Self::OnlyCopy => format!("the node has the only copy of {names}"),
+            Self::OnlyReplica => format!("the node has the only replica of {names}"),
             Self::NoLeader => format!(
-                "nobody leads {names}: ask again once somebody does, or see 'corelog cluster recover'"
+                "offline: {names}; ask again once there is a leader, or see 'corelog cluster recover'"
             ),
-            Self::NoMajority { in_sync, copies } => format!(
-                "{names} would lose the majority: {in_sync} of {copies} copies would be in sync"
+            Self::NoQuorum { in_sync, replicas } => format!(
+                "{names} would lose the quorum: {in_sync} of {replicas} replicas would be in sync"
             ),
             Self::TooFew { in_sync, least, .. } => format!(
-                "{names} would refuse acks=all: {in_sync} copies would be in sync, and \
+                "{names} would refuse acks=all: the ISR would have {in_sync}, and \
                  min.insync.replicas is {least}"
             ),
         }

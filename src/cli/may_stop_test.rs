@@ -5,8 +5,8 @@ use super::*;
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 
-/// Three nodes that decide about the metadata, and a topic with so many copies per partition.
-fn cluster(copies: &[&[i32]]) -> Known {
+/// Three voters, and a topic with so many replicas per partition.
+fn cluster(replicas: &[&[i32]]) -> Known {
     let nodes = (1..=3).map(|id| NodeHealth {
         node: NodeId(id),
         is_reachable: true,
@@ -19,14 +19,14 @@ fn cluster(copies: &[&[i32]]) -> Known {
         nodes: nodes.collect(),
         ..ClusterHealth::default()
     };
-    let partitions = copies.iter().zip(0..).map(|(copies, index)| {
-        let copies: Vec<NodeId> = copies.iter().copied().map(NodeId).collect();
+    let partitions = replicas.iter().zip(0..).map(|(replicas, index)| {
+        let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let partition = PartitionMetadata {
             error: Default::default(),
-            leader: copies.first().copied(),
+            leader: replicas.first().copied(),
             leader_epoch: LeaderEpoch(1),
-            replicas: copies.clone(),
-            in_sync: copies,
+            replicas: replicas.clone(),
+            in_sync: replicas,
             offline: Vec::new(),
         };
         (PartitionIndex(index), partition)
@@ -54,7 +54,7 @@ fn check(known: &Known, forbidden_by: &[&str]) {
 }
 
 #[test]
-fn one_of_three_copies_may_go() {
+fn one_of_three_replicas_may_go() {
     check(&cluster(&[&[1, 2, 3], &[2], &[2, 3]]), &[]);
 }
 
@@ -64,31 +64,30 @@ fn partitions_that_need_the_node_are_named_by_their_reason() {
     check(
         &known,
         &[
-            "the node has the only copy of t-0, t-2, t-4 and 1 more",
-            "t-1, t-3 would lose the majority: 1 of 2 copies would be in sync",
+            "the node has the only replica of t-0, t-2, t-4 and 1 more",
+            "t-1, t-3 would lose the quorum: 1 of 2 replicas would be in sync",
         ],
     );
     known = cluster(&[&[1, 2, 3]]);
     known.min_in_sync.insert("t".to_owned(), 3);
     check(
         &known,
-        &["t-0 would refuse acks=all: 2 copies would be in sync, and min.insync.replicas is 3"],
+        &["t-0 would refuse acks=all: the ISR would have 2, and min.insync.replicas is 3"],
     );
 }
 
 #[test]
-fn a_copy_that_is_behind_or_lost_does_not_count() {
-    let lost = "t-0 would lose the majority: 1 of 3 copies would be in sync";
+fn a_replica_that_is_out_of_sync_or_lost_does_not_count() {
+    let lost = "t-0 would lose the quorum: 1 of 3 replicas would be in sync";
     let mut known = cluster(&[&[1, 2, 3]]);
     let topic = known.metadata.topics.get_mut("t").unwrap();
     let partition = topic.partitions.get_mut(&PartitionIndex(0)).unwrap();
     partition.in_sync.pop();
     check(&known, &[lost]);
-    // It is known to be lost before the metadata says so of its copies.
+    // It is known to be lost before the metadata says so of its replicas.
     known = cluster(&[&[1, 2, 3]]);
     known.health.nodes[2].is_reachable = false;
-    let metadata =
-        "the metadata would lose its majority: 1 of 3 nodes that decide about it would be there";
+    let metadata = "the controller quorum would be lost: 1 of 3 voters would be there";
     check(&known, &[metadata, lost]);
     // Then the lost one may stop.
     assert!(known.reasons(NodeId(3), NOW).is_empty());
@@ -122,5 +121,5 @@ fn moves_that_concern_the_node_are_waited_for() {
     known.moves = vec![one(2, 3, 2)];
     check(&known, &[]);
     known.moves.extend([one(0, 4, 3), one(1, 1, 2)]);
-    check(&known, &["still on their way between nodes: t-0, t-1"]);
+    check(&known, &["still being reassigned: t-0, t-1"]);
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use corelog_client::{Client, ClusterHealth, LostMajority};
-use corelog_wire::kafka::Prospect;
+use corelog_client::{Client, ClusterHealth, Election, LostMajority, Prospect};
 use serde_json::json;
 
 use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
@@ -95,7 +94,7 @@ impl Recover {
                 Prospect::NoReplica => client.start_empty(partition).await,
                 _ => client.elect_unclean(partition).await,
             };
-            if done.map_err(|error| error.to_string())?.is_none() {
+            if done.map_err(|error| error.to_string())? == Election::Done {
                 return Ok(());
             }
             // The next request chooses again, and the read may have found this replica corrupt.
@@ -264,8 +263,8 @@ mod tests {
         LostMajority {
             partition: TopicPartition::new("orders", PartitionIndex(0)),
             left: "node 1 has some".to_owned(),
- prospect,
- lost: lost.to_vec(),
+            prospect,
+            lost: lost.to_vec(),
         }
     }
 

@@ -16,11 +16,17 @@ pub(super) fn markdown(mut root: Command) -> String {
     );
     for (name, command) in &commands {
         let about = about(command);
-        let first = about.split_inclusive(". ").next().unwrap_or_default().trim();
+        let first = about
+            .split_inclusive(". ")
+            .next()
+            .unwrap_or_default()
+            .trim();
         page += &format!("| [`{name}`](#{}) | {first} |\n", name.replace(' ', "-"));
     }
     let example = root.find_subcommand("consume").into_iter();
-    let shared = example.flat_map(Command::get_arguments).filter(|arg| is_shared(arg));
+    let shared = example
+        .flat_map(Command::get_arguments)
+        .filter(|arg| is_shared(arg));
     page += &format!("\n## Common options\n\n{}", options(shared));
     for (name, command) in commands {
         page += &section(&name, command);
@@ -39,7 +45,7 @@ fn collect<'a>(command: &'a Command, name: &str, all: &mut Vec<(String, &'a Comm
 }
 
 fn section(name: &str, command: &Command) -> String {
-    let mut text = format!("\n## {name}\n\n{}\n", about(command));
+    let mut text = format!("\n## `{name}`\n\n{}\n", about(command));
     let aliases: Vec<&str> = command.get_visible_aliases().collect();
     if !aliases.is_empty() {
         text += &format!("\nAlso called `{}`.\n", aliases.join("`, `"));
@@ -52,7 +58,10 @@ fn section(name: &str, command: &Command) -> String {
     }
     if !shared.is_empty() {
         let names: Vec<&str> = shared.iter().filter_map(|arg| arg.get_long()).collect();
-        text += &format!("\n[Common options](#common-options): `--{}`.\n", names.join("`, `--"));
+        text += &format!(
+            "\n[Common options](#common-options): `--{}`.\n",
+            names.join("`, `--")
+        );
     }
     if let Some(more) = command.get_after_help() {
         text += &format!("\n```text\n{more}\n```\n");
@@ -66,7 +75,14 @@ fn is_shared(arg: &Arg) -> bool {
 }
 
 fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let row = |arg: &Arg| format!("| {} | {} | {} |\n", spellings(arg), default(arg), meaning(arg));
+    let row = |arg: &Arg| {
+        format!(
+            "| {} | {} | {} |\n",
+            spellings(arg),
+            default(arg),
+            meaning(arg)
+        )
+    };
     let rows: String = arguments.map(row).collect();
     format!("| option | default | meaning |\n|---|---|---|\n{rows}")
 }
@@ -76,7 +92,9 @@ fn spellings(arg: &Arg) -> String {
     let aliases = arg.get_visible_aliases().into_iter().flatten();
     let aliases = aliases.map(|alias| format!("--{alias}"));
     let all = short.into_iter().chain([arg.to_string()]).chain(aliases);
-    let all: Vec<String> = all.map(|one| format!("`{}`", one.replace('|', "\\|"))).collect();
+    let all: Vec<String> = all
+        .map(|one| format!("`{}`", one.replace('|', "\\|")))
+        .collect();
     all.join(", ")
 }
 
@@ -95,10 +113,15 @@ fn meaning(arg: &Arg) -> String {
         let (told, bare): (Vec<_>, Vec<_>) = values.iter().partition(|v| v.get_help().is_some());
         let bare: Vec<&str> = bare.iter().map(|value| value.get_name()).collect();
         sentences.extend((!bare.is_empty()).then(|| format!("One of `{}`.", bare.join("`, `"))));
-        let told = told.iter().filter_map(|v| Some((v.get_name(), v.get_help()?)));
+        let told = told
+            .iter()
+            .filter_map(|v| Some((v.get_name(), v.get_help()?)));
         sentences.extend(told.map(|(name, help)| format!("`{name}`: {}", sentence(help))));
     }
-    sentences.extend(arg.get_env().map(|name| format!("Variable: `{}`.", name.display())));
+    sentences.extend(
+        arg.get_env()
+            .map(|name| format!("Variable: `{}`.", name.display())),
+    );
     sentences.join(" ")
 }
 
@@ -112,5 +135,8 @@ fn sentence(text: impl ToString) -> String {
 }
 
 fn cell(text: impl ToString) -> String {
-    text.to_string().replace('\n', " ").replace('|', "\\|").replace('*', "\\*")
+    text.to_string()
+        .replace('\n', " ")
+        .replace('|', "\\|")
+        .replace('*', "\\*")
 }

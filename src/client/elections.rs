@@ -2,7 +2,8 @@
 
 use corelog_base::PartitionIndex;
 use corelog_wire::kafka::{
-    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopicPartitions, ErrorCode, Prospect,
+    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse,
+    ElectLeadersTopicPartitions, ErrorCode, Prospect,
 };
 
 use crate::error::check;
@@ -23,6 +24,16 @@ pub struct LostMajority {
     pub prospect: Prospect,
     /// The ids of the nodes whose records an unclean election would give up.
     pub lost: Vec<i32>,
+}
+
+/// What has come of a request for an unclean election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub enum Election {
+    /// The partition has a leader.
+    Done,
+    /// The chosen replica still reads its log, which may take longer than one request. Ask again.
+    Reading,
 }
 
 impl LostMajority {
@@ -68,25 +79,27 @@ impl Client {
     }
 
     /// Lets a partition go on with the best replica that is left. Records that only others have are lost. Nothing happens
-    /// if it has a leader. Apache Kafka calls this an unclean election. Gives None once the partition has a leader, and
-    /// [`Prospect::Reading`] if the caller must ask again.
+    /// if it has a leader. Apache Kafka calls this an unclean election.
     ///
     /// # Errors
     /// If the cluster cannot be asked, or refuses: enough replicas are there, or none.
-    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Option<Prospect>, Error> {
+    pub async fn elect_unclean(&self, partition: &TopicPartition) -> Result<Election, Error> {
         self.elect(partition, UNCLEAN).await
     }
 
-    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader. Gives
-    /// what [`Client::elect_unclean`] gives.
+    /// Lets a partition of which no replica is left start empty. Nothing happens if it has a leader.
     ///
     /// # Errors
     /// If the cluster cannot be asked, is not corelog's, or refuses because a replica is left.
-    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<Option<Prospect>, Error> {
+    pub async fn start_empty(&self, partition: &TopicPartition) -> Result<Election, Error> {
         self.elect(partition, EMPTY).await
     }
 
-    async fn elect(&self, partition: &TopicPartition, election_type: i8) -> Result<Option<Prospect>, Error> {
+    async fn elect(
+        &self,
+        partition: &TopicPartition,
+        election_type: i8,
+    ) -> Result<Election, Error> {
         let asked = ElectLeadersTopicPartitions {
             topic: &partition.topic,
             partitions: vec![partition.partition.0].into(),
@@ -104,12 +117,12 @@ impl Client {
         let result = topic.and_then(|topic| topic.partition_result.first());
         match result {
             Some(result) if Prospect::of(result.corelog_prospect) == Some(Prospect::Reading) => {
-                Ok(Some(Prospect::Reading))
+                Ok(Election::Reading)
             }
             Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
-                check(result.error_code, result.error_message, what).map(|()| None)
+                check(result.error_code, result.error_message, what).map(|()| Election::Done)
             }
-            _ => Ok(None),
+            _ => Ok(Election::Done),
         }
     }
 }
@@ -141,14 +154,28 @@ mod tests {
                 ..Default::default()
             };
             let found = LostMajority::of("t", &told);
-            assert_eq!((found.prospect, &found.lost[..]), (prospect, lost), "{words}");
+            assert_eq!(
+                (found.prospect, &found.lost[..]),
+                (prospect, lost),
+                "{words}"
+            );
         };
         let two = "node 1 has offsets 0 to 9; lost: 2, 3";
         check(4, two, Prospect::NoReplica, &[7]);
         check(1, two, Prospect::Elects, &[]);
         check(0, two, Prospect::NeedsNodes, &[2, 3]);
-        check(0, "no copy is left: nodes 2 can't be reached", Prospect::NoReplica, &[]);
-        check(0, "node 2 is there, but doesn't say what it has", Prospect::AwaitsAnswer, &[]);
+        check(
+            0,
+            "no copy is left: nodes 2 can't be reached",
+            Prospect::NoReplica,
+            &[],
+        );
+        check(
+            0,
+            "node 2 is there, but doesn't say what it has",
+            Prospect::AwaitsAnswer,
+            &[],
+        );
         check(0, "enough copies are there", Prospect::Elects, &[]);
     }
 }

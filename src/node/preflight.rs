@@ -17,7 +17,11 @@ use crate::host::peer_address::{Match, find_among};
 /// All that it would refuse, one by one.
 pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
     let data = &settings.data;
-    let mut checked = vec![check_folder(data), check_owner(data), check_id(data, settings.node_id)];
+    let mut checked = vec![
+        check_folder(data),
+        check_owner(data),
+        check_id(data, settings.node_id),
+    ];
     let allowed = corelog_rt::allowed_cpus();
     let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
     let cores = cpus.as_ref().map_or(1, Vec::len);

@@ -115,6 +115,8 @@ fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Child {
         .args(arguments)
         .arg("--data")
         .arg(dir)
+        // It is meant for the tests, and a broker would take it for a setting.
+        .env_remove("CORELOG_REWRITE")
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

@@ -14,9 +14,15 @@ fn check_refuses_what_serve_refuses() {
     fs::write(&file, "version=1\n").unwrap();
     let join = "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
     let cases: [(&[&str], &str); 6] = [
-        (&["--listen-kafka", &same, "--listen-http", &same], "both need port"),
+        (
+            &["--listen-kafka", &same, "--listen-http", &same],
+            "both need port",
+        ),
         (&["--cores", "4000-4001"], "cores names CPU 4000-4001"),
-        (&["--listen-http", "192.0.2.1:9644", "--insecure"], "not an address of this machine"),
+        (
+            &["--listen-http", "192.0.2.1:9644", "--insecure"],
+            "not an address of this machine",
+        ),
         (&["--data", &file], "is not a folder"),
         (&["--data", &kafkas], "Apache Kafka's own data"),
         (&["--join", join], "--listen-peers"),
@@ -31,11 +37,19 @@ fn check_refuses_what_serve_refuses() {
 fn explain_has_the_defaults_of_the_cluster_that_would_form() {
     let three = "127.0.0.1:9292,127.0.0.1:9392,127.0.0.1:9492";
     for (join, expected) in [("127.0.0.1:9292", "1"), (three, "3")] {
-        let flags = ["--join", join, "--listen-peers", "127.0.0.1:9292", "--format", "json"];
+        let flags = [
+            "--join",
+            join,
+            "--listen-peers",
+            "127.0.0.1:9292",
+            "--format",
+            "json",
+        ];
         let (code, out, error) = run("", &[&["config", "explain"], &flags[..]].concat(), "");
         assert_eq!(code, 0, "{error}");
         let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
-        let value = |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
+        let value =
+            |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
         assert_eq!(value("broker.default.replication.factor"), expected);
         assert_eq!(value("broker.offsets.topic.replication.factor"), expected);
         assert_eq!(value("log.journal_file_bytes"), "256 MiB");
@@ -47,9 +61,14 @@ fn explain_has_the_defaults_of_the_cluster_that_would_form() {
 fn a_variable_that_is_not_utf8_matters_only_if_it_is_read() {
     let check = |name: &str| {
         let mut command = Command::new(BINARY);
-        command.args(["config", "check"]).env(name, OsStr::from_bytes(b"K\xF6ln"));
+        command
+            .args(["config", "check"])
+            .env(name, OsStr::from_bytes(b"K\xF6ln"));
         let ended = command.output().unwrap();
-        (ended.status.code(), String::from_utf8(ended.stderr).unwrap())
+        (
+            ended.status.code(),
+            String::from_utf8(ended.stderr).unwrap(),
+        )
     };
     assert_eq!(check("CITY"), (Some(0), String::new()));
     let refused = "corelog: environment variable CORELOG_RACK is not UTF-8\n";
@@ -60,7 +79,10 @@ fn a_variable_that_is_not_utf8_matters_only_if_it_is_read() {
 fn the_line_to_try_works_where_topics_are_not_created_automatically() {
     let mut node = Node::new();
     node.start(&["-s", "broker.auto.create.topics.enable=false"]);
-    let line = node.says("Try: ").replace("Try: ", "").replace("corelog ", &format!("'{BINARY}' "));
+    let line = node
+        .says("Try: ")
+        .replace("Try: ", "")
+        .replace("corelog ", &format!("'{BINARY}' "));
     for _ in 0..2 {
         let ended = Command::new("sh").args(["-c", &line]).output().unwrap();
         assert!(ended.status.success(), "{line}: {ended:?}");

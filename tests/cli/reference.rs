@@ -28,7 +28,10 @@ fn check(name: &str, text: &str) {
         fs::write(folder.join(name), &page).unwrap();
     }
     let found = fs::read_to_string(folder.join(name)).unwrap_or_default();
-    let differs = found.lines().zip(page.lines()).find(|(old, new)| old != new);
+    let differs = found
+        .lines()
+        .zip(page.lines())
+        .find(|(old, new)| old != new);
     assert!(
         found == page,
         "docs/reference/{name} is out of date: run {REWRITE}\nfirst difference: {differs:?}"
@@ -45,7 +48,10 @@ fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
 }
 
 fn codes<T: std::fmt::Display>(words: impl IntoIterator<Item = T>) -> String {
-    let codes: Vec<String> = words.into_iter().map(|word| code(&word.to_string())).collect();
+    let codes: Vec<String> = words
+        .into_iter()
+        .map(|word| code(&word.to_string()))
+        .collect();
     codes.join(", ")
 }
 
@@ -93,38 +99,84 @@ fn default(definition: &Definition) -> String {
 fn settings_table(definitions: &[Definition]) -> String {
     let rows = definitions.iter().map(|d| {
         let inherited = codes(d.synonyms.iter().map(|(name, _)| name));
-        vec![code(d.name), default(d), values(d), inherited, d.documentation.to_owned()]
+        vec![
+            code(d.name),
+            default(d),
+            values(d),
+            inherited,
+            d.documentation.to_owned(),
+        ]
     });
-    table(&["setting", "default", "values", "broker setting", "meaning"], rows)
+    table(
+        &["setting", "default", "values", "broker setting", "meaning"],
+        rows,
+    )
 }
 
 fn broker_row(definition: &Definition) -> Vec<String> {
     let mut file = Local::new(NodeId(0));
     let mut values_to_try = definition.default.into_iter().chain(["1"]);
     let is_set = values_to_try.any(|value| file.set(definition.name, value).is_ok());
-    let scope = if is_set && !file.shared().is_empty() { "cluster" } else { "node" };
-    let when = if definition.access == Access::Dynamic { "any time" } else { "start" };
+    let scope = if is_set && !file.shared().is_empty() {
+        "cluster"
+    } else {
+        "node"
+    };
+    let when = if definition.access == Access::Dynamic {
+        "any time"
+    } else {
+        "start"
+    };
     let mut meaning = definition.documentation.to_owned();
-    let inherits = |other: &&Definition| other.synonyms.iter().any(|(name, _)| *name == definition.name);
-    for (kind, definitions) in [("Topic", topic_definitions()), ("Group", group_definitions())] {
+    let inherits = |other: &&Definition| {
+        other
+            .synonyms
+            .iter()
+            .any(|(name, _)| *name == definition.name)
+    };
+    for (kind, definitions) in [
+        ("Topic", topic_definitions()),
+        ("Group", group_definitions()),
+    ] {
         if let Some(other) = definitions.iter().find(inherits) {
             meaning += &format!(" {kind} setting: `{}`.", other.name);
         }
     }
     let (name, changes) = (code(definition.name), format!("{scope}, {when}"));
-    vec![name, default(definition), values(definition), changes, meaning]
+    vec![
+        name,
+        default(definition),
+        values(definition),
+        changes,
+        meaning,
+    ]
 }
 
 #[test]
 fn settings() {
-    let node = KEYS.iter().map(|key| vec![code(key.name), key.default().into(), key.meaning().into()]);
+    let node = KEYS
+        .iter()
+        .map(|key| vec![code(key.name), key.default().into(), key.meaning().into()]);
     let node = table(&["setting", "default", "meaning"], node);
-    let (told, set): (Vec<_>, Vec<_>) = broker_definitions().iter().partition(|d| d.access == Access::Told);
-    let head = ["setting", "default", "values", "scope, changed at", "meaning"];
+    let (told, set): (Vec<_>, Vec<_>) = broker_definitions()
+        .iter()
+        .partition(|d| d.access == Access::Told);
+    let head = [
+        "setting",
+        "default",
+        "values",
+        "scope, changed at",
+        "meaning",
+    ];
     let broker = table(&head, set.into_iter().map(broker_row));
-    let told = told.into_iter().map(|d| vec![code(d.name), d.documentation.to_owned()]);
+    let told = told
+        .into_iter()
+        .map(|d| vec![code(d.name), d.documentation.to_owned()]);
     let told = table(&["setting", "meaning"], told);
-    let (topic, group) = (settings_table(topic_definitions()), settings_table(group_definitions()));
+    let (topic, group) = (
+        settings_table(topic_definitions()),
+        settings_table(group_definitions()),
+    );
     let page = format!(
         "# Settings
 
@@ -170,25 +222,49 @@ and else the default.
 fn kafka_apis() {
     let broker = Broker::start();
     let reply = tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = Client::connect(&[&broker.address], Options::default()).await.unwrap();
-        let node = client.describe_cluster().await.unwrap().nodes[0].broker.node;
+        let client = Client::connect(&[&broker.address], Options::default())
+            .await
+            .unwrap();
+        let node = client.describe_cluster().await.unwrap().nodes[0]
+            .broker
+            .node;
         let request = ApiVersionsRequest {
             client_software_name: "reference",
             client_software_version: "1",
             ..Default::default()
         };
-        client.call_node(node, 3..=4, &request, Duration::ZERO).await.unwrap()
+        client
+            .call_node(node, 3..=4, &request, Duration::ZERO)
+            .await
+            .unwrap()
     });
     let told: ApiVersionsResponse<'_> = reply.read().unwrap();
-    let range = |min, max| if min == max { format!("{min}") } else { format!("{min} to {max}") };
+    let range = |min, max| {
+        if min == max {
+            format!("{min}")
+        } else {
+            format!("{min} to {max}")
+        }
+    };
     let apis = told.api_keys.iter().map(|api| {
         let name = format!("{:?}", ApiKey::of(api.api_key).unwrap());
-        vec![api.api_key.to_string(), name, range(api.min_version, api.max_version)]
+        vec![
+            api.api_key.to_string(),
+            name,
+            range(api.min_version, api.max_version),
+        ]
     });
     let features = told.supported_features.iter().map(|feature| {
-        let finalized = told.finalized_features.iter().find(|one| one.name == feature.name);
+        let finalized = told
+            .finalized_features
+            .iter()
+            .find(|one| one.name == feature.name);
         let level = finalized.map_or(0, |one| one.max_version_level).to_string();
-        vec![code(feature.name), range(feature.min_version, feature.max_version), level]
+        vec![
+            code(feature.name),
+            range(feature.min_version, feature.max_version),
+            level,
+        ]
     });
     let page = format!(
         "# Kafka APIs
@@ -226,12 +302,17 @@ fn metrics() {
     let http = free_address();
     let _broker = Broker::start_with(&["-s", &format!("http.listen={http}")]);
     let text = scrape(&http);
-    let after = |prefix: String| text.lines().filter_map(move |line| line.strip_prefix(&prefix));
+    let after = |prefix: String| {
+        text.lines()
+            .filter_map(move |line| line.strip_prefix(&prefix))
+    };
     let rows = after("# HELP ".into()).map(|line| {
         let (name, help) = line.split_once(' ').unwrap();
         let kind = after(format!("# TYPE {name} ")).next().unwrap();
         let pairs = after(format!("{name}{{")).flat_map(|sample| sample.split(','));
-        let labels: BTreeSet<&str> = pairs.filter_map(|pair| Some(pair.split_once('=')?.0)).collect();
+        let labels: BTreeSet<&str> = pairs
+            .filter_map(|pair| Some(pair.split_once('=')?.0))
+            .collect();
         vec![code(name), kind.to_owned(), codes(labels), help.to_owned()]
     });
     let page = format!(

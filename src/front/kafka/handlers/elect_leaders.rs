@@ -8,8 +8,8 @@ use corelog_broker::{CopyLeft, Error, Leaderless, PartitionKey};
 use corelog_cluster::Kind;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
-    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode,
-    Prospect, ReplicaElectionResult,
+    ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode, Prospect,
+    ReplicaElectionResult,
 };
 
 use super::super::call::{Call, Fault, Malformed};
@@ -99,8 +99,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
                     partition_id: *partition_id,
                     error_code: outcome.fault.code,
                     error_message: outcome.fault.message.as_deref(),
- corelog_prospect: outcome.prospect.map_or(0, |prospect| prospect as i8),
- corelog_lost: outcome.lost.iter().copied().collect(),
+                    corelog_prospect: outcome.prospect.map_or(0, |prospect| prospect as i8),
+                    corelog_lost: outcome.lost.iter().copied().collect(),
                 })
                 .collect(),
         });
@@ -208,7 +208,8 @@ async fn elect_unclean<R: Runtime>(
     if broker.stays_led(key, limits.noticed).await {
         return not_needed(
             "the partition has a leader, which reaches replicas that this node does not",
-        ).into();
+        )
+        .into();
     }
     let patience = broker.runtime().now() + ELECTION_MIN;
     // The controller looks once a second which nodes are there.
@@ -255,9 +256,9 @@ async fn read<R: Runtime>(
                 copy.replica.node
             );
             return Err(Outcome {
- prospect: Some(Prospect::Reading),
- ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, why).into()
- });
+                prospect: Some(Prospect::Reading),
+                ..Fault::new(ErrorCode::REQUEST_TIMED_OUT, why).into()
+            });
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }

@@ -66,7 +66,13 @@ pub enum Prospect {
 impl Prospect {
     /// None for 0, which brokers send that don't tell, and for a number of a later version.
     pub fn of(number: i8) -> Option<Self> {
-        let all = [Self::Elects, Self::AwaitsAnswer, Self::NeedsNodes, Self::NoReplica, Self::Reading];
+        let all = [
+            Self::Elects,
+            Self::AwaitsAnswer,
+            Self::NeedsNodes,
+            Self::NoReplica,
+            Self::Reading,
+        ];
         all.into_iter().find(|prospect| *prospect as i8 == number)
     }
 }
