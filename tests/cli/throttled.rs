@@ -200,7 +200,7 @@ fn a_drain_whose_target_dies_says_so_and_is_taken_back() {
         format!("PARTITION TO FROM REASON STATE orders:0 {target} {source} drain {waits}")
     );
     // The cluster would plan this move again at once.
-    let undrain = format!("`corelog cluster undrain {source}` lets them stay");
+    let undrain = format!("`corelog cluster undrain {source}` lets its replicas stay");
     let cancel = ["cluster", "moves", "--cancel", "orders:0"];
     let (code, _, error) = run(&four.brokers, &cancel, "");
     assert!(code == 1 && error.contains(&undrain), "{code}: {error}");

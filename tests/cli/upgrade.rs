@@ -61,16 +61,11 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let away = format!("node {} can't be reached", nodes[2].identity().1);
     until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
     let listed = json(&first, &SHOW)["nodes"].clone();
-    let versions = listed
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|node| node["version"].is_null());
-    assert_eq!(
-        versions.collect::<Vec<_>>(),
-        [false, false, true],
-        "{listed}"
-    );
+    // Two nodes have joined at once, so either may have the higher id.
+    let all = listed.as_array().unwrap();
+    let silent = all.iter().filter(|node| node["version"].is_null());
+    let silent: Vec<i64> = silent.filter_map(|node| node["id"].as_i64()).collect();
+    assert_eq!((all.len(), silent), (3, vec![nodes[2].identity().1]), "{listed}");
     let (code, _, error) = until_it(&first, &FINALIZE, |(code, _, error)| {
         *code == 0 || error.contains(&away)
     });
