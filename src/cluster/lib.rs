@@ -48,9 +48,9 @@ pub use observed::{DiskUsage, Observed, ReplicaSize};
 pub use plan::{
     Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, NewPartitions,
     PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment, Survivor,
-    TopicSpec, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_copies,
-    plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level, plan_moved,
-    plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
+    TopicSpec, drains_without_space, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
+    plan_copies, plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level,
+    plan_moved, plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
     plan_survive, repeated,
 };
 pub use record::{

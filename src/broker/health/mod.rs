@@ -4,6 +4,7 @@
 
 pub(crate) mod cluster;
 mod disk;
+pub(crate) mod drains;
 pub(crate) mod own;
 mod reassignments;
 mod replicas;

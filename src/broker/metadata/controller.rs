@@ -245,6 +245,10 @@ impl Controller {
         self.go_on(fx);
     }
 
+    pub(crate) fn observed(&self) -> &Observed {
+        self.observer.observed()
+    }
+
     pub(crate) fn observer_mut(&mut self) -> &mut Observer {
         &mut self.observer
     }

@@ -117,7 +117,11 @@ impl<R: Runtime> Shard<R> {
     /// All findings of this core.
     pub(crate) fn report(&self) -> Vec<Reported> {
         let log = self.site.log.core_stats();
-        health::report(&self.view(), &log, &self.repairs, &self.findings)
+        let (view, mut found) = (self.view(), self.findings.clone());
+        if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
+            health::drains::find(view.image, controller.observed(), &mut found);
+        }
+        health::report(&view, &log, &self.repairs, &found)
     }
 
     /// How this core is, without its links.

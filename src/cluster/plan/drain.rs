@@ -1,11 +1,11 @@
 //! Drained nodes give their replicas away, and keep them when the drain is cancelled.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::NodeId;
 
-use super::layout::{Layout, Origin, Role};
+use super::layout::{Blocked, Layout, Origin, Role};
 use crate::record::{MoveReason, Record};
 use crate::{Image, Observed};
 
@@ -44,6 +44,24 @@ pub(super) fn empty_drained_nodes(layout: &mut Layout<'_>) {
             layout.try_move(topic.id, partition, &nodes, MoveReason::Drain);
         }
     }
+}
+
+/// For each drained node, how many of its replicas stay only because the nodes that could take them have no room.
+pub fn drains_without_space(image: &Image, observed: &Observed) -> BTreeMap<NodeId, usize> {
+    let mut waiting = BTreeMap::new();
+    if !image.nodes().any(|node| image.is_drained(node.id)) {
+        return waiting;
+    }
+    let layout = Layout::new(image, observed, Origin::Request);
+    for partition in image.topics().flat_map(|topic| topic.partitions()) {
+        let nodes = partition.target_nodes();
+        for node in nodes.iter().filter(|node| image.is_drained(**node)) {
+            if layout.best(partition, &nodes, Role::Follower) == Err(Blocked::DisksFull) {
+                *waiting.entry(*node).or_default() += 1;
+            }
+        }
+    }
+    waiting
 }
 
 /// The records that let a node keep the replicas that its drain has sent away. If the node can't be reached, these moves

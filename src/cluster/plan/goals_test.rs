@@ -114,6 +114,8 @@ fn a_drain_waits_for_room_and_for_the_report_of_a_new_disk() {
     world.measure();
     world.settle();
     assert_eq!(world.target_bytes(small), 25 * MB);
+    let waiting = crate::drains_without_space(&world.image, &world.observed);
+    assert_eq!(waiting, [(NodeId(0), 15)].into());
     world.add_node("", LARGE);
     world.settle();
     assert_eq!(world.target_bytes(NodeId(0)), 0);

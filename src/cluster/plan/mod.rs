@@ -30,6 +30,7 @@ pub use cluster::{
     plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
+pub use drain::drains_without_space;
 pub use files::{FileReport, plan_file};
 pub use membership::plan_node_state;
 pub use moves::{Reassignment, plan_moved, plan_reassign};
