@@ -99,6 +99,11 @@ pub enum Event {
     Marker(Marker),
     /// An `Effect::Mark` is done.
     Marked(transactions::Marked),
+    /// An `Effect::DeadLetters` is over. Its first `count` letters are done with.
+    DeadLettersWritten {
+        key: shares::Key,
+        count: usize,
+    },
 }
 
 /// What the host must do, in this order.
@@ -114,6 +119,9 @@ pub enum Effect {
     Reply { token: Token, reply: Result<Reply> },
     /// Writes markers, once all that was appended before has committed; then says `Marked`.
     Mark(transactions::Mark),
+    /// Tries once to write dead letters, after all that was appended before has committed; then says
+    /// `DeadLettersWritten`.
+    DeadLetters(shares::DeadLetters),
 }
 
 /// A record for the internal topic.

@@ -57,6 +57,8 @@ pub struct ShareSettings {
     /// Records of a partition that are not done with while others after them are.
     pub records_max: u32,
     pub session: Duration,
+    /// Records that are rejected or given up go to a dead-letter topic (KIP-1191).
+    pub has_dead_letter_topic: bool,
 }
 
 impl Default for ShareSettings {
@@ -65,6 +67,7 @@ impl Default for ShareSettings {
             lock: Duration::from_secs(30),
             deliveries_max: 5,
             records_max: 2_000,
+            has_dead_letter_topic: false,
             session: Duration::from_secs(45),
         }
     }

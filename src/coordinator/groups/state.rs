@@ -369,7 +369,7 @@ impl Coordinator for Groups {
             Event::TopicsChanged => self.groups.values_mut().for_each(Group::note_topics),
             Event::TopicsDeleted(topics) => self.delete_topics(topics, out),
             Event::Marker(marker) => self.decide(&marker),
-            Event::Marked(_) => {}
+            Event::Marked(_) | Event::DeadLettersWritten { .. } => {}
         }
     }
 

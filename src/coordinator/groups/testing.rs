@@ -114,7 +114,7 @@ impl Bench {
                     let before = self.answers.insert(token, (self.log.len(), reply));
                     assert!(before.is_none(), "a request is answered once");
                 }
-                Effect::Mark(_) => panic!("groups write no markers"),
+                Effect::Mark(_) | Effect::DeadLetters(_) => panic!("groups only store and reply"),
             }
         }
     }

@@ -127,6 +127,30 @@ pub struct Position {
     pub done: i64,
 }
 
+/// Records of one partition for the dead-letter topic of their group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeadLetters {
+    pub key: Key,
+    /// Ascending, and at least one.
+    pub letters: Vec<DeadLetter>,
+    /// How many tries in a row have written nothing.
+    pub failures: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeadLetter {
+    pub offset: Offset,
+    pub deliveries: i16,
+    pub cause: Cause,
+}
+
+/// Why a record is a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    Rejected,
+    DeliveryLimit,
+}
+
 impl Key {
     /// By which Kafka finds the coordinator: the topic's id in the alphabet of URLs.
     pub fn coordinator_key(&self) -> String {

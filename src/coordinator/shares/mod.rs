@@ -5,8 +5,19 @@
 //! locks that its members hold; so a record is acquired and acknowledged in one place. What is done
 //! with, and how often the rest was delivered, is stored in Kafka's own records before it is
 //! answered; locks are not, for after a crash nobody holds what he has not acknowledged.
+//!
+//! A group may have a dead-letter topic (KIP-1191). Then a record that is rejected or given up takes three steps:
+//!
+//! | step | a crash or a new leader after it leaves |
+//! |---|---|
+//! | 1. It is stored as *archiving*, and delivered no more | the next coordinator writes the dead letter |
+//! | 2. The host writes the dead letter | the next coordinator writes the dead letter again |
+//! | 3. It is stored as done with | nothing to do |
 
 mod api;
+mod archiving;
+#[cfg(test)]
+mod dead_letters_test;
 mod partition;
 mod portion;
 #[cfg(test)]
@@ -17,6 +28,7 @@ mod state;
 mod stored;
 #[cfg(test)]
 mod testing;
+mod writes;
 
 pub use api::*;
 pub use state::Shares;

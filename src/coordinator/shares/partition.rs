@@ -6,16 +6,15 @@ use std::rc::Rc;
 use corelog_base::{Monotonic, Offset, TimestampMs};
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateBatch};
 
+use super::archiving::Archiving;
 use super::portion::Portion;
-use super::stored::{made, run, snapshot_key};
-use super::{Acquire, Acquired, ConnectionId, Key, Mode, Position, Verdicts};
+use super::stored::{ARCHIVED, ARCHIVING, AVAILABLE, DONE, made, runs, snapshot_key};
+use super::{Acquire, Acquired, Cause, ConnectionId, Key, Mode, Position, Verdicts};
 use crate::{Error, Result, ShareSettings, Stored};
 
-/// As they are stored.
-const AVAILABLE: i8 = 0;
-const DONE: i8 = 2;
-const ARCHIVED: i8 = 4;
-/// The verdict by which a member goes on with a record.
+/// A member's verdicts. By the last one it goes on with a record.
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
 /// Open records that are restored; far more than a group may have. Those beyond are delivered again.
@@ -39,11 +38,13 @@ struct Holder {
     until: Monotonic,
 }
 
-/// Records from `start` to `next` that are not in `open` are done with.
+/// Records from `start` to `next` that are not in `open` are delivered no more.
 pub(super) struct Partition {
     start: i64,
     next: i64,
     open: BTreeMap<i64, Record>,
+    /// All are before `next`, and some may be before `start`.
+    pub(super) archiving: Archiving,
     /// Where `next` was when this was loaded, if it was. An earlier coordinator may have given out records from there
     /// on, and have answered for those before.
     restored: Option<i64>,
@@ -58,14 +59,20 @@ impl Partition {
             start: start.0,
             next: start.0,
             open: BTreeMap::new(),
+            archiving: Archiving::default(),
             restored: None,
             snapshot_epoch: 0,
             timer: None,
         }
     }
 
+    /// Records that are not done with.
+    fn in_flight(&self) -> usize {
+        self.open.len() + self.archiving.len()
+    }
+
     fn has_room(&self, settings: &ShareSettings) -> bool {
-        u32::try_from(self.open.len()).is_ok_and(|n| n < settings.records_max)
+        u32::try_from(self.in_flight()).is_ok_and(|n| n < settings.records_max)
     }
 
     pub(super) fn next(&self, settings: &ShareSettings) -> Option<Offset> {
@@ -94,6 +101,7 @@ impl Partition {
             return false;
         }
         self.open.retain(|offset, _| *offset < end.0);
+        self.archiving.cut(end);
         self.next = end.0;
         self.start = self.start.min(end.0);
         true
@@ -314,7 +322,8 @@ impl Partition {
         now: Monotonic,
     ) -> bool {
         match verdict {
-            2 => self.free(offset, settings),
+            RELEASE => self.free(offset, settings),
+            REJECT => self.give_up(offset, Cause::Rejected, settings),
             RENEW => {
                 if let Some(holder) = self.open.get_mut(&offset).and_then(|r| r.holder.as_mut()) {
                     holder.until = now + settings.lock;
@@ -333,7 +342,15 @@ impl Partition {
         };
         (record.holder, record.may_be_held) = (None, false);
         if record.count >= settings.deliveries_max {
-            self.open.remove(&offset);
+            self.give_up(offset, Cause::DeliveryLimit, settings);
+        }
+    }
+
+    fn give_up(&mut self, offset: i64, cause: Cause, settings: &ShareSettings) {
+        if let Some(record) = self.open.remove(&offset)
+            && settings.has_dead_letter_topic
+        {
+            self.archiving.add(offset, record.count, Some(cause));
         }
     }
 
@@ -384,46 +401,33 @@ impl Partition {
     }
 
     pub(super) fn position(&self) -> Position {
-        let open = i64::try_from(self.open.len()).unwrap_or(i64::MAX);
+        let archiving = self.archiving.iter().next();
+        let start = archiving.map_or(self.start, |(first, _)| first.min(self.start));
+        let in_flight = i64::try_from(self.in_flight()).unwrap_or(i64::MAX);
         Position {
-            start: Offset(self.start),
-            done: self.next - self.start - open,
+            start: Offset(start),
+            done: self.next - start - in_flight,
         }
     }
 
     /// The whole state, so that a compacted topic keeps all that counts.
     pub(super) fn record(&mut self, key: &Key, wall: TimestampMs) -> Stored {
         self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
-        let mut runs: Vec<ShareStateBatch> = Vec::new();
-        let mut at = self.start;
-        for (offset, record) in &self.open {
-            if *offset > at {
-                runs.push(run(at, offset - 1, DONE, 1));
-            }
-            match runs.last_mut() {
-                Some(last)
-                    if last.delivery_state == AVAILABLE
-                        && last.delivery_count == record.count
-                        && last.last_offset == offset - 1 =>
-                {
-                    last.last_offset = *offset;
-                }
-                _ => runs.push(run(*offset, *offset, AVAILABLE, record.count)),
-            }
-            at = offset + 1;
-        }
-        if self.next > at {
-            runs.push(run(at, self.next - 1, DONE, 1));
-        }
-        let done = self.position().done;
+        let Position { start, done } = self.position();
+        let open = self.open.iter();
+        let open = open.map(|(offset, record)| (*offset, AVAILABLE, record.count));
+        let archiving = self.archiving.iter();
+        let archiving = archiving.map(|(offset, count)| (offset, ARCHIVING, count));
+        let mut in_flight: Vec<(i64, i8, i16)> = open.chain(archiving).collect();
+        in_flight.sort_unstable();
         let value = ShareSnapshotValue {
             snapshot_epoch: self.snapshot_epoch,
             state_epoch: 0,
             leader_epoch: 0,
-            start_offset: self.start,
+            start_offset: start.0,
             create_timestamp: wall.0,
             write_timestamp: wall.0,
-            state_batches: runs.into(),
+            state_batches: runs(start.0..self.next, &in_flight).into(),
             delivery_complete_count: i32::try_from(done).unwrap_or(-1),
         };
         Stored {
@@ -436,25 +440,43 @@ impl Partition {
         let mut partition = Self::new(Offset(value.start_offset));
         partition.snapshot_epoch = value.snapshot_epoch;
         for run in value.state_batches.iter() {
-            let is_done = matches!(run.delivery_state, DONE | ARCHIVED);
-            let mut offset = run.first_offset.max(value.start_offset);
-            while !is_done && offset <= run.last_offset {
-                if partition.open.len() >= RESTORED_MAX {
-                    (partition.next, partition.restored) = (offset, Some(offset));
-                    return partition;
-                }
-                let record = Record {
-                    count: run.delivery_count,
-                    holder: None,
-                    may_be_held: true,
-                };
-                partition.open.insert(offset, record);
-                offset += 1;
+            if !partition.restore_run(&run) {
+                break;
             }
-            partition.next = partition.next.max(run.last_offset.saturating_add(1));
         }
         partition.restored = Some(partition.next);
+        partition.advance();
         partition
+    }
+
+    /// False if there is no room for all of its records.
+    fn restore_run(&mut self, run: &ShareStateBatch) -> bool {
+        if !matches!(run.delivery_state, DONE | ARCHIVED) {
+            for offset in run.first_offset.max(self.start)..=run.last_offset {
+                if self.in_flight() >= RESTORED_MAX {
+                    self.next = offset;
+                    return false;
+                }
+                let count = run.delivery_count;
+                if run.delivery_state == ARCHIVING {
+                    self.archiving.add(offset, count, None);
+                } else {
+                    let record = Record {
+                        count,
+                        holder: None,
+                        may_be_held: true,
+                    };
+                    self.open.insert(offset, record);
+                }
+            }
+        }
+        self.next = self.next.max(run.last_offset.saturating_add(1));
+        true
+    }
+
+    #[cfg(test)]
+    pub(super) fn first_open(&self) -> i64 {
+        self.start
     }
 
     /// How often a record was delivered; none if it is done with.

@@ -18,6 +18,8 @@ const CONNECTIONS: u64 = 2;
 #[derive(Clone, Default, Debug)]
 struct Record {
     is_done: bool,
+    /// It was rejected or given up.
+    is_dead: bool,
     count: i16,
     /// Member, connection, and until when.
     holder: Option<(&'static str, ConnectionId, Monotonic)>,
@@ -39,6 +41,8 @@ struct World {
     log_end: i64,
     records: BTreeMap<i64, Record>,
     reads: Vec<Read>,
+    /// The offsets whose dead letters were written.
+    written: BTreeSet<i64>,
     /// The coordinator has been loaded. It believes members that say what they have from an earlier one.
     is_loaded: bool,
 }
@@ -48,6 +52,7 @@ impl World {
         let mut bench = Bench::new();
         bench.settings.shares.records_max = 12;
         bench.settings.shares.deliveries_max = 3;
+        bench.settings.shares.has_dead_letter_topic = seed % 3 == 0;
         Self {
             random: Random::new(seed),
             bench,
@@ -56,6 +61,7 @@ impl World {
             log_end: 0,
             records: BTreeMap::new(),
             reads: Vec::new(),
+            written: BTreeSet::new(),
             is_loaded: false,
         }
     }
@@ -72,7 +78,17 @@ impl World {
         ConnectionId(self.random.below(CONNECTIONS))
     }
 
+    /// A try to write dead letters ends, with some of them written.
+    fn write(&mut self, count: usize) {
+        let letters = self.bench.write(count).into_iter();
+        self.written.extend(letters.map(|letter| letter.offset.0));
+    }
+
     fn step(&mut self) {
+        if !self.bench.writes.is_empty() && self.random.chance(300) {
+            let count = usize::try_from(self.below(4)).unwrap();
+            self.write(count);
+        }
         match self.below(100) {
             0..15 => self.produce(),
             15..45 => self.read(),
@@ -209,7 +225,7 @@ impl World {
             true => vec![self.verdict()],
             false => (first..=last).map(|_| self.verdict()).collect(),
         };
-        let start = self.bench.position().0;
+        let start = self.bench.shares.partitions[&key()].first_open();
         let counts = (first..=last).filter(|offset| *offset >= start);
         let is_right = counts.clone().all(|offset| held.contains(&offset));
         let told = self.bench.acknowledge(member, first, last, &types);
@@ -225,8 +241,9 @@ impl World {
             match types.get(at).unwrap_or(&types[0]) {
                 2 => record.free(),
                 4 => record.holder.as_mut().unwrap().2 = until,
-                _ => {
+                verdict => {
                     record.is_done = true;
+                    record.is_dead = *verdict == 3;
                     record.holder = None;
                 }
             }
@@ -302,6 +319,7 @@ impl World {
             }
             *record = Record {
                 is_done: told.is_none(),
+                is_dead: record.is_dead && told.is_none(),
                 count: told.unwrap_or(0),
                 holder: None,
             };
@@ -345,6 +363,20 @@ impl World {
         }
     }
 
+    /// Each record that was rejected or given up has its dead letter in the end, if the group has a topic for them.
+    fn check_dead_letters(&mut self) {
+        self.pass_by(Duration::from_secs(1));
+        while !self.bench.writes.is_empty() {
+            self.write(usize::MAX);
+        }
+        let has_topic = self.bench.settings.shares.has_dead_letter_topic;
+        for offset in self.there() {
+            let is_missing = self.records[&offset].is_dead && !self.written.contains(&offset);
+            assert!(!has_topic || !is_missing, "{offset}");
+        }
+        assert_eq!(self.written.is_empty(), !has_topic);
+    }
+
     /// One member is left, and accepts all that it gets.
     fn drain(&mut self) {
         for _ in 0..=self.log_end {
@@ -372,6 +404,7 @@ impl Record {
     fn free(&mut self) {
         self.holder = None;
         self.is_done = self.count >= 3;
+        self.is_dead = self.is_done;
     }
 }
 
@@ -395,6 +428,7 @@ fn check(seed: u64) {
         }
     }
     world.compare();
+    world.check_dead_letters();
     world.drain();
     world.produce();
     world.drain();

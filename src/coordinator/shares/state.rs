@@ -1,12 +1,14 @@
 //! The share groups' places of one partition of `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateKey};
 
 use super::partition::Partition;
 use super::stored::snapshot_key;
+use super::writes::Writes;
 use super::{Key, Next, Reply, Request};
 use crate::{
     At, Coordinator, Effect, Error, Event, Marker, Replayed, Reply as AnyReply,
@@ -15,6 +17,8 @@ use crate::{
 
 /// Groups in partitions; beyond it, new ones are refused.
 const PARTITIONS_MAX: usize = 100_000;
+/// After a try that has written no dead letter.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Default)]
@@ -22,6 +26,7 @@ pub struct Shares {
     pub(super) partitions: BTreeMap<Key, Partition>,
     /// When records are free again.
     timers: BTreeSet<(Monotonic, Key)>,
+    writes: Writes,
 }
 
 /// What the group obeys whose place this is.
@@ -57,7 +62,7 @@ impl Shares {
                 let reply = self.with(&asked.key, |partition| {
                     Ok(Reply::Acquired(partition.acquire(&asked, settings, at.now)))
                 });
-                self.wake(&asked.key);
+                self.wake(&asked.key, at.now);
                 reply
             }
             Request::Acknowledge(asked) => {
@@ -69,19 +74,23 @@ impl Shares {
                     }
                     Ok(Reply::Done)
                 });
-                self.wake(&asked.key);
+                self.wake(&asked.key, at.now);
                 reply
             }
             Request::Release {
                 key,
                 member,
                 connection,
-            } => self.with(&key, |partition| {
-                if partition.release(&member, connection, &settings(at, &key)) {
-                    out.push(partition.record(&key, at.wall));
-                }
-                Ok(Reply::Done)
-            }),
+            } => {
+                let reply = self.with(&key, |partition| {
+                    if partition.release(&member, connection, &settings(at, &key)) {
+                        out.push(partition.record(&key, at.wall));
+                    }
+                    Ok(Reply::Done)
+                });
+                self.wake(&key, at.now);
+                reply
+            }
             Request::Read(key) => {
                 self.with(&key, |partition| Ok(Reply::Position(partition.position())))
             }
@@ -132,11 +141,14 @@ impl Shares {
     }
 
     /// Every lock has a timer that is not later. One that is too early does no harm, so each partition
-    /// has one at a time.
-    fn wake(&mut self, key: &Key) {
+    /// has one at a time. Dead letters are queued.
+    fn wake(&mut self, key: &Key, now: Monotonic) {
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
         };
+        if !partition.archiving.is_empty() {
+            self.writes.queue(key, now);
+        }
         if let Some(due) = partition.deadline()
             && partition.timer.is_none_or(|timer| due < timer)
         {
@@ -145,6 +157,30 @@ impl Shares {
             }
             self.timers.insert((due, key.clone()));
         }
+    }
+
+    fn start_writes(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+        while let Some(key) = self.writes.start(at.now) {
+            let partition = self.partitions.get_mut(&key);
+            match partition.and_then(|p| p.archiving.send(&key, &settings(at, &key))) {
+                Some(letters) => out.push(Effect::DeadLetters(letters)),
+                // The group was deleted or reset meanwhile.
+                None => self.writes.end(&key),
+            }
+        }
+    }
+
+    fn end_write(&mut self, at: &At<'_>, key: &Key, count: usize, out: &mut Vec<Stored>) {
+        self.writes.end(key);
+        let Some(partition) = self.partitions.get_mut(key) else {
+            return;
+        };
+        partition.archiving.written(count);
+        match count {
+            0 => self.writes.queue(key, at.now + RETRY),
+            _ => out.push(partition.record(key, at.wall)),
+        }
+        self.wake(key, at.now);
     }
 
     fn tick(&mut self, at: &At<'_>, out: &mut Vec<Stored>) {
@@ -163,7 +199,7 @@ impl Shares {
                 } else if partition.expire(at.now, settings) {
                     out.push(partition.record(&key, at.wall));
                 }
-                self.wake(&key);
+                self.wake(&key, at.now);
             }
         }
     }
@@ -196,7 +232,14 @@ impl Coordinator for Shares {
 
     fn replay_marker(&mut self, _marker: &Marker) {}
 
-    fn loaded(&mut self, _at: &At<'_>, _out: &mut Vec<Effect>) {}
+    fn loaded(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+        for (key, partition) in &self.partitions {
+            if !partition.archiving.is_empty() {
+                self.writes.queue(key, at.now);
+            }
+        }
+        self.start_writes(at, out);
+    }
 
     fn step(&mut self, at: &At<'_>, event: Event, out: &mut Vec<Effect>) {
         let mut records = Vec::new();
@@ -215,6 +258,9 @@ impl Coordinator for Shares {
                 reply = Some(Effect::Reply { token, reply: told });
             }
             Event::Tick => self.tick(at, &mut records),
+            Event::DeadLettersWritten { key, count } => {
+                self.end_write(at, &key, count, &mut records)
+            }
             Event::TopicsDeleted(topics) => {
                 let all = self.partitions.keys();
                 let gone = all.filter(|key| topics.contains(&key.topic)).cloned();
@@ -231,6 +277,7 @@ impl Coordinator for Shares {
             });
         }
         out.extend(reply);
+        self.start_writes(at, out);
     }
 
     fn retell(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
@@ -242,6 +289,7 @@ impl Coordinator for Shares {
     }
 
     fn deadline(&self) -> Option<Monotonic> {
-        self.timers.first().map(|(due, _)| *due)
+        let lock = self.timers.first().map(|(due, _)| *due);
+        lock.into_iter().chain(self.writes.deadline()).min()
     }
 }

@@ -18,6 +18,8 @@ pub(super) struct Bench {
     pub(super) now: Monotonic,
     /// What it has stored.
     pub(super) log: Vec<Stored>,
+    /// The tries to write dead letters that are under way.
+    pub(super) writes: Vec<DeadLetters>,
     /// Through which members ask.
     pub(super) connection: ConnectionId,
 }
@@ -57,6 +59,7 @@ impl Bench {
             settings: Settings::default(),
             now: Monotonic(1),
             log: Vec::new(),
+            writes: Vec::new(),
             connection: ConnectionId(1),
         };
         let begin = Request::Begin {
@@ -71,10 +74,15 @@ impl Bench {
         let mut out = Vec::new();
         let at = at(self.now, &self.settings);
         self.shares.step(&at, event, &mut out);
+        self.take(out)
+    }
+
+    fn take(&mut self, out: Vec<Effect>) -> Option<Result<Reply>> {
         let mut answer = None;
         for effect in out {
             match effect {
                 Effect::Mark(_) => panic!("share groups write no markers"),
+                Effect::DeadLetters(letters) => self.writes.push(letters),
                 Effect::Append { records, .. } => self.log.extend(records),
                 Effect::Reply { reply, .. } => {
                     answer = Some(reply.map(|reply| match reply {
@@ -96,6 +104,21 @@ impl Bench {
     /// Another coordinator, from what was stored.
     pub(super) fn reload(&mut self) {
         self.shares = self.replay(&self.log);
+        self.writes.clear();
+        let mut out = Vec::new();
+        self.shares.loaded(&at(self.now, &self.settings), &mut out);
+        self.take(out);
+    }
+
+    /// Ends the oldest try, which writes at most `count` letters. Gives these letters.
+    pub(super) fn write(&mut self, count: usize) -> Vec<DeadLetter> {
+        let DeadLetters {
+            key, mut letters, ..
+        } = self.writes.remove(0);
+        letters.truncate(count);
+        let count = letters.len();
+        self.event(Event::DeadLettersWritten { key, count });
+        letters
     }
 
     pub(super) fn replay(&self, log: &[Stored]) -> Shares {

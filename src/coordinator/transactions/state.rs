@@ -385,7 +385,10 @@ impl Coordinator for Transactions {
             Event::Tick => self.tick(at, out),
             Event::Marked(marked) => self.marked(at, &marked, out),
             // A partition that is gone needs no marker: whoever writes them finds out.
-            Event::TopicsChanged | Event::TopicsDeleted(_) | Event::Marker(_) => {}
+            Event::TopicsChanged
+            | Event::TopicsDeleted(_)
+            | Event::Marker(_)
+            | Event::DeadLettersWritten { .. } => {}
         }
     }
 

@@ -62,6 +62,7 @@ impl Bench {
         for effect in out {
             match effect {
                 Effect::Append { records, .. } => self.log.extend(records),
+                Effect::DeadLetters(_) => panic!("transactions have no dead letters"),
                 Effect::Mark(mark) => self.marks.push(mark),
                 Effect::Reply { token, reply } => {
                     let reply = reply.map(|reply| match reply {

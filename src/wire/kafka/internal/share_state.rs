@@ -35,7 +35,7 @@ value! {
         first_offset: i64 [0..],
         /// Inclusive.
         last_offset: i64 [0..],
-        /// 0 available, 2 acknowledged, 4 archived.
+        /// 0 available, 2 acknowledged, 3 archiving (KIP-1191), 4 archived.
         delivery_state: i8 [0..],
         delivery_count: i16 [0..],
     }
