@@ -190,7 +190,7 @@ impl Engine {
             // The clock goes on: a leader that is gone is not waited for.
             self.node.raft.election_elapsed += 1;
         }
-        self.members.round += 1;
+        self.start_round(now);
         self.lost_state.discard.take_if(|discard| discard.is_over());
         self.force_if_flushed();
         if self.leads() {

@@ -35,6 +35,7 @@ mod durability;
 mod election;
 mod engine;
 mod force;
+mod lease;
 mod lost_state;
 mod machine;
 #[cfg(test)]

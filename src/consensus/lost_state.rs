@@ -144,6 +144,11 @@ pub(crate) struct PeerLoss {
 }
 
 impl PeerLoss {
+    /// The last round that it has answered; 0 if there is none.
+    pub(crate) fn answered(&self) -> u64 {
+        self.answered
+    }
+
     pub(crate) fn is_intact(&self) -> bool {
         self.life == 0
     }
@@ -279,13 +284,9 @@ impl Engine {
         }
     }
 
-    /// The number that goes with this leader's heartbeats; none while nobody needs it.
+    /// The number that goes with this leader's heartbeats.
     pub(crate) fn round_to_tell(&self) -> Bytes {
-        let is_doubted = |peer: &Peer| peer.lost_state.doubted.is_some();
-        match self.members.others().any(is_doubted) {
-            true => Bytes::copy_from_slice(&self.members.round.to_le_bytes()),
-            false => Bytes::new(),
-        }
+        Bytes::copy_from_slice(&self.members.round.to_le_bytes())
     }
 
     /// A vote for this replica: what the engine may count now.

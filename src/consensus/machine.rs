@@ -262,21 +262,18 @@ impl Consensus {
         }
     }
 
-    /// Voters that have followed this leader within `lag_max`, as they have said; this one included. Nobody
-    /// if this replica does not lead. Where nothing happens nobody has said it lately: they are asked at the next
-    /// turn, for who comes again.
-    pub fn in_sync(&mut self, group: GroupId, now: Monotonic, lag_max: Duration) -> Vec<Member> {
-        let Some(engine) = self.groups.get_mut(&group).filter(|engine| engine.leads()) else {
-            return Vec::new();
-        };
+    /// When this leader sent the last heartbeat that a quorum has answered, or a little earlier. None if there is none,
+    /// or this replica does not lead. A quiesced leader sends a heartbeat at the next turn, for the caller's next try.
+    pub fn followed_at(&mut self, group: GroupId, now: Monotonic) -> Option<Monotonic> {
+        let engine = self
+            .groups
+            .get_mut(&group)
+            .filter(|engine| engine.leads())?;
         if engine.probe_followers(now) {
             engine.turn.alarm = Some(now);
             self.alarms.insert((now, group));
         }
-        let lag_max = (lag_max, Duration::ZERO);
-        let all = engine.members.standings(&engine.node, now, lag_max);
-        let in_sync = all.filter(|standing| standing.behind_since.is_none());
-        in_sync.map(|standing| standing.member).collect()
+        engine.followed_at(now)
     }
 
     /// The last entry that so many voters hold durably, or all if they are fewer, as the leader sees it; 0 if

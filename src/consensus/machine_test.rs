@@ -262,7 +262,7 @@ fn a_batch_at_a_wrong_offset_quarantines_its_group_alone() {
     let mut consensus = elected();
     let all = said(&mut consensus, propose(7, 1));
     assert!(all.last().unwrap().starts_with("quarantined: "), "{all:?}");
-    assert_eq!(consensus.in_sync(GROUP, NOW, Default::default()), []);
+    assert_eq!(consensus.followed_at(GROUP, NOW), None);
 }
 
 #[test]

@@ -98,7 +98,7 @@ pub(crate) struct Members {
     pub(crate) is_stuck: bool,
     /// Some records of this replica are corrupt.
     pub(crate) is_damaged: bool,
-    /// Counts the ticks, and by them the heartbeats.
+    /// The number in heartbeats. It rises at each tick: see `lease.rs`.
     pub(crate) round: u64,
 }
 

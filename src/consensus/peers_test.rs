@@ -41,7 +41,7 @@ fn one_of_three() -> Consensus {
     consensus
 }
 
-fn from_peer(kind: MessageType, term: u64, more: impl FnOnce(&mut Message)) -> In {
+pub(crate) fn from_peer(kind: MessageType, term: u64, more: impl FnOnce(&mut Message)) -> In {
     let mut m = Message::default();
     m.set_msg_type(kind);
     (m.from, m.to, m.term) = (12, 11, term);
@@ -264,7 +264,8 @@ fn a_follower_that_is_always_a_little_behind_is_in_sync() {
         consensus.step(now, In::Tick, &mut out);
         consensus.flush(now, &mut out);
     }
-    let in_sync = consensus.in_sync(GROUP, now, Duration::from_secs(1));
+    let mut in_sync = consensus.standings(GROUP, now, Duration::from_secs(1));
+    in_sync.retain(|standing| standing.behind_since.is_none());
     assert_eq!(in_sync.len(), 3, "{in_sync:?}");
 }
 

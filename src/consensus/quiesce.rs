@@ -157,7 +157,7 @@ impl Engine {
         if !self.hears_others(now, BEAT * 2) {
             return self.unquiesce(now, out);
         }
-        self.members.round += 1;
+        self.start_round(now);
         self.members.look(&self.node, now);
         self.members.held = self.held_by_all();
         self.node.ping();

@@ -337,9 +337,11 @@ impl World {
 
     fn followed(&mut self, at: usize) {
         let sure = Duration::from_millis(400);
-        let all = self.nodes[at].consensus.in_sync(GROUP, self.now, sure);
-        let all: Vec<String> = all.iter().map(|member| member.id.to_string()).collect();
-        self.say(&format!("followed by {}", all.join(", ")));
+        let followed = self.nodes[at].consensus.followed_at(GROUP, self.now);
+        match followed.is_some_and(|at| self.now.since(at) <= sure) {
+            true => self.say("followed by a quorum"),
+            false => self.say("not followed"),
+        }
     }
 
     /// What a node's disk has.

@@ -25,9 +25,9 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     Ok(result)
 }
 
-/// CLOCK_MONOTONIC.
+/// CLOCK_BOOTTIME. Unlike CLOCK_MONOTONIC it goes on while the machine is suspended, so leases end on time.
 pub(crate) fn monotonic() -> Monotonic {
-    let time = clock(libc::CLOCK_MONOTONIC);
+    let time = clock(libc::CLOCK_BOOTTIME);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Monotonic(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))

@@ -1,6 +1,6 @@
 //! What a step of one coordinator works with, and what it leaves.
 
-use corelog_base::{GroupId, LeaderEpoch, TopicId};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, TopicId};
 use corelog_cluster::{GroupSettings as OfGroup, Image};
 use corelog_coordinator::{
     At, GroupSettings, Settings, ShareSettings, StreamsSettings, Topics, TransactionSettings,
@@ -14,6 +14,8 @@ pub(crate) struct Cx<'a> {
     /// The partition in which the coordinator lives, and the epoch of its leader.
     pub(crate) group: GroupId,
     pub(crate) epoch: LeaderEpoch,
+    /// Until then no other node leads that partition. None if nobody has followed this leader yet.
+    pub(crate) lease_end: Option<Monotonic>,
     /// For that partition, in this order. If one of them fails, the coordinator is dropped.
     pub(crate) appends: Vec<Append>,
     pub(crate) fx: &'a mut Effects,
@@ -41,7 +43,9 @@ impl Topics for ImageTopics<'_> {
 
     fn settings_of(&self, group: &str, all: &Settings) -> Settings {
         let own = self.0.own_group_settings(group);
-        own.map_or(*all, |own| with_group(*all, &own))
+        let mut settings = own.map_or(*all, |own| with_group(*all, &own));
+        settings.shares.has_dead_letter_topic = self.0.dead_letter_topic(group).is_some();
+        settings
     }
 }
 
@@ -77,6 +81,7 @@ fn with_group(mut settings: Settings, group: &OfGroup) -> Settings {
         deliveries_max: group.share.deliveries_max,
         records_max: group.share.records_max,
         session: group.share.session,
+        ..settings.shares
     };
     settings.streams = StreamsSettings {
         session: group.streams.session,

@@ -4,6 +4,11 @@
 //! all that it had appended before is committed, so nothing is told that a crash could take back. If
 //! leadership or an append is lost, the instance is dropped whole, and the state is read again from
 //! the log.
+//!
+//! Another node may have taken over without this one knowing. A producer would then hear that it is fenced, or a
+//! consumer get an old offset. So an answer also waits until it is certain that this node led when it decided: by the
+//! lease, or by the commit of a batch that was appended since. The answer is held and not refused, because the step has
+//! changed the state already. If this node has been replaced, the state is dropped with the answer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +17,7 @@ use corelog_base::{Monotonic, TopicId};
 use corelog_cluster::Change;
 use corelog_coordinator::{
     Coordinator, Effect, Error as Refusal, Event, Replayed, Reply as Answer, Request,
-    Result as Answered, Token, transactions::Mark,
+    Result as Answered, Token, shares::DeadLetters, transactions::Mark,
 };
 use corelog_partition::Origin;
 use corelog_record::{BatchHeader, records};
@@ -20,7 +25,7 @@ use corelog_record::{BatchHeader, records};
 use super::cx::Cx;
 use super::records::{RECORDS_BYTES_MAX, batches, marker, producer_of};
 use crate::Error;
-use crate::job::{Job, MarkJob};
+use crate::job::{DeadLettersJob, Job, MarkJob};
 use crate::message::{Reply, ReplyTo};
 use crate::replica::{Append, Appender};
 
@@ -39,8 +44,8 @@ pub(crate) struct Hosted {
     /// Batches that it has left, and how many of them are committed.
     appended: u64,
     committed: u64,
-    /// What waits for that many commits, ascending.
-    waiting: VecDeque<(u64, Waiting)>,
+    /// In the order of the steps.
+    waiting: VecDeque<(Decided, Waiting)>,
     /// How many requests it has taken. The slots of their askers would not tell them apart: askers on
     /// two nodes may have the same.
     requests: u64,
@@ -56,10 +61,20 @@ struct News {
     topics_deleted: Vec<TopicId>,
 }
 
+/// When a step was taken.
+#[derive(Clone, Copy)]
+struct Decided {
+    at: Monotonic,
+    /// The batches that were appended before the step, and those up to this effect of it.
+    appended_before: u64,
+    appended: u64,
+}
+
 /// What a coordinator wants done once all that it had left before is committed.
 enum Waiting {
     Answer(Token, Answered<Answer>),
     Mark(Mark),
+    DeadLetters(DeadLetters),
 }
 
 impl Hosted {
@@ -124,7 +139,9 @@ impl Hosted {
     pub(super) fn is_busy(&self, now: Monotonic, is_stalled: bool) -> bool {
         let timer = self.machine.deadline().is_some_and(|at| at <= now);
         let is_due = !self.is_loading && (timer || self.news.topics_changed);
-        is_due || is_stalled && !self.asked.is_empty()
+        let first = self.waiting.front();
+        let waits_for_lease = first.is_some_and(|(decided, _)| decided.appended <= self.committed);
+        is_due || waits_for_lease || is_stalled && !self.asked.is_empty()
     }
 
     /// `room` says whether records could be stored now.
@@ -152,19 +169,6 @@ impl Hosted {
         cx.fx.reply(answer, Reply::Coordinated(Err(refusal)));
     }
 
-    /// Another node may have taken over. An answer that waits for a commit never leaves then, but one that waits for
-    /// nothing would: a producer would hear that it is fenced, or that its transaction is committed, because that was
-    /// true of an earlier one. So these askers are sent to look for the coordinator again.
-    pub(crate) fn take_back_unstored(&mut self) {
-        for (after, waiting) in &mut self.waiting {
-            if *after <= self.committed
-                && let Waiting::Answer(_, reply) = waiting
-            {
-                *reply = Err(Refusal::NotCoordinator);
-            }
-        }
-    }
-
     /// One that loads takes no step: it does not know yet what it would decide on.
     pub(crate) fn step(&mut self, event: Event, cx: &mut Cx<'_>) {
         if !self.is_loading {
@@ -175,6 +179,7 @@ impl Hosted {
     }
 
     fn take(&mut self, effects: Vec<Effect>, cx: &mut Cx<'_>) {
+        let appended_before = self.appended;
         for effect in effects {
             let waiting = match effect {
                 Effect::Append { records, producer } => {
@@ -185,8 +190,14 @@ impl Hosted {
                 }
                 Effect::Reply { token, reply } => Waiting::Answer(token, reply),
                 Effect::Mark(mark) => Waiting::Mark(mark),
+                Effect::DeadLetters(letters) => Waiting::DeadLetters(letters),
             };
-            self.waiting.push_back((self.appended, waiting));
+            let decided = Decided {
+                at: cx.at.now,
+                appended_before,
+                appended: self.appended,
+            };
+            self.waiting.push_back((decided, waiting));
         }
     }
 
@@ -196,7 +207,9 @@ impl Hosted {
         self.machine.retell(&cx.at, &mut effects);
         let told = effects.into_iter().flat_map(|effect| match effect {
             Effect::Append { records, producer } => batches(&records, producer, cx.at.wall),
-            Effect::Reply { .. } | Effect::Mark(_) => unreachable!("it only says what it knows"),
+            Effect::Reply { .. } | Effect::Mark(_) | Effect::DeadLetters(_) => {
+                unreachable!("it only says what it knows")
+            }
         });
         told.collect()
     }
@@ -220,8 +233,9 @@ impl Hosted {
 
     /// Sends the answers, and begins with the markers, that wait for nothing any more.
     pub(crate) fn answer(&mut self, cx: &mut Cx<'_>) {
-        while let Some((after, _)) = self.waiting.front()
-            && *after <= self.committed
+        while let Some((decided, _)) = self.waiting.front()
+            && decided.appended <= self.committed
+            && (decided.appended_before < self.committed || Some(decided.at) <= cx.lease_end)
             && let Some((_, waiting)) = self.waiting.pop_front()
         {
             match waiting {
@@ -229,6 +243,13 @@ impl Hosted {
                     if let Some(to) = self.asked.remove(&token) {
                         cx.fx.reply(to, Reply::Coordinated(reply));
                     }
+                }
+                Waiting::DeadLetters(letters) => {
+                    cx.fx.jobs.push(Job::DeadLetters(DeadLettersJob {
+                        group: cx.group,
+                        instance: self.instance,
+                        letters,
+                    }))
                 }
                 Waiting::Mark(mark) => cx.fx.jobs.push(Job::Mark(MarkJob {
                     group: cx.group,

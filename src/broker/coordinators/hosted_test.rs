@@ -44,6 +44,7 @@ fn with_cx(look: impl FnOnce(&mut Cx<'_>)) -> Effects {
         },
         group: GroupId(7),
         epoch: LeaderEpoch(1),
+        lease_end: Some(Monotonic(1)),
         appends: Vec::new(),
         fx: &mut fx,
     });
@@ -96,4 +97,31 @@ fn askers_on_two_nodes_are_both_answered_though_their_slots_are_the_same() {
     });
     let told: Vec<ReplyTo> = fx.replies.iter().map(|(to, _)| *to).collect();
     assert_eq!(told, [here, there]);
+}
+
+/// The followers' acknowledgements of the first commit may have waited in a socket while another node was elected.
+#[test]
+fn without_a_lease_only_a_later_commit_lets_an_answer_go() {
+    let asker = |slot| ReplyTo::here(CoreId(0), slot);
+    let list = Request::Group(groups::Request::List(Default::default()));
+    with_cx(|cx| {
+        cx.lease_end = None;
+        let mut hosted = Hosted::new(1, "p".into(), Kind::Groups.coordinator(1), Vec::new());
+        hosted.loaded(cx);
+        hosted.ask(commit(), asker(1), Ok(()), cx);
+        hosted.ask(list, asker(2), Ok(()), cx);
+        let commit_all = |hosted: &mut Hosted, cx: &mut Cx<'_>| {
+            cx.appends.drain(..).for_each(|_| hosted.committed());
+            hosted.answer(cx);
+            cx.fx
+                .replies
+                .drain(..)
+                .map(|(to, _)| to.slot)
+                .collect::<Vec<u64>>()
+        };
+        assert_eq!(commit_all(&mut hosted, cx), [1]);
+        assert!(hosted.is_busy(cx.at.now, false));
+        hosted.ask(commit(), asker(3), Ok(()), cx);
+        assert_eq!(commit_all(&mut hosted, cx), [2, 3]);
+    });
 }

@@ -176,7 +176,11 @@ fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
         assert!(is_served && list().await.is_ok());
         bench.here.rt.sleep(Duration::from_millis(450)).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
-        assert_eq!(list().await, Err(Refusal::NotCoordinator));
+        assert_eq!(list().await, Err(Refusal::TimedOut));
+        // The answer is held until this leader steps down.
+        let request = Asked::Group(groups::Request::List(Default::default()));
+        let told = broker.coordinate_at(key, request, Duration::from_secs(2));
+        assert_eq!(told.await, Err(Refusal::NotCoordinator));
     });
 }
 

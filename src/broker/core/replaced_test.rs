@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, ProducerId};
 use corelog_consensus::{Consensus, In, Restored};
+use corelog_coordinator::groups::{self, Abilities, Join};
 use corelog_coordinator::transactions::{End, Init, Protocol, Reply, Request};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
 use corelog_rt::{Runtime, oneshot};
@@ -30,7 +31,7 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
         let ask = |request| {
             let (broker, (tx, rx)) = (Broker(bench.here.clone()), oneshot());
             rt.spawn(async move {
-                let asked = broker.coordinate_at(key, Asked::Transaction(request), 20 * STEP);
+                let asked = broker.coordinate_at(key, Asked::Transaction(request), 200 * STEP);
                 assert!(tx.send(asked.await).is_ok());
             });
             rx
@@ -59,5 +60,54 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
         let leader = Broker(bench.here.clone()).leadership(key).leader;
         assert_eq!(leader, Some(NodeId(1)));
         assert_eq!(ask(end).await, Some(Err(Error::NotCoordinator)));
+    });
+}
+
+/// A member that is refused never uses the id that it was given, and the next rebalance would wait for it.
+#[test]
+fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.create_replicated(Kind::Groups.topic());
+        let (rt, restored) = (&bench.here.rt, Restored::default());
+        let mut peer = Consensus::new(2, NodeId(2));
+        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        let mut follow = async |steps| {
+            for _ in 0..steps {
+                bench.answer_as(&mut peer);
+                rt.sleep(STEP).await;
+            }
+        };
+        follow(1_000).await;
+        rt.sleep(42 * STEP).await;
+        let join = groups::Request::Join(Join {
+            group: "g".into(),
+            client: Default::default(),
+            member: String::new(),
+            instance: None,
+            session_ms: 45_000,
+            rebalance_ms: 45_000,
+            protocol_type: "any".into(),
+            protocols: vec![("p".into(), Default::default())],
+            abilities: Abilities {
+                takes_id: true,
+                skips_assignment: false,
+            },
+        });
+        let (broker, (tx, rx)) = (Broker(bench.here.clone()), oneshot());
+        rt.spawn(async move {
+            let told = broker
+                .coordinate_at(key, Asked::Group(join), 200 * STEP)
+                .await;
+            assert!(tx.send((told, broker.runtime().now())).is_ok());
+        });
+        rt.sleep(2 * STEP).await;
+        let resumed = rt.now();
+        follow(50).await;
+        let (told, at) = rx.await.unwrap();
+        assert!(
+            matches!(told, Ok(Answer::Group(groups::Reply::JoinAs(_)))),
+            "{told:?}"
+        );
+        assert!(at >= resumed);
     });
 }

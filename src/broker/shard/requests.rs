@@ -123,11 +123,6 @@ fn coordinate<R: Runtime>(
         request,
         verified,
     } = visit;
-    if request.only_reads() && !shard.is_confirmed(group) {
-        // Nothing is stored for it, so no commit would show that another node has taken over.
-        let refusal = Err(corelog_coordinator::Error::NotCoordinator);
-        return fx.reply(answer, Reply::Coordinated(refusal));
-    }
     let room = match request.only_reads() {
         true => Ok(()),
         false => shard.check_room(group, fx),
@@ -139,12 +134,8 @@ fn coordinate<R: Runtime>(
     {
         return fx.reply(answer, Reply::Coordinated(Err(refusal)));
     }
-    let is_confirmed = request.only_reads() || shard.is_confirmed(group);
     let asked = shard.with_coordinator(group, fx, |hosted, cx| {
         hosted.ask(request, answer, room, cx);
-        if !is_confirmed {
-            hosted.take_back_unstored();
-        }
     });
     if asked.is_none() {
         let refusal = Err(corelog_coordinator::Error::NotCoordinator);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{GroupId, Member};
+use corelog_base::{GroupId, Monotonic};
 use corelog_cluster::Image;
 use corelog_consensus::{Consensus, Forgot, In, Spec, Wish};
 use corelog_coordinator::{At, Event, Kind};
@@ -30,8 +30,9 @@ use crate::status::ClusterStatus;
 use crate::view::View;
 use crate::{Error, Result};
 
+/// How long a leader counts on a quorum, from when it sent the heartbeat that the quorum has answered.
 /// Shorter than a follower waits for its leader before it campaigns.
-const CONFIRMED_MAX: Duration = Duration::from_millis(400);
+const LEASE: Duration = Duration::from_millis(400);
 
 /// Each part is a type that guards its own state.
 pub(crate) struct Shard<R: Runtime> {
@@ -162,23 +163,19 @@ impl<R: Runtime> Shard<R> {
         room.unwrap_or(Err(Error::UnknownPartition))
     }
 
-    /// Whether a majority has followed this leader until a moment ago, so that no other one can know more.
-    pub(super) fn is_confirmed(&mut self, id: GroupId) -> bool {
-        let Some(assigned) = self.replicas.get(&id).map(|replica| &replica.assigned) else {
-            return false;
-        };
-        if assigned.is_lone() {
-            return true;
-        }
+    /// Until then no other node leads this partition. None if this replica doesn't lead, or nobody has followed it yet.
+    fn lease_end(&mut self, id: GroupId) -> Option<Monotonic> {
         let now = self.site.rt.now();
-        let following = self.raft.consensus.in_sync(id, now, CONFIRMED_MAX);
-        let agree = |voters: &[Member]| {
-            let following = voters.iter().filter(|voter| following.contains(voter));
-            2 * following.count() > voters.len()
-        };
-        // Replicas without a vote may take hours until they follow, and nobody needs them for it.
-        let roster = self.raft.consensus.roster(id);
-        roster.is_some_and(|r| agree(&r.voters) && (!r.is_between() || agree(&r.before)))
+        match self.replicas.get(&id)?.assigned.is_lone() {
+            true => Some(now + LEASE),
+            false => Some(self.raft.consensus.followed_at(id, now)? + LEASE),
+        }
+    }
+
+    /// Whether no other node can know more of this partition now.
+    pub(super) fn is_confirmed(&mut self, id: GroupId) -> bool {
+        let now = self.site.rt.now();
+        self.lease_end(id).is_some_and(|end| now <= end)
     }
 
     /// A replica that can be read: it leads.
@@ -215,11 +212,14 @@ impl<R: Runtime> Shard<R> {
         let replica = self.replicas.get(&id);
         let led = replica.and_then(|replica| replica.partition().leading());
         let epoch = led.unwrap_or(self.leadership(id).epoch);
+        self.coordinators.get_mut(id)?;
+        let now = self.site.rt.now();
+        let lease_end = self.lease_end(id);
         let hosted = self.coordinators.get_mut(id)?;
         let settings = coordinators::settings(&self.image);
         let mut cx = coordinators::Cx {
             at: At {
-                now: self.site.rt.now(),
+                now,
                 wall: self.site.rt.wall(),
                 steady: self.rounds.clock(&self.site),
                 permitted: self.rounds.permitted(),
@@ -228,6 +228,7 @@ impl<R: Runtime> Shard<R> {
             },
             group: id,
             epoch,
+            lease_end,
             appends: Vec::new(),
             fx,
         };
