@@ -79,9 +79,10 @@ fn text(name: &str, found: &Details) -> String {
         vec![c.name.clone(), value, c.source.name().to_owned()]
     });
     format!(
-        "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n\nPARTITIONS\n{}\nCONFIGS\n{}",
+        "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n{}\nPARTITIONS\n{}\nCONFIGS\n{}",
         found.topic.id,
         found.topic.partitions.len(),
+        durability_note(found).map_or(String::new(), |note| format!("durability  {note}\n")),
         partitions_table(&found.topic, &found.starts, &found.ends),
         table(&["KEY", "VALUE", "SOURCE"], &rows.collect::<Vec<_>>()),
     )
@@ -149,5 +150,17 @@ fn value(name: &str, found: &Details) -> serde_json::Value {
         "internal": topic.internal,
         "partitions": partitions,
         "configs": configs,
+        "durability_note": durability_note(found),
     })
+}
+
+/// Says where `durability` means more than its value. Other replicas count on what one replica has acknowledged, so it
+/// must survive the end of that replica's process.
+fn durability_note(found: &Details) -> Option<&'static str> {
+    let is_memory =
+        |c: &ConfigEntry| c.name == "durability" && c.value.as_deref() == Some("memory");
+    let mut partitions = found.topic.partitions.values();
+    let is_replicated = partitions.any(|partition| partition.replicas.len() > 1);
+    (is_replicated && found.configs.iter().any(is_memory))
+        .then_some("written: a partition with several replicas treats durability=memory as written")
 }

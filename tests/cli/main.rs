@@ -2,6 +2,7 @@
 
 mod bench;
 mod copy;
+mod durability;
 mod encodings;
 mod failover;
 mod files;
