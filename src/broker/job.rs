@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::BytesMut;
 use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_consensus::{Beginning, Forgot};
+use corelog_coordinator::shares::DeadLetters;
 use corelog_coordinator::transactions::Mark;
 use corelog_log::{LogEnd, Position, ReadPlan, SegmentFile};
 use corelog_partition::Aside;
@@ -23,6 +24,7 @@ pub(crate) enum Job {
     CatchUp(CatchUpJob),
     Load(LoadJob),
     Mark(MarkJob),
+    DeadLetters(DeadLettersJob),
     Aside(AsideJob),
     Flush(FlushJob),
     Rescue(RescueJob),
@@ -265,4 +267,12 @@ pub(crate) struct Known {
     pub(crate) batches: Vec<BytesMut>,
     /// It had heard of all that is committed below.
     pub(crate) upto: Offset,
+}
+
+/// A coordinator of share groups has records for a dead-letter topic.
+pub(crate) struct DeadLettersJob {
+    /// The coordinator's partition, and its instance there.
+    pub(crate) group: GroupId,
+    pub(crate) instance: u64,
+    pub(crate) letters: DeadLetters,
 }

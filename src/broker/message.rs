@@ -8,6 +8,7 @@
 //! drop nothing before shutdown.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, LogIndex, Monotonic, NodeId, Offset, TopicId};
 use corelog_cluster::{Change, Image, Node};
@@ -21,7 +22,7 @@ use crate::api::{
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
 };
-use crate::remote::{Answer, Question, SegmentPart, SegmentPiece};
+use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
 use crate::report::Report;
 use crate::status::IsrNews;
 use crate::status::Reached;
@@ -29,6 +30,11 @@ use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.
 pub(crate) const METADATA_CORE: CoreId = CoreId(0);
+
+/// How long a partition's leader may take for a forwarded read or append.
+pub(crate) const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Of a forwarded read, unless its first batch is larger.
+const FORWARDED_BYTES_MAX: u64 = 256 << 10;
 
 /// Where a reply goes: a slot of a core's table of pending requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -138,8 +144,37 @@ pub(crate) enum Request {
 }
 
 impl Request {
+    pub(crate) fn forwarded(forwarded: Forwarded, now: Monotonic) -> Self {
+        let bytes_max = FORWARDED_BYTES_MAX;
+        match forwarded {
+            Forwarded::Read(group, offset) => Request::Fetch(FetchVisit {
+                source: Source::Leader,
+                isolation: Isolation::Uncommitted,
+                bytes_min: 0,
+                bytes_max,
+                items: vec![FetchItem {
+                    group,
+                    offset,
+                    leader_epoch: None,
+                    bytes_max,
+                }],
+                arm: None,
+            }),
+            Forwarded::Append(group, header, batch) => Request::Produce(ProduceVisit {
+                acks: Acks::InSync,
+                wait: now..now + FORWARDED_WAIT_MAX,
+                items: vec![ProduceItem {
+                    group,
+                    verified: Verified::No,
+                    header,
+                    batch,
+                }],
+            }),
+        }
+    }
+
     /// What another broker asks is asked as by a core of this one.
-    pub(crate) fn of(question: Question, to: ReplyTo) -> Self {
+    pub(crate) fn of(question: Question, to: ReplyTo, now: Monotonic) -> Self {
         match question {
             Question::Admin(request) => Request::Admin(request),
             Question::Quorum => Request::Quorum,
@@ -162,6 +197,7 @@ impl Request {
                 leader_epoch: None,
                 query: OffsetQuery::Latest,
             }]),
+            Question::Forwarded(forwarded) => Request::forwarded(forwarded, now),
             Question::Remains(group) => Request::Remains(group),
             Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
             Question::Segment(group, part) => Request::Segment(group, part),

@@ -1,6 +1,8 @@
 //! The metadata as it stands: all records so far, applied.
 
 mod configs;
+mod cordons;
+mod dead_letters;
 mod describe;
 mod doubts;
 mod files;

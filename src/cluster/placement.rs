@@ -86,7 +86,7 @@ impl<'a> Placer<'a> {
     /// Chooses nodes and cores for as many partitions as bring the topic to `total`.
     ///
     /// Nodes are chosen by their [`Fit`]. So a node that is draining, full or unreachable gets replicas only where there
-    /// are too few others, and a node that is leaving gets none.
+    /// are too few others, and a node that is leaving or cordoned gets none.
     ///
     /// Among equals, a core leads no more of these partitions than its share, rounded up, and nor does a node. So a topic
     /// is spread even while some node has hardly any other partitions.
@@ -99,11 +99,16 @@ impl<'a> Placer<'a> {
         new: u32,
         replication: usize,
     ) -> Result<Vec<Placed>, Error> {
-        let staying: Vec<NodeId> = self.image.hosts().collect();
+        let is_open = |node: &NodeId| !self.image.is_cordoned(*node);
+        let (staying, cordoned): (Vec<NodeId>, Vec<NodeId>) = self.image.hosts().partition(is_open);
         self.hosts.retain(|host| staying.contains(&host.node));
         let have = staying.len();
         if replication > have {
-            let why = format!("{replication} replicas need as many brokers, and there are {have}");
+            let mut why =
+                format!("{replication} replicas need as many brokers, and there are {have}");
+            if let Some(node) = cordoned.first() {
+                why += &format!(": broker {node} is cordoned (cordoned.log.dirs)");
+            }
             return Err(Error::new(Kind::InvalidReplicationFactor, why));
         }
         if !self.hosts.iter().any(|host| host.may_lead) {

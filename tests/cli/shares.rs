@@ -1,5 +1,7 @@
 //! Share groups whose place in a partition is kept on another node than the one that leads the partition.
 
+use std::collections::BTreeSet;
+
 use corelog_base::{NodeId, PartitionIndex, TopicId};
 use corelog_client::{Client, Options, TopicFilter};
 use corelog_wire::kafka::{
@@ -10,15 +12,22 @@ use corelog_wire::kafka::{
 
 use super::failover::until_healthy;
 use super::founding::{Node, cluster, nodes};
+use super::until::{WAIT_MAX, until_it};
 use super::*;
 
 const PARTITIONS: i32 = 8;
+const ACCEPT: i8 = 1;
+const REJECT: i8 = 3;
 
 /// Lets the group begin with the oldest records.
 async fn begin_early(client: &Client, node: NodeId, group: &str) {
+    configure(client, node, group, ("share.auto.offset.reset", "earliest")).await;
+}
+
+async fn configure(client: &Client, node: NodeId, group: &str, (name, value): (&str, &str)) {
     let config = IncrementalAlterableConfig {
-        name: "share.auto.offset.reset",
-        value: Some("earliest"),
+        name,
+        value: Some(value),
         ..Default::default()
     };
     let resource = IncrementalAlterConfigsResource {
@@ -43,17 +52,27 @@ async fn begin_early(client: &Client, node: NodeId, group: &str) {
 async fn fetch(
     client: &Client,
     leader: NodeId,
-    (topic_id, partition_index): (TopicId, i32),
-    (group, member, epoch): (&str, &str, i32),
+    place: (TopicId, i32),
+    session: (&str, &str, i32),
     wait: Duration,
 ) -> (Vec<(i64, i64)>, ErrorCode) {
-    let accepted = AcknowledgementBatch {
-        acknowledge_types: vec![1].into(),
+    fetch_with(client, leader, place, session, (ACCEPT, wait)).await
+}
+
+async fn fetch_with(
+    client: &Client,
+    leader: NodeId,
+    (topic_id, partition_index): (TopicId, i32),
+    (group, member, epoch): (&str, &str, i32),
+    (verdict, wait): (i8, Duration),
+) -> (Vec<(i64, i64)>, ErrorCode) {
+    let first = AcknowledgementBatch {
+        acknowledge_types: vec![verdict].into(),
         ..Default::default()
     };
     let partition = ShareFetchPartition {
         partition_index,
-        acknowledgement_batches: vec![accepted; usize::from(epoch > 0)].into(),
+        acknowledgement_batches: vec![first; usize::from(epoch > 0)].into(),
     };
     let topic = ShareFetchTopic {
         topic_id,
@@ -168,4 +187,77 @@ fn a_group_starts_by_a_setting_that_the_leader_has_not_applied_yet() {
             assert_eq!(given, [(0, 0)], "round {round}");
         }
     });
+}
+
+/// Rejects the first record of a partition of `orders`, once a node other than `gone` leads it.
+async fn reject_first(client: &Client, index: i32, gone: Option<NodeId>) {
+    let deadline = Instant::now() + WAIT_MAX;
+    let (leader, place) = loop {
+        let metadata = client.metadata(TopicFilter::Named(&["orders"])).await;
+        let orders = &metadata.unwrap().topics["orders"];
+        match orders.partitions[&PartitionIndex(index)].leader {
+            Some(leader) if Some(leader) != gone => break (leader, (orders.id, index)),
+            _ => assert!(Instant::now() < deadline, "orders-{index} is offline"),
+        }
+    };
+    let (soon, now) = (Duration::from_secs(30), Duration::ZERO);
+    let (given, _) = fetch(client, leader, place, ("g", "m", 0), soon).await;
+    assert_eq!(given, [(0, 0)], "partition {index}");
+    let rejected = fetch_with(client, leader, place, ("g", "m", 1), (REJECT, now));
+    assert_eq!(rejected.await.1, ErrorCode::NONE);
+}
+
+/// Of eight partitions, most have their leader, their coordinator or the dead-letter topic on another node.
+#[test]
+fn dead_letters_cross_nodes_and_wait_for_a_topic_that_is_offline() {
+    let (mut nodes, join, brokers) = cluster(3);
+    let count = PARTITIONS.to_string();
+    let takes = "errors.deadletterqueue.group.enable=true";
+    for topic in [
+        &["orders", "-p", &count][..],
+        &["dlq.orders", "-r", "1", "-c", takes],
+    ] {
+        let created = run(&brokers, &[&["topic", "create"], topic].concat(), "");
+        assert_eq!(created.0, 0, "{created:?}");
+    }
+    for partition in 0..PARTITIONS {
+        let to = ["produce", "orders", "-p", &partition.to_string()];
+        assert_eq!(run(&brokers, &to, &format!("{partition}\n")).0, 0);
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    let away = runtime.unwrap().block_on(async {
+        let brokers: Vec<String> = nodes.iter().map(Node::kafka).collect();
+        let client = Client::connect(&brokers, Options::default()).await.unwrap();
+        let names = TopicFilter::Named(&["orders", "dlq.orders"]);
+        let topics = client.metadata(names).await.unwrap().topics;
+        let keeper = topics["dlq.orders"].partitions[&PartitionIndex(0)].replicas[0];
+        begin_early(&client, keeper, "g").await;
+        for setting in [
+            ("errors.deadletterqueue.topic.name", "dlq.orders"),
+            ("errors.deadletterqueue.copy.record.enable", "true"),
+        ] {
+            configure(&client, keeper, "g", setting).await;
+        }
+        let is_keeper = |node: &Node| node.identity().1 == i64::from(keeper.0);
+        let away = nodes.iter().position(is_keeper).unwrap();
+        for index in 0..PARTITIONS {
+            if index == PARTITIONS / 2 {
+                nodes[away].stop();
+            }
+            let gone = (index >= PARTITIONS / 2).then_some(keeper);
+            reject_first(&client, index, gone).await;
+        }
+        away
+    });
+    nodes[away].join(&join);
+    let expected: BTreeSet<String> = (0..PARTITIONS).map(|index| index.to_string()).collect();
+    let has_all =
+        |(_, out, _): &Ended| out.lines().map(str::to_owned).collect::<BTreeSet<_>>() == expected;
+    until_it(
+        &brokers,
+        &["consume", "dlq.orders", "--exit-at-end"],
+        has_all,
+    );
 }

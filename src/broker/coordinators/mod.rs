@@ -4,6 +4,7 @@
 //! is sound of a corrupt partition into a new log.
 
 mod cx;
+mod dead_letters;
 mod hosted;
 mod hosting;
 mod markers;
@@ -11,6 +12,7 @@ mod records;
 mod rescue;
 
 pub(crate) use cx::{Cx, ImageTopics, settings};
+pub(crate) use dead_letters::{Destination, ORIGINAL_BYTES_MAX, Originals};
 pub(crate) use hosted::Hosted;
 pub(crate) use hosting::{Coordinators, label};
 pub(crate) use markers::marker_parts;

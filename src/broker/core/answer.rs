@@ -5,6 +5,7 @@ use corelog_rt::Runtime;
 
 use super::transport::Traffic;
 use crate::Error;
+use crate::coordinators::ORIGINAL_BYTES_MAX;
 use crate::message::Reply;
 use crate::remote::Answer;
 use crate::shard::Shard;
@@ -27,13 +28,22 @@ pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answ
             let end = ends.into_iter().next().unwrap_or(Err(Error::Stopping));
             Answer::End(end.map(|end| end.offset))
         }
+        Reply::Fetch(mut fetched) => {
+            let read = fetched.outcomes.pop().unwrap_or(Err(Error::Stopping));
+            Answer::Records(
+                read.and_then(|read| match read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
+                    true => Ok(read.batches.concat().into()),
+                    false => Err(Error::TooLarge),
+                }),
+            )
+        }
         Reply::Remains(copy) => Answer::Remains(copy),
         Reply::Inspected(told) => Answer::Inspected(told),
         Reply::Segment(told) => Answer::Segment(told),
         _ => unreachable!("no other question comes from another broker"),
     };
     let traffic = match answer {
-        Answer::Segment(_) => Traffic::Bulk,
+        Answer::Segment(_) | Answer::Records(_) => Traffic::Bulk,
         _ => Traffic::Urgent,
     };
     Some((answer, traffic))

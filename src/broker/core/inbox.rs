@@ -81,7 +81,7 @@ pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: By
         }) => {
             let node = Some(from);
             let to = ReplyTo { node, core, slot };
-            let request = Request::of(question, to);
+            let request = Request::of(question, to, here.rt.now());
             here.run(|shard, fx| handle(shard, to, request, fx));
         }
         // An answer to a question of an earlier start means nothing to this one.

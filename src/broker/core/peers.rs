@@ -13,7 +13,7 @@ use corelog_rt::{Runtime, timeout};
 use super::core::{Closing, Core};
 use super::transport::Traffic;
 use crate::message::Reply;
-use crate::remote::{Answer, Frame, Question};
+use crate::remote::{Answer, Forwarded, Frame, Question};
 
 /// A question that has no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,11 +80,15 @@ pub(super) fn question_to<R: Runtime>(
     }
     let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
     let open = here.closing(slot);
+    let traffic = match question {
+        Question::Forwarded(Forwarded::Append(..)) => Traffic::Bulk,
+        _ => Traffic::Urgent,
+    };
     let frame = Frame::Question {
         core: here.rt.core(),
         slot,
         question,
     };
-    let is_sent = here.peers.send(node, core, Traffic::Urgent, frame.encode());
+    let is_sent = here.peers.send(node, core, traffic, frame.encode());
     is_sent.then_some((open, receiver))
 }

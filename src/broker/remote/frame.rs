@@ -3,7 +3,7 @@
 //! | bytes | field (little-endian) |
 //! |---|---|
 //! | 1 | version: 1 |
-//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 replicas that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for a report of health, 11 that report, 12 a node's disk (only once the cluster has level 5), 20 what a node's file says, 30 what a replica holds, 31 its answer |
+//! | 1 | kind: 1 Raft, 2 question, 3 answer, 4 leaders, 5 replicas that are behind; from level 3 on: 6 question, 7 a node may join; to a node that knows level 4: 8 question, 9 answer; to one that knows level 5: 10 question for a report of health, 11 that report, 12 a node's disk (only once the cluster has level 5), 20 what a node's file says, 30 what a replica holds, 31 its answer, 50 a read or an append for dead letters, 51 the records read |
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
@@ -18,6 +18,7 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 use super::file::FileReportV1;
+use super::forwarded::{Forwarded, ForwardedV1, RecordsV1};
 use super::inspect::{InspectV1, InspectedV1};
 use super::report::{DiskV1, ReportV1};
 use super::v1::{AnswerV1, IsrV1, LeaderV1, QuestionV1};
@@ -50,6 +51,8 @@ const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
 const INSPECT: u8 = 30;
 const INSPECTED: u8 = 31;
+const FORWARDED: u8 = 50;
+const RECORDS: u8 = 51;
 
 /// One message between two brokers.
 #[derive(Debug)]
@@ -97,6 +100,8 @@ pub(crate) enum Question {
     Remains(GroupId),
     /// What the replica there holds, before records are given up.
     Inspect(GroupId, Inspection),
+    /// For the leader of a partition.
+    Forwarded(Forwarded),
     /// For a replica that is rebuilt.
     Segment(GroupId, SegmentPart),
 }
@@ -119,6 +124,8 @@ pub(crate) enum Answer {
     Remains(Result<Option<CopyLeft>>),
     /// None if the node can't say that yet.
     Inspected(Option<Inspected>),
+    /// Whole batches, back to back.
+    Records(Result<Bytes>),
     Segment(Result<SegmentPiece>),
 }
 
@@ -140,7 +147,7 @@ impl Question {
             Self::Admin(request) => request.level(),
             Self::Quorum | Self::Markers(_) | Self::Transaction(..) | Self::Segment(..) => 2,
             Self::Share(..) | Self::End(_) | Self::Remains(_) => 4,
-            Self::Inspect(..) => 5,
+            Self::Forwarded(_) | Self::Inspect(..) => 5,
         }
     }
 }
@@ -161,6 +168,9 @@ impl Frame {
                     (FILE_REPORT, *slot, vec![archive(&report)])
                 } else if let Some(question) = QuestionV3::of(question) {
                     (QUESTION_3, *slot, vec![archive(&question)])
+                } else if let Question::Forwarded(forwarded) = question {
+                    let body = archive(&ForwardedV1::from(forwarded));
+                    (FORWARDED, *slot, vec![body])
                 } else if let Question::Inspect(group, what) = question {
                     (
                         INSPECT,
@@ -180,6 +190,8 @@ impl Frame {
                 }
                 if let Some(answer) = AnswerV3::of(answer) {
                     (ANSWER_3, *slot, vec![archive(&answer)])
+                } else if let Answer::Records(read) = answer {
+                    (RECORDS, *slot, vec![archive(&RecordsV1::new(read))])
                 } else if let Answer::Inspected(told) = answer {
                     (INSPECTED, *slot, vec![archive(&InspectedV1::new(*told))])
                 } else if let Some(admitted) = AdmittedV2::of(answer) {
@@ -262,6 +274,11 @@ impl Frame {
                 Ok(Frame::Report { slot, report })
             }
             DISK => Ok(Frame::Disk(read::<DiskV1>(&bytes)?.into())),
+            FORWARDED => asks(read::<ForwardedV1>(&bytes)?.try_into()?),
+            RECORDS => Ok(Frame::Answer {
+                slot,
+                answer: read::<RecordsV1>(&bytes)?.try_into()?,
+            }),
             INSPECT => asks(read::<InspectV1>(&bytes)?.into()),
             INSPECTED => Ok(Frame::Answer {
                 slot,

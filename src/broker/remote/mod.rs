@@ -6,6 +6,7 @@
 //! connection, and leaderships are told again once a node is reachable again.
 
 mod file;
+mod forwarded;
 mod frame;
 mod inspect;
 mod report;
@@ -14,5 +15,6 @@ mod v1;
 mod v2;
 mod v3;
 
+pub(crate) use forwarded::Forwarded;
 pub(crate) use frame::{Answer, Frame, LeaderNews, Question};
 pub(crate) use segments::{SegmentPart, SegmentPiece};

@@ -45,6 +45,8 @@ const NOT_READ: &str = "The default of a topic configuration that has no effect 
 
 /// Of Kafka's selectors, the one that reads from the nearest replica.
 pub(crate) const NEAREST: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+/// Only the metadata may say it, for one broker: the controller doesn't read the files of other nodes.
+pub(crate) const CORDONED: &str = "cordoned.log.dirs";
 const SELECTORS: &[&str] = &[
     "",
     "org.apache.kafka.common.replica.LeaderSelector",
@@ -133,6 +135,14 @@ static DEFINITIONS: &[Definition] = &[
         "The metadata group is one more group of the brokers; there are no separate controllers.",
     ),
     row(
+        CORDONED,
+        List,
+        Some(""),
+        Check::Any,
+        Dynamic,
+        "With * or its data directory, this broker keeps its replicas and gets no new ones. It is set for one broker while it runs.",
+    ),
+    row(
         "corelog.compressed.check.enable",
         Boolean,
         Some("true"),
@@ -163,6 +173,22 @@ static DEFINITIONS: &[Definition] = &[
         Check::Any,
         File,
         "Whether topics may be deleted.",
+    ),
+    row(
+        "errors.deadletterqueue.auto.create.topics.enable",
+        Boolean,
+        Some("false"),
+        Check::Any,
+        Dynamic,
+        "Whether a share group's dead-letter topic is created when its first record comes.",
+    ),
+    row(
+        "errors.deadletterqueue.topic.name.prefix",
+        String,
+        Some("dlq."),
+        Check::Any,
+        Dynamic,
+        "How the names of dead-letter topics must start. Empty: any name will do.",
     ),
     told(
         "fetch.max.bytes",
@@ -971,7 +997,7 @@ static DEFINITIONS: &[Definition] = &[
 impl Definition {
     /// Whether the broker does what a configuration file says under this name.
     pub fn is_obeyed(&self) -> bool {
-        self.access != Told && self.documentation != NOT_READ
+        self.access != Told && self.documentation != NOT_READ && self.name != CORDONED
     }
 }
 

@@ -4,6 +4,8 @@ use super::types::find;
 use super::{Access, Check, ConfigType, Definition};
 use ConfigType::{Boolean, Int, List, Long, String};
 
+pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 const INT_MAX: i64 = i32::MAX as i64;
 const AT_ONCE: &str = "Accepted without effect: partitions are assigned at once.";
 const TASKS_AT_ONCE: &str = "Accepted without effect: tasks are assigned at once.";
@@ -62,17 +64,17 @@ static DEFINITIONS: &[Definition] = &[
         "errors.deadletterqueue.copy.record.enable",
         Boolean,
         "false",
-        Check::Only("false", "share groups have no dead letter topic"),
+        Check::Any,
         &[],
-        "Whether records that are given up are copied: never.",
+        "Whether a dead letter has the key and value of its record. Otherwise it has only the headers that say where the record is.",
     ),
     row(
-        "errors.deadletterqueue.topic.name",
+        DEAD_LETTER_TOPIC,
         String,
         "",
-        Check::Only("", "share groups have no dead letter topic"),
+        Check::Any,
         &[],
-        "Where records go that are given up: nowhere.",
+        "The dead-letter topic of a share group: it gets a record for each one that is rejected or delivered too often. Empty: there is none.",
     ),
     idle("share.assignment.interval.ms", Int, "1000", AT_ONCE),
     idle("share.assignor.offload.enable", Boolean, "true", AT_ONCE),

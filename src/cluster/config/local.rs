@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
 
-use super::{Access, Layers, broker_definition, broker_definitions, is_shared, nearest};
+use super::{Access, CORDONED, Layers, broker_definition, broker_definitions, is_shared, nearest};
 use crate::{Error, Kind};
 
 /// The static layer: this node, and values by the names of Kafka's broker configurations. It is
@@ -60,7 +60,7 @@ impl Local {
             };
             return refuse(format!("there is no broker configuration {name}{hint}"));
         };
-        if definition.access == Access::Told {
+        if definition.access == Access::Told || name == CORDONED && !value.trim().is_empty() {
             return refuse(format!(
                 "{name} cannot be set here: {}",
                 definition.documentation

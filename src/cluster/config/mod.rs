@@ -11,9 +11,9 @@ mod topic;
 mod types;
 
 pub use broker::broker_definitions;
-pub(crate) use broker::{NEAREST, broker_definition};
+pub(crate) use broker::{CORDONED, NEAREST, broker_definition};
 pub use group::group_definitions;
-pub(crate) use group::{find_group_definition, group_definition};
+pub(crate) use group::{DEAD_LETTER_TOPIC, find_group_definition, group_definition};
 pub use layers::ConfigSource;
 pub(crate) use layers::{Configs, Layers};
 pub use local::Local;
@@ -21,5 +21,5 @@ pub(crate) use pairs::Contradiction;
 pub use share_start::ShareStart;
 pub(crate) use shared::{SHARED, Shared, is_shared};
 pub use topic::topic_definitions;
-pub(crate) use topic::{BALANCE, find_topic_definition, topic_definition};
+pub(crate) use topic::{BALANCE, TAKES_DEAD_LETTERS, find_topic_definition, topic_definition};
 pub use types::{Access, Check, ConfigType, Definition, nearest};

@@ -34,6 +34,7 @@ pub(super) const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 pub(super) const DURABILITIES: &[&str] = &["disk", "written", "memory"];
 /// Below level 5 the cluster sets it to pin a topic.
 pub(crate) const BALANCE: &str = "corelog.balance.enable";
+pub(crate) const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 const NOT_TIERED: Check = Check::Only("false", "this broker has no tiered storage");
 
 /// Sorted by name.
@@ -100,15 +101,15 @@ static DEFINITIONS: &[Definition] = &[
         "disk",
         Check::OneOf(DURABILITIES),
         &[("corelog.durability", 1)],
-        "When a record is acknowledged: 'disk' once it is flushed and survives power loss, 'written' once it is written and survives the process, 'memory' at once.",
+        "When a record is acknowledged: 'disk' once it is flushed and survives power loss, 'written' once it is written and survives the process, 'memory' at once. A partition with several replicas treats 'memory' as 'written'.",
     ),
     row(
-        "errors.deadletterqueue.group.enable",
+        TAKES_DEAD_LETTERS,
         Boolean,
         "false",
-        Check::Only("false", "share groups have no dead letter topic"),
+        Check::Any,
         &[],
-        "Whether share groups may write records to this topic that they have given up: never.",
+        "Whether share groups may use this topic as their dead-letter topic.",
     ),
     row(
         "file.delete.delay.ms",

@@ -6,10 +6,10 @@ use corelog_base::{NodeId, Unit};
 
 use super::pins::unpin;
 use crate::config::{
-    Access, BALANCE, ConfigType, Contradiction, Definition, Layers, broker_definition,
-    find_group_definition, find_topic_definition, group_definitions, nearest,
+    Access, BALANCE, CORDONED, ConfigType, Contradiction, DEAD_LETTER_TOPIC, Definition, Layers,
+    broker_definition, find_group_definition, find_topic_definition, group_definitions, nearest,
 };
-use crate::record::{ConfigScope, ConfigsChanged, Record};
+use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, Record};
 use crate::{Error, Image, Kind, broker_definitions, topic_definitions};
 
 /// What configurations belong to.
@@ -129,11 +129,40 @@ pub fn plan_configs(
         return Ok(unpinned.into_iter().collect());
     }
     refuse(contradictions, &changes)?;
+    for (name, value) in &changes {
+        check_use(image, &target.scope, name, value.as_deref().unwrap_or(""))?;
+    }
     let changed = Record::ConfigsChanged(ConfigsChanged {
         scope: target.scope,
         changes,
     });
     Ok([changed].into_iter().chain(unpinned).collect())
+}
+
+/// The rules of a value that depend on where it is set, or on the cluster.
+fn check_use(image: &Image, scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
+    let (kind, why) = match name {
+        _ if value.is_empty() => return Ok(()),
+        // A node of an older version would pass over these values.
+        DEAD_LETTER_TOPIC | CORDONED if image.level() < LEVEL_OF_SAFETY_RULES => {
+            let why =
+                format!("needs feature level {LEVEL_OF_SAFETY_RULES}: finalize the upgrade first");
+            (Kind::InvalidConfig, why)
+        }
+        DEAD_LETTER_TOPIC if value.starts_with("__") => {
+            (Kind::InvalidConfig, "must not start with __".into())
+        }
+        CORDONED if *scope == ConfigScope::Brokers => (
+            Kind::InvalidRequest,
+            "is set for one broker: name it".into(),
+        ),
+        CORDONED if split(value).count() > 1 => (
+            Kind::InvalidRequest,
+            "is * or the broker's one data directory".into(),
+        ),
+        _ => return Ok(()),
+    };
+    Err(Error::new(kind, format!("{name} {why}")))
 }
 
 /// What would contradict itself if all of this were set.

@@ -123,11 +123,11 @@ impl<'a> Layout<'a> {
 
     /// The nodes that replicas may go to.
     pub(super) fn takers(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
-        let (observed, origin) = (self.observed, self.origin);
-        self.image.nodes().filter(move |node| {
+        let (image, observed, origin) = (self.image, self.observed, self.origin);
+        image.nodes().filter(move |node| {
             let is_known = origin == Origin::Request || observed.is_measured(node.id);
             let is_active = node.state == NodeState::Active && node.cores > 0;
-            is_active && is_known && observed.is_reachable(node.id)
+            is_active && !image.is_cordoned(node.id) && is_known && observed.is_reachable(node.id)
         })
     }
 

@@ -63,6 +63,11 @@ pub fn plan_reassign(
     };
     if asked.nodes.is_some() {
         check_assignments(image, std::slice::from_ref(nodes), nodes.len())?;
+        image.check_cordons(
+            nodes
+                .iter()
+                .filter(|node| !partition.target_nodes().contains(node) && !there.contains(node)),
+        )?;
     }
     let drained = |node: &&NodeId| image.is_drained(**node) && !there.contains(node);
     if let Some(node) = nodes.iter().find(drained) {

@@ -61,6 +61,7 @@ pub fn plan_add_partitions(
             return Err(Error::new(Kind::InvalidReplicaAssignment, why));
         }
         check_assignments(image, &asked.assignments, topic.replication())?;
+        image.check_cordons(asked.assignments.iter().flatten())?;
         check_reachable(observed, &asked.assignments)?;
         let nodes = asked.assignments.iter();
         nodes.map(|nodes| placer.assign(nodes)).collect()

@@ -8,7 +8,7 @@ use super::configs::{refuse, topic_config};
 use super::moves::record;
 use super::pins::has_pins;
 use crate::Observed;
-use crate::config::{BALANCE, ConfigSource, broker_definition};
+use crate::config::{BALANCE, ConfigSource, TAKES_DEAD_LETTERS, broker_definition};
 use crate::names::check_topic_name;
 use crate::placement::{Placed, Placer};
 use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
@@ -31,6 +31,25 @@ pub struct TopicSpec {
     pub assignments: Vec<(PartitionIndex, Vec<NodeId>)>,
     /// As sent: a name without a value is refused.
     pub configs: Vec<(String, Option<String>)>,
+}
+
+impl TopicSpec {
+    /// A dead-letter topic, as Kafka creates it by itself.
+    pub fn for_dead_letters(name: &str) -> Self {
+        let configs = [
+            (TAKES_DEAD_LETTERS, "true"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
+        Self {
+            name: name.to_owned(),
+            partitions: -1,
+            replication: -1,
+            assignments: Vec::new(),
+            configs: configs
+                .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+                .into(),
+        }
+    }
 }
 
 /// What occurs more than once: Kafka refuses all of it in one request.
@@ -218,6 +237,7 @@ fn assigned(image: &Image, observed: &Observed, spec: &TopicSpec) -> Result<Vec<
     let replicas: Vec<Vec<NodeId>> = assignments.into_iter().map(|(_, nodes)| nodes).collect();
     let replication = replicas.first().map_or(0, Vec::len);
     check_assignments(image, &replicas, replication)?;
+    image.check_cordons(replicas.iter().flatten())?;
     check_reachable(observed, &replicas)?;
     let mut placer = Placer::new(image, observed, &[]);
     Ok(replicas.iter().map(|nodes| placer.assign(nodes)).collect())

@@ -2,6 +2,8 @@
 
 use corelog_base::{Offset, TopicId};
 
+use crate::{Error, Result};
+
 /// A connection of a member; no two of a node have the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
@@ -149,6 +151,23 @@ pub struct DeadLetter {
 pub enum Cause {
     Rejected,
     DeliveryLimit,
+}
+
+impl Verdicts {
+    /// How many records it is about.
+    ///
+    /// # Errors
+    /// `InvalidRequest` if it is malformed.
+    pub(super) fn count(&self) -> Result<i64> {
+        let span = self.last.0.checked_sub(self.first.0);
+        let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
+        let count = count.ok_or(Error::InvalidRequest)?;
+        let types = i64::try_from(self.types.len()).unwrap_or(i64::MAX);
+        if types != 1 && types != count || self.types.iter().any(|t| !(0..=4).contains(t)) {
+            return Err(Error::InvalidRequest);
+        }
+        Ok(count)
+    }
 }
 
 impl Key {

@@ -7,7 +7,7 @@ use corelog_base::{Monotonic, Offset, TimestampMs};
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateBatch};
 
 use super::archiving::Archiving;
-use super::portion::Portion;
+use super::portion::{Portion, extend};
 use super::stored::{ARCHIVED, ARCHIVING, AVAILABLE, DONE, made, runs, snapshot_key};
 use super::{Acquire, Acquired, Cause, ConnectionId, Key, Mode, Position, Verdicts};
 use crate::{Error, Result, ShareSettings, Stored};
@@ -232,7 +232,7 @@ impl Partition {
         now: Monotonic,
     ) -> Result<bool> {
         for batch in batches {
-            check_form(batch)?;
+            batch.count()?;
         }
         let before = (self.next, self.restored);
         for batch in batches {
@@ -287,7 +287,7 @@ impl Partition {
 
     /// `is_believed`: what an earlier coordinator may have given to this member counts as held.
     fn check(&self, member: &str, batch: &Verdicts, is_believed: bool) -> Result<()> {
-        let count = check_form(batch)?;
+        let count = batch.count()?;
         let restored = self.restored.filter(|_| is_believed);
         // What the log has lost meanwhile is decided already.
         let lost = self.start.saturating_sub(batch.first.0).clamp(0, count);
@@ -486,30 +486,5 @@ impl Partition {
             Some(record) => Some(record.count),
             None => (offset >= self.next).then_some(0),
         }
-    }
-}
-
-/// How many records it is about.
-fn check_form(batch: &Verdicts) -> Result<i64> {
-    let span = batch.last.0.checked_sub(batch.first.0);
-    let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
-    let count = count.ok_or(Error::InvalidRequest)?;
-    let types = i64::try_from(batch.types.len()).unwrap_or(i64::MAX);
-    if types != 1 && types != count || batch.types.iter().any(|t| !(0..=4).contains(t)) {
-        return Err(Error::InvalidRequest);
-    }
-    Ok(count)
-}
-
-fn extend(acquired: &mut Vec<Acquired>, offset: i64, count: i16) {
-    match acquired.last_mut() {
-        Some(last) if last.last.0 + 1 == offset && last.count == count => {
-            last.last = Offset(offset)
-        }
-        _ => acquired.push(Acquired {
-            first: Offset(offset),
-            last: Offset(offset),
-            count,
-        }),
     }
 }

@@ -4,6 +4,9 @@
 //! that the others are not given up with it, records that were delivered often go with others of
 //! their kind only: half of their batch, then a quarter, and the last time alone (KIP-1203).
 
+use corelog_base::Offset;
+
+use super::Acquired;
 use crate::ShareSettings;
 
 /// What is given so far.
@@ -35,6 +38,20 @@ impl Portion {
         }
         self.is_over |= !fits;
         fits
+    }
+}
+
+/// Adds a record to those that an answer gives.
+pub(super) fn extend(acquired: &mut Vec<Acquired>, offset: i64, count: i16) {
+    match acquired.last_mut() {
+        Some(last) if last.last.0 + 1 == offset && last.count == count => {
+            last.last = Offset(offset)
+        }
+        _ => acquired.push(Acquired {
+            first: Offset(offset),
+            last: Offset(offset),
+            count,
+        }),
     }
 }
 

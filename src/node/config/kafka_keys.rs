@@ -103,7 +103,7 @@ pub(super) static RULES: &[Rule] = &[
     idle("control.plane.listener.name", CONTROLLER),
     idle("controlled.shutdown.", BY_ITSELF),
     idle("controller.", CONTROLLER),
-    idle("cordoned.log.dirs", ONE_FOLDER),
+    idle("cordoned.log.dirs", "set it while the broker runs"),
     refused("create.topic.policy.class.name", NO_CLASSES),
     idle("create.topics", "use corelog topic create"),
     refused("delegation.token.", NO_SASL),
@@ -113,13 +113,6 @@ pub(super) static RULES: &[Rule] = &[
     ),
     idle("early.start.listeners", CONTROLLER),
     idle("eligible.leader.replicas.enable", BY_ITSELF),
-    unless(
-        "false",
-        idle(
-            "errors.deadletterqueue.",
-            "share groups have no dead letter topic",
-        ),
-    ),
     idle("fetch.max.bytes", MEMORY),
     idle("fetch.purgatory.purge.interval.requests", BY_ITSELF),
     idle("follower.fetch.last.tiered.offset.enable", TIERED),

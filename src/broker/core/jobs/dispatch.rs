@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{aside, kept, load, markers, reads, rescue};
+use super::{aside, dead_letters, kept, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
 use crate::core::health;
@@ -37,6 +37,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
             Job::CatchUp(job) => catch_up::run(&task, job).await,
             Job::Load(job) => load::run(&task, job).await,
             Job::Mark(job) => markers::run(&task, job).await,
+            Job::DeadLetters(job) => dead_letters::run(&task, job).await,
             Job::Aside(job) => aside::run(&task, job).await,
             Job::Flush(job) => flush(&task, job).await,
             Job::Rescue(job) => rescue::run(&task, job).await,

@@ -36,9 +36,13 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
     if !mark_all(here, &job, is_current).await {
         return;
     }
-    while !here.run(|shard, fx| marked(shard, &job, fx)) && !here.stopping() {
-        here.rt.sleep(RETRY_MAX).await;
-    }
+    let marked = || {
+        Event::Marked(Marked {
+            id: job.mark.id.clone(),
+            producer: job.mark.producer,
+        })
+    };
+    report(here, job.group, job.instance, marked).await;
 }
 
 /// True once each partition of the transaction has its marker, or is surely deleted.
@@ -151,23 +155,29 @@ fn unmarked<R: Runtime>(
     Some(left)
 }
 
-/// Tells the coordinator, if it is still the one that asked. False if there is no room for what it would
-/// store: it is told later.
-fn marked<R: Runtime>(shard: &mut Shard<R>, job: &MarkJob, fx: &mut Effects) -> bool {
-    let room = shard.check_room(job.group, fx);
-    let Some(hosted) = shard.coordinators_mut().current(job.group, job.instance) else {
-        return true;
+/// Tells a coordinator how its job has ended, if it is still the one that asked. Waits until there is room for what the
+/// coordinator would store.
+pub(super) async fn report<R: Runtime>(
+    here: &Rc<Core<R>>,
+    group: GroupId,
+    instance: u64,
+    event: impl Fn() -> Event,
+) {
+    let tell = |shard: &mut Shard<R>, fx: &mut Effects| {
+        let room = shard.check_room(group, fx);
+        let Some(hosted) = shard.coordinators_mut().current(group, instance) else {
+            return true;
+        };
+        if let Err(why) = room {
+            hosted.tell_starved(&why);
+            return false;
+        }
+        shard.with_coordinator(group, fx, |hosted, cx| hosted.step(event(), cx));
+        true
     };
-    if let Err(why) = room {
-        hosted.tell_starved(&why);
-        return false;
+    while !here.run(tell) && !here.stopping() {
+        here.rt.sleep(RETRY_MAX).await;
     }
-    let event = Event::Marked(Marked {
-        id: job.mark.id.clone(),
-        producer: job.mark.producer,
-    });
-    shard.with_coordinator(job.group, fx, |hosted, cx| hosted.step(event, cx));
-    true
 }
 
 #[cfg(test)]

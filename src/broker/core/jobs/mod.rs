@@ -3,6 +3,7 @@
 //! `dispatch.rs` starts every job. Those of replication and repair live in their own folders.
 
 mod aside;
+mod dead_letters;
 mod dispatch;
 
 mod load;

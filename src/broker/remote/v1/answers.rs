@@ -134,7 +134,11 @@ impl From<&Answer> for AnswerV1 {
                 }))
             }
             Answer::Transaction(answer) => Self::Transaction(JoinedV1::from(answer)),
-            Answer::Share(_) | Answer::End(_) | Answer::Remains(_) | Answer::Inspected(_) => {
+            Answer::Records(_)
+            | Answer::Share(_)
+            | Answer::End(_)
+            | Answer::Remains(_)
+            | Answer::Inspected(_) => {
                 unreachable!("later versions have these answers")
             }
             Answer::Segment(told) => {

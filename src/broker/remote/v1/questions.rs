@@ -196,6 +196,7 @@ impl From<&Question> for QuestionV1 {
                 Self::Segment(Box::new(SegmentPartV1::new(*group, part)))
             }
             Question::Share(..)
+            | Question::Forwarded(_)
             | Question::End(_)
             | Question::Remains(_)
             | Question::Inspect(..) => {

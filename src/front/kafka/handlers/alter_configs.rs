@@ -1,5 +1,6 @@
 //! AlterConfigs, which replaces all that is set, and IncrementalAlterConfigs, which changes some.
 
+use std::path::Path;
 use std::time::Duration;
 
 use corelog_broker::AdminRequest;
@@ -13,6 +14,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done};
 use super::describe_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC, broker, unknown_kind};
+use super::describe_log_dirs::directory;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
@@ -121,7 +123,9 @@ async fn alter<R: Runtime>(
                 let why = "the resource is named twice";
                 return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
             }
-            Ok((resource(call, asked)?, asked.changes.clone()?))
+            let (resource, changes) = (resource(call, asked)?, asked.changes.clone()?);
+            check_cordon(call, &resource, &changes)?;
+            Ok((resource, changes))
         })
         .collect();
     let resources = good(&parts);
@@ -132,6 +136,45 @@ async fn alter<R: Runtime>(
         validate_only,
     };
     merge(parts, admin(call, request, WAIT_MAX, count, done).await)
+}
+
+/// Only a broker itself knows its data directory. Kafka's admin client sends a broker's settings to that broker.
+fn check_cordon<R: Runtime>(
+    call: &Call<R>,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+) -> Result<(), Fault> {
+    let ConfigResource::Broker(node) = resource else {
+        return Ok(());
+    };
+    let adds = |change: &&ConfigChange| {
+        matches!(
+            change.operation,
+            ConfigOperation::Set | ConfigOperation::Append
+        )
+    };
+    let cordons = changes
+        .iter()
+        .filter(adds)
+        .filter(|change| change.name == "cordoned.log.dirs");
+    for value in cordons.filter_map(|change| change.value.as_deref()) {
+        let why = match value.trim() {
+            "" | "*" => continue,
+            _ if *node != call.context.broker.node() => {
+                format!("only broker {node} knows its data directory: ask it, or use *")
+            }
+            dir if Path::new(dir) == Path::new(&directory(call)) => continue,
+            _ => format!(
+                "this broker has one data directory: name {}, or use *",
+                directory(call)
+            ),
+        };
+        return Err(Fault::new(
+            ErrorCode::INVALID_REQUEST,
+            format!("cordoned.log.dirs: {why}"),
+        ));
+    }
+    Ok(())
 }
 
 fn resource<R: Runtime>(call: &Call<R>, asked: &Asked<'_>) -> Result<ConfigResource, Fault> {

@@ -5,7 +5,8 @@ use corelog_cluster::{LEVEL, LEVEL_FEATURE, NodeState};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
     ApiVersionsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumPartition,
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ElectLeadersTopicPartitions, ErrorCode, FeatureUpdateKey,
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
@@ -16,6 +17,7 @@ use corelog_wire::kafka::{
 };
 
 use super::describe_configs::{BROKER, BROKER_LOGGER as LOGGER, TOPIC};
+use super::shares_test::set;
 use crate::node::check;
 
 const NONE: ErrorCode = ErrorCode::NONE;
@@ -293,5 +295,27 @@ fn a_topology_description_is_refused_as_by_kafka_without_a_plugin() {
         let body = node.client(0).await.ask(0, &request).await;
         let response = StreamsGroupTopologyDescriptionUpdateResponse::decode(0, &body).unwrap();
         assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
+    });
+}
+
+#[test]
+fn the_data_directory_is_cordoned_by_its_name_or_a_star() {
+    check(|node| async move {
+        let mut client = node.client(0).await;
+        let invalid = ErrorCode::INVALID_REQUEST;
+        for (broker, value, code, is_cordoned) in [
+            ("", "*", invalid, false),
+            ("0", "/nowhere", invalid, false),
+            ("0", "*,/data", invalid, false),
+            ("0", "/data", NONE, true),
+            ("0", "", NONE, false),
+            ("0", "*", NONE, true),
+        ] {
+            let told = set(&mut client, (BROKER, broker), "cordoned.log.dirs", value).await;
+            let body = client.ask(5, &DescribeLogDirsRequest::default()).await;
+            let response = DescribeLogDirsResponse::decode(5, &body).unwrap();
+            let found = response.results.first().unwrap().is_cordoned;
+            assert_eq!((told, found), (code, is_cordoned), "{broker} {value}");
+        }
     });
 }

@@ -65,13 +65,15 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             name,
             partitions: partitions.into(),
         });
+    let broker = &call.context.broker;
+    let is_cordoned = broker.image(|image| image.is_cordoned(broker.node()));
     let result = DescribeLogDirsResult {
         error_code,
         log_dir: &directory,
         topics: topics.collect(),
         total_bytes: space.map_or(-1, |space| signed(space.total_bytes)),
         usable_bytes: space.map_or(-1, |space| signed(space.free_bytes)),
-        is_cordoned: false,
+        is_cordoned,
     };
     Ok(call.reply(&DescribeLogDirsResponse {
         results: vec![result].into(),
@@ -80,7 +82,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// As the node's own configuration tells it.
-fn directory<R: Runtime>(call: &Call<R>) -> String {
+pub(super) fn directory<R: Runtime>(call: &Call<R>) -> String {
     let node = call.context.broker.node();
     let configs = call
         .context

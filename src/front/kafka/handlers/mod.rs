@@ -68,6 +68,8 @@ mod compressed_test;
 #[cfg(test)]
 mod damaged_coordinator_test;
 #[cfg(test)]
+mod dead_letters_test;
+#[cfg(test)]
 mod describe_test;
 #[cfg(test)]
 mod fetch_test;

@@ -31,7 +31,7 @@ async fn heartbeat(client: &mut Client, epoch: i32) -> ErrorCode {
 type Given = (ErrorCode, Vec<(i64, i64, i16)>);
 
 /// Fetches from partition 0 as a member; the code of the whole, or what was given.
-async fn fetch(
+pub(super) async fn fetch(
     client: &mut Client,
     member: &str,
     topic_id: TopicId,
@@ -64,7 +64,7 @@ async fn fetch(
     Ok((row.error_code, given.collect()))
 }
 
-async fn acknowledge(
+pub(super) async fn acknowledge(
     client: &mut Client,
     topic_id: TopicId,
     epoch: i32,
@@ -101,7 +101,7 @@ async fn acknowledge(
 
 /// A group of one member that begins at the end of the topic; the epoch of its next request. The
 /// first fetches find neither the internal topic nor its coordinator, and tell nothing of that.
-async fn begin(client: &mut Client, topic: TopicId) -> i32 {
+pub(super) async fn begin(client: &mut Client, topic: TopicId) -> i32 {
     while heartbeat(client, 0).await == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {}
     for epoch in 0.. {
         let first = fetch(client, "m", topic, epoch).await;
@@ -114,7 +114,7 @@ async fn begin(client: &mut Client, topic: TopicId) -> i32 {
 }
 
 /// Where the group starts in partition 0, and how far behind it is.
-async fn place(client: &mut Client) -> (i64, i64) {
+pub(super) async fn place(client: &mut Client) -> (i64, i64) {
     let asked = DescribeShareGroupOffsetsRequestGroup {
         group_id: "g",
         topics: None,
@@ -176,15 +176,24 @@ fn records_are_given_taken_and_given_back() {
 }
 
 /// Sets a configuration of the group.
-async fn configure(client: &mut Client, name: &str, value: &str) {
+pub(super) async fn configure(client: &mut Client, name: &str, value: &str) {
+    assert_eq!(set(client, (32, "g"), name, value).await, ErrorCode::NONE);
+}
+
+pub(super) async fn set(
+    client: &mut Client,
+    (resource_type, resource_name): (i8, &str),
+    name: &str,
+    value: &str,
+) -> ErrorCode {
     let config = IncrementalAlterableConfig {
         name,
         value: Some(value),
         ..Default::default()
     };
     let resource = IncrementalAlterConfigsResource {
-        resource_type: 32,
-        resource_name: "g",
+        resource_type,
+        resource_name,
         configs: vec![config].into(),
     };
     let request = IncrementalAlterConfigsRequest {
@@ -193,8 +202,7 @@ async fn configure(client: &mut Client, name: &str, value: &str) {
     };
     let body = client.ask(1, &request).await;
     let response = IncrementalAlterConfigsResponse::decode(1, &body).unwrap();
-    let code = response.responses.first().unwrap().error_code;
-    assert_eq!(code, ErrorCode::NONE);
+    response.responses.first().unwrap().error_code
 }
 
 #[test]

@@ -1,0 +1,116 @@
+//! Reads and appends that one node asks of a partition's leader on another, for dead letters. Frozen: a change is a new
+//! version beside it. Only a node whose version knows feature level 5 is asked so.
+
+use rkyv::{Archive, Deserialize, Serialize};
+
+use bytes::{Bytes, BytesMut};
+use corelog_base::{GroupId, Offset};
+use corelog_record::BatchHeader;
+
+use super::frame::FrameError;
+use super::v1::ErrorV1;
+use super::{Answer, Question};
+use crate::Error;
+
+#[derive(Debug)]
+pub(crate) enum Forwarded {
+    /// Batches from an offset on. The answer is `Records`.
+    Read(GroupId, Offset),
+    /// One batch, as from a producer with `acks=all`. The answer is `Produced`.
+    Append(GroupId, BatchHeader, BytesMut),
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) enum ForwardedV1 {
+    Read { group: u64, offset: i64 },
+    Append { group: u64, batch: Vec<u8> },
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(super) struct RecordsV1(Result<Vec<u8>, ErrorV1>);
+
+impl From<&Forwarded> for ForwardedV1 {
+    fn from(forwarded: &Forwarded) -> Self {
+        match forwarded {
+            Forwarded::Read(GroupId(group), Offset(offset)) => Self::Read {
+                group: *group,
+                offset: *offset,
+            },
+            Forwarded::Append(GroupId(group), _, batch) => Self::Append {
+                group: *group,
+                batch: batch.to_vec(),
+            },
+        }
+    }
+}
+
+impl TryFrom<ForwardedV1> for Question {
+    type Error = FrameError;
+
+    fn try_from(forwarded: ForwardedV1) -> Result<Self, FrameError> {
+        Ok(Self::Forwarded(match forwarded {
+            ForwardedV1::Read { group, offset } => Forwarded::Read(GroupId(group), Offset(offset)),
+            ForwardedV1::Append { group, batch } => {
+                let header = corelog_record::verify(&batch).map_err(|_| FrameError)?;
+                Forwarded::Append(GroupId(group), header, Bytes::from(batch).into())
+            }
+        }))
+    }
+}
+
+impl RecordsV1 {
+    pub(super) fn new(read: &crate::Result<Bytes>) -> Self {
+        Self(
+            read.as_ref()
+                .map(|batches| batches.to_vec())
+                .map_err(ErrorV1::from),
+        )
+    }
+}
+
+impl TryFrom<RecordsV1> for Answer {
+    type Error = FrameError;
+
+    fn try_from(RecordsV1(read): RecordsV1) -> Result<Self, FrameError> {
+        Ok(Self::Records(match read {
+            Ok(batches) => Ok(batches.into()),
+            Err(error) => Err(Error::try_from(error)?),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::{CoreId, TimestampMs};
+    use corelog_record::{BatchBuilder, Codec};
+
+    use super::*;
+    use crate::remote::Frame;
+
+    #[test]
+    fn reads_and_appends_arrive() {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
+        let batch = builder.finish();
+        let header = corelog_record::verify(&batch).unwrap();
+        let (group, start, end) = (GroupId(4), Offset(3), Offset(9));
+        let asks = |forwarded| Frame::Question {
+            core: CoreId(1),
+            slot: 7,
+            question: Question::Forwarded(forwarded),
+        };
+        let answers = |read| Frame::Answer {
+            slot: 7,
+            answer: Answer::Records(read),
+        };
+        for frame in [
+            asks(Forwarded::Read(group, start)),
+            asks(Forwarded::Append(group, header, batch.clone())),
+            answers(Ok(batch.freeze())),
+            answers(Err(Error::OffsetOutOfRange { start, end })),
+        ] {
+            let came = Frame::decode(frame.encode().concat().into()).unwrap();
+            assert_eq!(format!("{came:?}"), format!("{frame:?}"));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Nodes whose data directory is cordoned (KIP-1066). They keep their replicas, and get no new ones.
+
+use corelog_base::NodeId;
+
+use super::Image;
+use crate::config::CORDONED;
+use crate::{Error, Kind};
+
+impl Image {
+    /// A node has one data directory, so any entry of `cordoned.log.dirs` means that one.
+    pub fn is_cordoned(&self, node: NodeId) -> bool {
+        let dirs = self.broker_configs(node).and_then(|own| own.get(CORDONED));
+        dirs.is_some_and(|dirs| !dirs.is_empty())
+    }
+
+    /// Refuses new replicas on these nodes if one of them is cordoned.
+    pub(crate) fn check_cordons<'a>(
+        &self,
+        mut nodes: impl Iterator<Item = &'a NodeId>,
+    ) -> Result<(), Error> {
+        let Some(node) = nodes.find(|node| self.is_cordoned(**node)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "broker {node} takes no new replicas: its data directory is cordoned ({CORDONED})"
+        );
+        Err(Error::new(Kind::InvalidReplicaAssignment, why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::PartitionIndex;
+
+    use super::*;
+    use crate::testing::{apply, cluster, create, id, set, spec};
+    use crate::{
+        ConfigResource, Observed, Reassignment, TopicSpec, plan_configs, plan_copies,
+        plan_create_topic, plan_reassign,
+    };
+
+    #[test]
+    fn a_cordoned_node_gets_no_replica_by_any_way() {
+        let (mut image, observed, node) = (cluster(3), Observed::default(), NodeId(2));
+        let cordon = [set(CORDONED, "*")];
+        let for_all = plan_configs(&image, &ConfigResource::Brokers, &cordon, false);
+        assert_eq!(for_all.unwrap_err().kind, Kind::InvalidRequest);
+        let records = plan_configs(&image, &ConfigResource::Broker(node), &cordon, false);
+        let _ = apply(&mut image, &records.unwrap());
+
+        let two = TopicSpec {
+            replication: 2,
+            ..spec("t", 6)
+        };
+        let _ = create(&mut image, id(1), &two);
+        let partitions = image.topic(id(1)).unwrap().partitions();
+        assert!(partitions.iter().all(|p| !p.has_replica_on(node)));
+
+        let refusal = |spec| {
+            plan_create_topic(&image, &observed, &spec, id(2))
+                .unwrap_err()
+                .kind
+        };
+        let three = TopicSpec {
+            replication: 3,
+            ..spec("u", 1)
+        };
+        assert_eq!(refusal(three), Kind::InvalidReplicationFactor);
+        let assignments = vec![(PartitionIndex(0), vec![node])];
+        let named = TopicSpec {
+            assignments,
+            ..spec("u", -1)
+        };
+        assert_eq!(refusal(named), Kind::InvalidReplicaAssignment);
+        let asked = Reassignment {
+            topic: "t".into(),
+            partition: PartitionIndex(0),
+            nodes: Some(vec![NodeId(0), node]),
+        };
+        let moved = plan_reassign(&image, &observed, &asked, false);
+        assert_eq!(moved.unwrap_err().kind, Kind::InvalidReplicaAssignment);
+        assert!(plan_copies(&image, &observed, "t", 3).is_err());
+    }
+}
