@@ -52,7 +52,7 @@ impl World {
         let mut bench = Bench::new();
         bench.settings.shares.records_max = 12;
         bench.settings.shares.deliveries_max = 3;
-        bench.settings.shares.has_dead_letter_topic = seed % 3 == 0;
+        bench.settings.shares.has_dead_letter_topic = seed.is_multiple_of(3);
         Self {
             random: Random::new(seed),
             bench,
