@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use corelog_client::{Client, NewRecord, Options, Producer, ProducerOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -145,26 +146,38 @@ fn a_node_that_cannot_be_reached_is_told() {
 }
 
 /// It is longer than the frames that version 0.1 takes.
-#[test]
-fn a_large_batch_of_a_single_node_gets_a_second_replica() {
+#[tokio::test]
+async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
     let (mut nodes, _) = nodes(2);
     let (name, broker) = (nodes[0].name(), nodes[0].kafka());
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     let large = "max.message.bytes=100000000";
     until(&broker, &["topic", "create", "t", "-p", "1", "-c", large]);
-    let record = "x".repeat(68_000_000) + "\n";
-    let produce = || {
-        let (code, _, why) = run(&broker, &["produce", "t"], &record);
-        assert_eq!(code, 0, "{why}");
-    };
-    produce();
+    produce_large(&broker).await;
     nodes[1].join(&name);
     nodes[1].is_ready();
     until(&broker, &["topic", "alter", "t", "--replicas", "2"]);
     let is_done = |moves: &Value| moves.as_array().is_some_and(Vec::is_empty);
     until_json(&broker, &["cluster", "moves"], is_done);
-    produce();
+    produce_large(&broker).await;
+}
+
+/// The command line buffers less.
+async fn produce_large(broker: &str) {
+    let client = Client::connect(&[broker.to_owned()], Options::default()).await;
+    let options = ProducerOptions {
+        buffered_bytes_max: 100_000_000,
+        delivery_timeout: WAIT_MAX,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(&client.unwrap(), options).unwrap();
+    let record = NewRecord {
+        topic: "t".into(),
+        value: Some(vec![0; 68_000_000].into()),
+        ..NewRecord::default()
+    };
+    producer.send(record).await.unwrap().await.unwrap();
 }
 
 /// The data directory that a released version has left when it was stopped.
