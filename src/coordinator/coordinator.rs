@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{Monotonic, TimestampMs, TopicId};
 
-use crate::{Result, Settings, groups, shares, transactions};
+use crate::api::{groups, shares, transactions};
+use crate::{Producer, Result, Settings};
 
 /// State of one partition of an internal topic.
 ///
@@ -140,13 +141,6 @@ pub struct Replayed<'a> {
     pub timestamp: TimestampMs,
     /// Of a record in a transaction: it counts once the transaction's marker says so.
     pub producer: Option<Producer>,
-}
-
-/// Who writes in a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Producer {
-    pub id: ProducerId,
-    pub epoch: ProducerEpoch,
 }
 
 /// The end of a transaction.

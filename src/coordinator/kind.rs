@@ -1,10 +1,5 @@
 //! Which internal topic a coordinator's state is in, and which partition of it.
 
-use crate::Coordinator;
-use crate::groups::Groups;
-use crate::shares::Shares;
-use crate::transactions::Transactions;
-
 /// What a coordinator coordinates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
@@ -38,15 +33,6 @@ impl Kind {
         // Kafka takes the absolute value, and 0 for the one number that has none.
         let hash = java_hash(key).checked_abs().unwrap_or(0);
         hash.unsigned_abs().checked_rem(partitions)
-    }
-
-    /// A coordinator without any state. `seed` is of the ids that it gives out.
-    pub fn coordinator(self, seed: u64) -> Box<dyn Coordinator> {
-        match self {
-            Kind::Groups => Box::new(Groups::new(seed)),
-            Kind::ShareState => Box::new(Shares::default()),
-            Kind::Transactions => Box::new(Transactions::default()),
-        }
     }
 }
 

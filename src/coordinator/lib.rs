@@ -10,8 +10,10 @@
 //! It never sees the log, a socket or a clock; requests and replies are owned types of this room,
 //! and Kafka's error codes are the door's.
 
+mod api;
 mod coordinator;
 mod error;
+mod factory;
 pub mod groups;
 mod kind;
 mod pattern;
@@ -21,9 +23,9 @@ pub mod shares;
 mod testing;
 pub mod transactions;
 
+pub use api::producer::Producer;
 pub use coordinator::{
-    At, Coordinator, Effect, Event, Marker, Producer, Replayed, Reply, Request, Stored, Token,
-    Topics,
+    At, Coordinator, Effect, Event, Marker, Replayed, Reply, Request, Stored, Token, Topics,
 };
 pub use error::{Error, Result};
 pub use kind::{Kind, java_hash};

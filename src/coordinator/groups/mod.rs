@@ -5,7 +5,6 @@
 //! members of share groups, tasks to those of Kafka Streams. Beside its members it has offsets. What must outlive this broker is stored as Kafka stores it, so that tools which
 //! read the topic work.
 
-mod api;
 mod classic;
 mod consumer;
 mod cx;
@@ -47,7 +46,7 @@ mod streams_test;
 #[cfg(test)]
 mod testing;
 
-pub use api::*;
+pub use crate::api::groups::*;
 pub use state::Groups;
 pub use streams::{
     Copartitioned, DescribedStreams, DescribedStreamsMember, Endpoint, EndpointPartitions,

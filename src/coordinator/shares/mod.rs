@@ -14,7 +14,6 @@
 //! | 2. The host writes the dead letter | the next coordinator writes the dead letter again |
 //! | 3. It is stored as done with | nothing to do |
 
-mod api;
 mod archiving;
 #[cfg(test)]
 mod dead_letters_test;
@@ -30,5 +29,5 @@ mod stored;
 mod testing;
 mod writes;
 
-pub use api::*;
+pub use crate::api::shares::*;
 pub use state::Shares;

@@ -6,7 +6,6 @@
 //! protocols live here: the older one, in which a producer keeps its epoch over many transactions,
 //! and KIP-890's, in which each transaction has an epoch of its own.
 
-mod api;
 #[cfg(test)]
 mod random_test;
 mod records;
@@ -17,6 +16,6 @@ mod transaction;
 #[cfg(test)]
 mod transactions_test;
 
-pub use api::*;
+pub use crate::api::transactions::*;
 pub use state::Transactions;
 pub use transaction::STATES;

@@ -9,7 +9,6 @@
 //! Epochs, targets and the way to them are those of KIP-848: see [`super::consumer`]. As long as topics are
 //! missing, or a new group waits for more members, the target is that nobody has a task.
 
-mod api;
 mod assignor;
 mod endpoints;
 mod group;
@@ -19,14 +18,14 @@ mod places;
 mod plan;
 mod records;
 mod replay;
-mod topology;
+mod tasks;
 
 #[cfg(test)]
 mod assignor_test;
 #[cfg(test)]
 mod plan_test;
 
-pub use api::*;
+pub use crate::api::streams::*;
+pub use crate::api::topology::{Copartitioned, InternalTopic, Subtopology, Topology};
 pub(super) use group::Streams;
 pub(super) use replay::group_of;
-pub use topology::{Copartitioned, InternalTopic, Subtopology, Topology};

@@ -158,7 +158,7 @@ impl Verdicts {
     ///
     /// # Errors
     /// `InvalidRequest` if it is malformed.
-    pub(super) fn count(&self) -> Result<i64> {
+    pub(crate) fn count(&self) -> Result<i64> {
         let span = self.last.0.checked_sub(self.first.0);
         let count = span.and_then(|span| span.checked_add(1)).filter(|n| *n > 0);
         let count = count.ok_or(Error::InvalidRequest)?;

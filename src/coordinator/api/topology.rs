@@ -50,7 +50,7 @@ pub struct InternalTopic {
 
 impl Topology {
     /// What an invalid topology lacks; None if nothing is wrong with it.
-    pub(super) fn flaw(&self) -> Option<&'static str> {
+    pub(crate) fn flaw(&self) -> Option<&'static str> {
         if self.parts.iter().map(Subtopology::names).sum::<usize>() > NAMES_MAX {
             return Some("the topology names more than 10,000 topics");
         }
@@ -64,7 +64,7 @@ impl Topology {
     }
 
     /// Every topic that it works with.
-    pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
         self.parts.iter().flat_map(|part| {
             let own = part.changelogs.iter().map(|topic| &topic.name);
             part.inputs().chain(own)
@@ -106,13 +106,13 @@ impl Subtopology {
     }
 
     /// What it reads, of the user and of other parts.
-    pub(super) fn inputs(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &String> {
         let between = self.repartitions.iter().map(|topic| &topic.name);
         self.sources.iter().chain(between)
     }
 
     /// The names in a copartition group, each once.
-    pub(super) fn together<'a>(&'a self, group: &'a Copartitioned) -> BTreeSet<&'a String> {
+    pub(crate) fn together<'a>(&'a self, group: &'a Copartitioned) -> BTreeSet<&'a String> {
         let at = |place: &i16| usize::try_from(*place).ok();
         let sources = group.sources.iter();
         let sources = sources.filter_map(|place| self.sources.get(at(place)?));

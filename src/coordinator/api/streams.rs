@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_wire::kafka::{Array, StreamsTaskIds};
 
-use super::{InternalTopic, Topology};
-use crate::groups::Client;
-use crate::groups::standing::Held;
+use super::groups::Client;
+use super::topology::{InternalTopic, Topology};
 
 /// A part of the topology, for one partition of its input.
 pub type Task = (String, i32);
@@ -125,61 +124,24 @@ pub struct DescribedStreamsMember {
 
 impl Tasks {
     /// Every task, whatever its role.
-    pub(super) fn each(&self) -> impl Iterator<Item = &Task> {
+    pub(crate) fn each(&self) -> impl Iterator<Item = &Task> {
         let idle = self.standby.iter().chain(&self.warmup);
         self.active.iter().chain(idle)
     }
 
-    pub(super) fn holds(&self, task: &Task) -> bool {
+    pub(crate) fn holds(&self, task: &Task) -> bool {
         [&self.active, &self.standby, &self.warmup]
             .iter()
             .any(|tasks| tasks.contains(task))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.active.len() + self.standby.len() + self.warmup.len()
-    }
-
-    /// Role by role.
-    fn with(
-        &self,
-        other: &Tasks,
-        both: impl Fn(&BTreeSet<Task>, &BTreeSet<Task>) -> BTreeSet<Task>,
-    ) -> Tasks {
-        Tasks {
-            active: both(&self.active, &other.active),
-            standby: both(&self.standby, &other.standby),
-            warmup: both(&self.warmup, &other.warmup),
-        }
-    }
-}
-
-impl Held for Tasks {
-    type One = Task;
-
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    fn and(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a & b)
-    }
-
-    fn minus(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a - b)
-    }
-
-    fn plus(&self, other: &Tasks) -> Tasks {
-        self.with(other, |a, b| a | b)
-    }
-
-    fn dated(&self) -> impl Iterator<Item = Task> {
-        self.active.iter().cloned()
     }
 }
 
 /// The partitions of each part.
-pub(super) fn by_part(tasks: &BTreeSet<Task>) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn by_part(tasks: &BTreeSet<Task>) -> BTreeMap<&str, Vec<i32>> {
     let mut parts: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (part, partition) in tasks {
         parts.entry(part).or_default().push(*partition);

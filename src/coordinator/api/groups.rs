@@ -141,7 +141,7 @@ pub struct Membership {
 
 impl Membership {
     /// Whether a commit from outside of the group counts: nobody is in it, or a transaction names no member.
-    pub(super) fn may_be_outside(&self, is_empty: bool, transactional: bool) -> bool {
+    pub(crate) fn may_be_outside(&self, is_empty: bool, transactional: bool) -> bool {
         let nameless = self.member.is_empty() && self.instance.is_none();
         self.generation < 0 && (is_empty || transactional && nameless)
     }
