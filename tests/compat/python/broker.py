@@ -8,7 +8,7 @@ import subprocess
 import time
 import urllib.request
 
-from clients import java
+from clients import CLASS_PATH, java
 
 READY_SECONDS = 60
 
@@ -114,11 +114,11 @@ class Corelog(Broker):
 
 
 class Kafka(Broker):
-    """Apache Kafka in KRaft mode, from the jars that the Java clients come with."""
+    """Apache Kafka in KRaft mode, as broker and controller. The controller has the second port."""
 
-    def __init__(self, build, port):
+    def __init__(self, build, port, jars=CLASS_PATH, settings=None):
         super().__init__(build, port)
-        self.config = f"{build}/kafka-{port}.properties"
+        self.config, self.jars = f"{build}/kafka-{port}.properties", jars
         lines = {
             "process.roles": "broker,controller",
             "node.id": "1",
@@ -126,16 +126,16 @@ class Kafka(Broker):
             "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}",
             "controller.listener.names": "CONTROLLER",
             "log.dirs": self.dir,
-            "offsets.topic.replication.factor": "1",
-            "message.max.bytes": "2000000",
+            "log.cleaner.dedupe.buffer.size": "2000000",
             **SESSIONS,
+            **({"offsets.topic.replication.factor": "1", "message.max.bytes": "2000000"} if settings is None else settings),
         }
         with open(self.config, "w") as file:
             file.writelines(f"{k}={v}\n" for k, v in lines.items())
         tool = "kafka.tools.StorageTool"
         cluster = "AAAAAAAAAAAAAAAAAAAAAQ"
-        format_ = java(tool, "format", "-t", cluster, "-c", self.config)
+        format_ = java(tool, "format", "-t", cluster, "-c", self.config, jars=jars)
         subprocess.run(format_, check=True, capture_output=True)
 
     def command(self):
-        return java("kafka.Kafka", self.config)
+        return java("kafka.Kafka", self.config, jars=self.jars)

@@ -7,6 +7,7 @@ import subprocess
 
 HERE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 JARS = os.path.join(HERE, "java", "target")
+CLASS_PATH = f"{JARS}/compat-1.jar:{JARS}/libs/*"
 
 
 class Skipped(Exception):
@@ -22,9 +23,9 @@ def run(command, **options):
     return done.stdout
 
 
-def java(main, *arguments, jars=f"{JARS}/compat-1.jar:{JARS}/libs/*"):
+def java(main, *arguments, jars=CLASS_PATH):
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
-    return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", quiet, "-cp", jars, main, *arguments]
+    return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", quiet, "-cp", jars, main, *arguments]
 
 
 class Program:

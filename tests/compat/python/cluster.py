@@ -1,9 +1,12 @@
-"""Several nodes of corelog that are one cluster, of which one after the other is killed."""
+"""Several nodes of corelog or of Apache Kafka that are one cluster, of which one after the other is killed."""
 
 import subprocess
 import time
 
-from broker import READY_SECONDS, Corelog
+from broker import READY_SECONDS, Corelog, Kafka
+from clients import CLASS_PATH
+
+PORTS_OF_A_NODE = 10
 
 
 class Node(Corelog):
@@ -17,15 +20,32 @@ class Node(Corelog):
         self.options += ["--listen-peers", self.name, "--join", names]
 
 
-class Cluster:
-    """What the checks know as the broker. A node is killed only once all copies are whole."""
+def ports_from(port, count):
+    return range(port, port + PORTS_OF_A_NODE * count, PORTS_OF_A_NODE)
 
-    def __init__(self, build, port, binary, options, count):
-        ports = range(port, port + 10 * count, 10)
-        self.nodes = [Node(build, port, binary, options) for port in ports]
-        for node in self.nodes:
-            node.join(",".join(node.name for node in self.nodes))
-        self.next = 0
+
+def corelog_nodes(build, port, binary, options, count):
+    nodes = [Node(build, port, binary, options) for port in ports_from(port, count)]
+    for node in nodes:
+        node.join(",".join(node.name for node in nodes))
+    return nodes
+
+
+def kafka_nodes(build, port, count, settings, jars=CLASS_PATH):
+    """Their ids start at 1. `settings` gives those of a node, by its id."""
+    ports = dict(enumerate(ports_from(port, count), 1))
+    voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in ports.items())
+    return [
+        Kafka(build, port, jars, {"node.id": node, "controller.quorum.voters": voters, **settings(node)})
+        for node, port in ports.items()
+    ]
+
+
+class Cluster:
+    """What the checks know as the broker. A node is killed only once all replicas are in sync."""
+
+    def __init__(self, nodes, binary):
+        self.nodes, self.binary, self.next = nodes, binary, 0
 
     @property
     def bootstrap(self):
@@ -67,11 +87,11 @@ class Cluster:
             self.start()
 
     def heal(self):
-        """Waits until every partition has its leader and all its copies."""
-        health = [self.victim.binary, "cluster", "health", "-b", self.bootstrap]
+        """Waits until every partition has a leader and a full ISR. The command also works with Kafka."""
+        health = [self.binary, "cluster", "health", "-b", self.bootstrap]
         deadline = time.monotonic() + READY_SECONDS
         while (done := subprocess.run(health, capture_output=True, text=True)).returncode != 0:
-            assert time.monotonic() < deadline, f"not whole after {READY_SECONDS} s: {done.stdout}"
+            assert time.monotonic() < deadline, f"not healthy after {READY_SECONDS} s: {done.stdout}"
             time.sleep(0.2)
 
     def stop(self):

@@ -17,7 +17,17 @@ import traceback
 import checks
 from broker import Corelog, Kafka
 from clients import Skipped, all_clients
-from cluster import Cluster
+from cluster import Cluster, corelog_nodes, kafka_nodes
+
+# Kafka keeps one replica unless it is told otherwise. Few internal partitions make its restarts quick.
+KAFKA_CLUSTER = {
+    "default.replication.factor": "3",
+    "min.insync.replicas": "2",
+    "message.max.bytes": "2000000",
+    "offsets.topic.num.partitions": "3",
+    "transaction.state.log.num.partitions": "3",
+    "share.coordinator.state.topic.num.partitions": "3",
+}
 
 
 def main():
@@ -35,12 +45,16 @@ def main():
     parser.add_argument("--big", type=int, default=64 << 20)
     parser.add_argument("--nodes", type=int, default=1)
     options = parser.parse_args()
-    if options.kafka:
+    if options.kafka and options.nodes > 1:
+        nodes = kafka_nodes(options.build, options.port, options.nodes, lambda _: KAFKA_CLUSTER)
+        broker = Cluster(nodes, options.binary)
+    elif options.kafka:
         broker = Kafka(options.build, options.port)
     else:
         extra = ["--runtime", options.runtime] if options.runtime else []
         if options.nodes > 1:
-            broker = Cluster(options.build, options.port, options.binary, extra, options.nodes)
+            nodes = corelog_nodes(options.build, options.port, options.binary, extra, options.nodes)
+            broker = Cluster(nodes, options.binary)
         else:
             broker = Corelog(options.build, options.port, options.binary, extra)
     clients = all_clients(options.build)

@@ -5,8 +5,8 @@ import java.io.ByteArrayOutputStream;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Proxy;
 import java.nio.charset.StandardCharsets;
-import org.apache.kafka.common.utils.Exit;
 
 /**
  * Runs Apache Kafka's command-line classes one after the other in one process. A line of the input
@@ -31,9 +31,25 @@ public final class Tools {
     throw new Ended(code);
   }
 
+  /** By reflection, because this runs with Kafka 4.1 and 4.4, and the class has moved in between. */
+  private static void catchExits() throws ReflectiveOperationException {
+    Class<?> exit;
+    try {
+      exit = Class.forName("org.apache.kafka.common.utils.internals.Exit");
+    } catch (ClassNotFoundException e) {
+      exit = Class.forName("org.apache.kafka.common.utils.Exit");
+    }
+    Class<?> procedure = Class.forName(exit.getName() + "$Procedure");
+    Object ends = Proxy.newProxyInstance(exit.getClassLoader(), new Class<?>[] {procedure}, (proxy, method, given) -> {
+      end((Integer) given[0]);
+      return null;
+    });
+    exit.getMethod("setExitProcedure", procedure).invoke(null, ends);
+    exit.getMethod("setHaltProcedure", procedure).invoke(null, ends);
+  }
+
   public static void main(String[] args) throws Exception {
-    Exit.setExitProcedure((code, message) -> end(code));
-    Exit.setHaltProcedure((code, message) -> end(code));
+    catchExits();
     PrintStream out = System.out;
     BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
     for (String line = lines.readLine(); line != null; line = lines.readLine()) {
