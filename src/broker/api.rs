@@ -110,6 +110,9 @@ pub struct Fetched {
     /// More can be read now than these batches: it was too large for this answer, or a read that
     /// went to disk has ended before it.
     pub is_cut: bool,
+    /// The leader of this epoch doesn't know the high watermark yet. A fetch waits for it as for records, and ends with
+    /// `NotLeader` if it is still unknown then.
+    pub(crate) unready: Option<LeaderEpoch>,
 }
 
 impl Fetched {
@@ -279,6 +282,16 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
     /// -1 before the first election that this core heard of.
     pub epoch: LeaderEpoch,
+}
+
+/// A partition's leader and ISR, as clients are told them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Route {
+    pub leadership: Leadership,
+    /// The replicas on these nodes are not in the ISR. A node may be named twice, or have no replica.
+    pub out_of_sync: Vec<NodeId>,
+    /// The replicas whose nodes are down.
+    pub offline: Vec<NodeId>,
 }
 
 impl Leadership {

@@ -3,26 +3,47 @@
 //! A replica on this core learns its leader from consensus. All others are announced by their leaders' nodes. News may
 //! arrive late or out of order, so an older epoch never replaces a newer one.
 
+use std::sync::Arc;
+
 use corelog_base::{GroupId, IdMap, NodeId};
 
 use crate::api::Leadership;
 use crate::remote::LeaderNews;
+use crate::testimony::Witnessed;
 
 #[derive(Default)]
-pub(crate) struct Leaders(IdMap<GroupId, Leadership>);
+pub(crate) struct Leaders {
+    known: IdMap<GroupId, Leadership>,
+    /// Only for answers to clients: see `routing.rs`.
+    witnessed: Arc<Witnessed>,
+}
 
 impl Leaders {
     pub(crate) fn of(&self, group: GroupId) -> Leadership {
-        self.0.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
+        self.known.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
+    }
+
+    /// The groups that one of these nodes leads.
+    pub(crate) fn led_by(&self, nodes: &[NodeId]) -> impl Iterator<Item = (GroupId, Leadership)> {
+        let all = self.known.iter().map(|(group, known)| (*group, *known));
+        all.filter(|(_, known)| known.leader.is_some_and(|leader| nodes.contains(&leader)))
+    }
+
+    pub(crate) fn witnessed(&self) -> &Witnessed {
+        &self.witnessed
+    }
+
+    pub(crate) fn hear_witnesses(&mut self, witnessed: Arc<Witnessed>) {
+        self.witnessed = witnessed;
     }
 
     /// For a group with a replica on this core.
     pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
-        self.0.insert(group, leadership);
+        self.known.insert(group, leadership);
     }
 
     pub(crate) fn remove(&mut self, group: GroupId) {
-        self.0.remove(&group);
+        self.known.remove(&group);
     }
 
     /// Another node says which partitions it leads. Gives what the other cores may not know.
@@ -52,7 +73,7 @@ impl Leaders {
     /// Only the leader itself can say that a group has none, because other nodes may be cut off.
     pub(crate) fn hear_resigned(&mut self, from: NodeId, groups: &[GroupId]) {
         for group in groups {
-            let known = self.0.get_mut(group);
+            let known = self.known.get_mut(group);
             if let Some(known) = known.filter(|known| known.leader == Some(from)) {
                 known.leader = None;
             }
@@ -62,7 +83,7 @@ impl Leaders {
     /// A node cannot be reached, and may come back as a follower. Its groups have no leader until one is announced,
     /// except those that are `local`: consensus on this core knows their leaders.
     pub(crate) fn lose_node(&mut self, node: NodeId, is_local: impl Fn(GroupId) -> bool) {
-        for (group, known) in &mut self.0 {
+        for (group, known) in &mut self.known {
             if known.leader == Some(node) && !is_local(*group) {
                 known.leader = None;
             }

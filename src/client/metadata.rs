@@ -120,7 +120,11 @@ fn topic_of(topic: &MetadataResponseTopic<'_>) -> TopicMetadata {
             error: partition.error_code,
             leader: Some(NodeId(partition.leader_id)).filter(|node| node.0 >= 0),
             leader_epoch: LeaderEpoch(partition.leader_epoch),
-            replicas: nodes(&partition.replica_nodes),
+            // Callers count quorums, in which a replica that is being added has no part yet.
+            replicas: match partition.corelog_present.is_empty() {
+                true => nodes(&partition.replica_nodes),
+                false => nodes(&partition.corelog_present),
+            },
             in_sync: nodes(&partition.isr_nodes),
             offline: nodes(&partition.offline_replicas),
         };

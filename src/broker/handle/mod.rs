@@ -9,6 +9,7 @@ mod health;
 mod leaderless;
 mod produce;
 mod repair;
+mod routing;
 mod scatter;
 mod transactions;
 

@@ -53,16 +53,11 @@ impl Reader<'_> {
             log_start: start,
             ..Fetched::default()
         };
-        // Before an entry of its own term has committed, a new leader does not know what is
-        // committed: it gives nothing, and no error either. Nobody may take that for the end. Nor does one that
-        // has just handed over, until it knows who leads.
+        // A new leader doesn't know what is committed until an entry of its own term is. Neither does a replica that has
+        // just handed over. Both take milliseconds, and an error would make the client back off for longer.
         if !partition.is_ready() && !follows {
-            let end = partition.next_offset().max(item.offset.plus(1));
-            return Ok(Part::Done(Ok(Fetched {
-                high_watermark: end,
-                last_stable: end,
-                ..fetched
-            })));
+            let unready = Some(self.replica.leadership.epoch);
+            return Ok(Part::Done(Ok(Fetched { unready, ..fetched })));
         }
         if follows && item.offset > end {
             // It may not have heard of that yet. The leader knows whether it is there.
@@ -259,9 +254,8 @@ impl Reader<'_> {
         }))
     }
 
-    /// The idempotent producers that the partition remembers.
+    /// The idempotent producers that the partition remembers. As in Kafka, a follower tells what it has applied.
     pub(crate) fn producers(&self) -> Result<Vec<ProducerInfo>> {
-        check_leads(self.replica, self.node)?;
         Ok(self.replica.partition.producers().list().collect())
     }
 

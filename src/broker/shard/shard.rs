@@ -160,7 +160,7 @@ impl<R: Runtime> Shard<R> {
     /// Whether records could be appended now.
     pub(crate) fn check_room(&mut self, id: GroupId, fx: &mut Effects) -> Result<()> {
         let room = self.with(id, fx, |replica, cx| replica.room(false, 0, cx).map(drop));
-        room.unwrap_or(Err(Error::UnknownPartition))
+        room.unwrap_or_else(|| Err(self.no_replica(id)))
     }
 
     /// Until then no other node leads this partition. None if this replica doesn't lead, or nobody has followed it yet.
@@ -178,9 +178,14 @@ impl<R: Runtime> Shard<R> {
         self.lease_end(id).is_some_and(|end| now <= end)
     }
 
+    /// The answer for a partition that the metadata has, and this core doesn't. Its leader is elsewhere.
+    pub(super) fn no_replica(&self, id: GroupId) -> Error {
+        self.leadership(id).not_leader(self.site.node)
+    }
+
     /// A replica that can be read: it leads.
     pub(crate) fn reader(&self, id: GroupId) -> Result<Reader<'_>> {
-        let replica = self.replicas.get(&id).ok_or(Error::UnknownPartition)?;
+        let replica = self.replicas.get(&id).ok_or_else(|| self.no_replica(id))?;
         Ok(Reader {
             replica,
             node: self.site.node,
@@ -194,7 +199,7 @@ impl<R: Runtime> Shard<R> {
         if appended.is_none() {
             self.take_news(
                 id,
-                News::Appended(appender, Err(Error::UnknownPartition)),
+                News::Appended(appender, Err(self.no_replica(id))),
                 fx,
             );
         }

@@ -55,21 +55,17 @@ impl<R: Runtime> Context<R> {
         self.work.take(bytes.min(self.work.total())).await
     }
 
-    /// Where clients of this listener can go, by id: to this broker, and to those that it reaches.
+    /// Where clients of this listener can go, by id: to the brokers that are up.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let all = self.registered();
-        let reached = all.iter().filter(|endpoint| self.can_reach(endpoint.node));
-        let reached: Vec<Endpoint> = reached.cloned().collect();
-        // A broker that doesn't reach most of them is perhaps cut off itself. Its clients may still reach
-        // the others, and would not find them without being told.
-        match reached.len() > all.len() / 2 {
-            true => reached,
+        let up = all.iter().filter(|endpoint| self.broker.is_up(endpoint.node));
+        let up: Vec<Endpoint> = up.cloned().collect();
+        // A broker that misses half of the others may be cut off itself. Its clients may still reach them, and would
+        // not find them without being told.
+        match up.len() > all.len() / 2 {
+            true => up,
             false => all,
         }
-    }
-
-    pub(super) fn can_reach(&self, node: NodeId) -> bool {
-        node == self.broker.node() || self.broker.can_reach(node)
     }
 
     /// The brokers that are registered, by id, as clients of this listener reach them. As in Kafka, one that

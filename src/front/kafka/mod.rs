@@ -13,6 +13,7 @@ mod handlers;
 pub mod recovering;
 mod sessions;
 mod share_sessions;
+mod stranded;
 
 #[cfg(test)]
 pub(crate) mod client;

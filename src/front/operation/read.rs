@@ -54,7 +54,11 @@ impl Read {
         let (found, allowance) = self.read_now(memory).await;
         let bytes = bytes_of(&found);
         let is_enough = bytes >= self.bytes_min.min(allowance.bytes) || is_cut(&found);
-        let is_final = self.parts.is_empty() || found.iter().any(Result::is_err);
+        // A leader that isn't ready says the same as a replica that knows no leader. Only the former lets the read wait.
+        let has_failed = |outcome: &Result<Fetched, Error>| {
+            !matches!(outcome, Ok(_) | Err(Error::NotLeader { leader: None, .. }))
+        };
+        let is_final = self.parts.is_empty() || found.iter().any(has_failed);
         if is_enough || is_final || self.wait_max.is_zero() {
             return (found, allowance.credit);
         }

@@ -28,7 +28,6 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         return Ok(call.reply(&DescribeClusterResponse {
             error_code,
             error_message: Some(why),
-            endpoint_type,
             ..Default::default()
         }));
     }
@@ -55,12 +54,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         host: &endpoint.host,
         port: i32::from(endpoint.port),
         rack: endpoint.rack.as_deref(),
-        is_fenced: !call.context.can_reach(endpoint.node),
+        is_fenced: !call.context.broker.is_up(endpoint.node),
     });
     Ok(call.reply(&DescribeClusterResponse {
         endpoint_type,
         cluster_id: &cluster_id,
-        controller_id: call.context.broker.node().0,
+        controller_id: call.context.broker.admin_node().0,
         brokers: brokers.collect(),
         cluster_authorized_operations: operations::of_cluster(
             request.include_cluster_authorized_operations,

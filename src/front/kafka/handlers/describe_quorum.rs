@@ -19,6 +19,10 @@ const LISTENER: &str = "PLAINTEXT";
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = DescribeQuorumRequest::decode(call.version, call.body())?;
     let quorum = call.context.broker.quorum().await;
+    let ends = match &quorum {
+        Ok(_) => call.context.broker.metadata_ends().await,
+        Err(_) => Vec::new(),
+    };
     let now = call.context.broker.runtime().wall();
     let mut faults = Vec::new();
     for topic in request.topics.iter() {
@@ -39,7 +43,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             .iter()
             .zip(&mut rest)
             .map(|(asked, fault)| match (fault, &quorum) {
-                (None, Ok(quorum)) => partition(quorum, now),
+                (None, Ok(quorum)) => partition(quorum, &ends, now),
                 (fault, _) => QuorumPartition {
                     partition_index: asked.partition_index,
                     error_code: fault.as_ref().map_or(ErrorCode::NONE, |f| f.code),
@@ -69,34 +73,61 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn partition(quorum: &Quorum, now: TimestampMs) -> QuorumPartition<'static> {
-    let voters = quorum
-        .voters
-        .iter()
-        .map(|voter| replica(*voter, quorum, now));
+/// `ends` says where the log ends on the nodes that have answered. Those without a vote are observers.
+fn partition(quorum: &Quorum, ends: &[(NodeId, i64)], now: TimestampMs) -> QuorumPartition<'static> {
+    let replica = |node: &NodeId| {
+        let told = ends.iter().find(|(other, _)| other == node);
+        let end = match *node == quorum.leader {
+            true => Some(quorum.log_end),
+            // It was asked later than the leader.
+            false => told.map(|(_, end)| quorum.log_end.min(*end)),
+        };
+        let now_if = |is_so: bool| if is_so { now.0 } else { -1 };
+        QuorumReplica {
+            replica_id: node.0,
+            log_end_offset: end.unwrap_or(-1),
+            last_fetch_timestamp: now_if(end.is_some()),
+            last_caught_up_timestamp: now_if(end >= Some(quorum.high_watermark)),
+            ..Default::default()
+        }
+    };
+    let nodes = ends.iter().map(|(node, _)| node);
+    let observers = nodes.filter(|node| !quorum.voters.contains(node));
     QuorumPartition {
         leader_id: quorum.leader.0,
         leader_epoch: quorum.epoch.0,
         high_watermark: quorum.high_watermark,
-        current_voters: voters.collect(),
+        current_voters: quorum.voters.iter().map(replica).collect(),
+        observers: observers.map(replica).collect(),
         ..Default::default()
     }
 }
 
-/// The leader has all and is never behind; how far another has come is not told.
-fn replica(voter: NodeId, quorum: &Quorum, now: TimestampMs) -> QuorumReplica {
-    if voter != quorum.leader {
-        return QuorumReplica {
-            replica_id: voter.0,
-            log_end_offset: -1,
-            ..Default::default()
+#[cfg(test)]
+mod tests {
+    use corelog_base::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn followers_that_keep_up_lag_or_are_silent_look_different() {
+        let quorum = Quorum {
+            leader: NodeId(1),
+            epoch: LeaderEpoch(3),
+            high_watermark: 90,
+            log_end: 91,
+            voters: (1..=4).map(NodeId).collect(),
         };
-    }
-    QuorumReplica {
-        replica_id: voter.0,
-        log_end_offset: quorum.log_end,
-        last_fetch_timestamp: now.0,
-        last_caught_up_timestamp: now.0,
-        ..Default::default()
+        let ends = [(2, 95), (3, 40), (5, 90)].map(|(node, end)| (NodeId(node), end));
+        let found = partition(&quorum, &ends, TimestampMs(7));
+        let row = |r: QuorumReplica| {
+            let times = (r.last_fetch_timestamp, r.last_caught_up_timestamp);
+            (r.replica_id, r.log_end_offset, times)
+        };
+        let voters: Vec<_> = found.current_voters.iter().map(row).collect();
+        let expected = [(1, 91, (7, 7)), (2, 91, (7, 7)), (3, 40, (7, -1)), (4, -1, (-1, -1))];
+        assert_eq!(voters, expected);
+        let observers: Vec<_> = found.observers.iter().map(row).collect();
+        assert_eq!(observers, [(5, 90, (7, 7))]);
     }
 }

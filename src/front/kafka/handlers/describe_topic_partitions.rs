@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use corelog_base::PartitionIndex;
-use corelog_broker::PartitionKey;
+use corelog_broker::{PartitionKey, Route};
 use corelog_cluster::{Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -12,8 +12,7 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::copies::Copies;
-use super::operations;
+use super::{operations, replicas};
 use crate::connection::Reply;
 
 /// Kafka's `max.request.partition.size.limit`.
@@ -22,9 +21,9 @@ const PARTITIONS_MAX: usize = 2000;
 /// One topic's share of a page.
 struct Page {
     name: String,
-    /// Partitions from `first` on, and where their copies stand.
+    /// Partitions from `first` on, and where their routes stand.
     first: usize,
-    copies: Vec<Copies>,
+    routes: Vec<Route>,
 }
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
@@ -93,21 +92,21 @@ fn pages<'n, R: Runtime>(
             pages.push(Page {
                 name: name.clone(),
                 first: 0,
-                copies: Vec::new(),
+                routes: Vec::new(),
             });
             continue;
         };
         let end = count.min(first + left);
-        let copies = |index: usize| {
+        let route = |index: usize| {
             let partition = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
-            Copies::of(&call.context.broker, PartitionKey { topic, partition })
+            call.context.broker.route(PartitionKey { topic, partition })
         };
-        let copies: Vec<Copies> = (first..end).map(copies).collect();
-        left -= copies.len();
+        let routes: Vec<Route> = (first..end).map(route).collect();
+        left -= routes.len();
         pages.push(Page {
             name: name.clone(),
             first,
-            copies,
+            routes,
         });
         if end < count {
             return (pages, Some((name, end)));
@@ -129,20 +128,18 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic<'_> {
 }
 
 fn topic<'a>(topic: &'a Topic, page: &Page) -> DescribeTopicPartitionsResponseTopic<'a> {
-    let rows = topic.partitions().iter().skip(page.first).zip(&page.copies);
-    let rows = rows.map(|(partition, copies)| {
-        let replicas: Vec<i32> = partition.replicas.iter().map(|r| r.node.0).collect();
-        DescribeTopicPartitionsResponsePartition {
-            error_code: copies.error_code(),
-            partition_index: partition.index.0,
-            leader_id: copies.leader_id(),
-            leader_epoch: copies.leadership.epoch.0,
-            isr_nodes: copies.in_sync(partition).into(),
-            replica_nodes: replicas.into(),
-            offline_replicas: copies.offline().into(),
-            eligible_leader_replicas: Some(Array::EMPTY),
-            last_known_elr: Some(Array::EMPTY),
-        }
+    let rows = topic.partitions().iter().skip(page.first).zip(&page.routes);
+    // Unlike Metadata, this API has no error for a partition that is offline.
+    let rows = rows.map(|(partition, route)| DescribeTopicPartitionsResponsePartition {
+        error_code: ErrorCode::NONE,
+        partition_index: partition.index.0,
+        leader_id: replicas::leader_id(route),
+        leader_epoch: route.leadership.epoch.0,
+        isr_nodes: replicas::in_sync(partition, route).into(),
+        replica_nodes: replicas::all(partition).into(),
+        offline_replicas: replicas::offline(route).into(),
+        eligible_leader_replicas: Some(Array::EMPTY),
+        last_known_elr: Some(Array::EMPTY),
     });
     DescribeTopicPartitionsResponseTopic {
         name: Some(&topic.name),

@@ -9,21 +9,25 @@ use corelog_record::{Codec, batches};
 use corelog_rt::{Credit, Runtime};
 use corelog_wire::kafka::{
     self, AbortedTransaction, Array, ErrorCode, FetchResponse, FetchableTopicResponse,
-    PartitionData, Records,
+    LeaderIdAndEpoch, PartitionData, Records,
 };
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Context;
 use super::super::error::{code, session_code};
 use super::super::sessions::{Asked, Key, Plan, Told, TopicRef, Wanted};
-use super::nearest::Rack;
-use super::produce::current_leader;
+use super::nearest::{Redirect, redirect};
+use super::produce::{current_leader, named};
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Memory, Patience, Read};
 
 /// From these versions on: topics by id, zstd.
 const IDS_VERSION_MIN: i16 = 13;
 const ZSTD_VERSION_MIN: i16 = 10;
+/// From this version on, followers serve reads (KIP-392).
+const FOLLOWERS_VERSION_MIN: i16 = 11;
+/// The replica id of `kafka-replica-verification`.
+const DEBUGGING_REPLICA: i32 = -2;
 
 pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
     Box::pin(async move {
@@ -48,13 +52,8 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
             }));
         }
     };
-    let rack = Rack::of(context, request.rack_id);
     let mut read = Read {
-        // Whatever this node's own setting is: a leader with another one may have sent the consumer here.
-        source: match request.rack_id {
-            "" => Source::Leader,
-            _ => Source::AnyCopy,
-        },
+        source: source(&request, call.version),
         isolation: isolation(request.isolation_level),
         parts: plan
             .parts
@@ -65,12 +64,12 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
     };
-    let preferred = read.parts.iter().map(|part| {
+    let redirects = read.parts.iter().map(|part| {
         let key = part.as_ref().ok()?.key;
-        rack.preferred(context, key)
+        redirect(&context.broker, request.rack_id, key)
     });
-    let preferred: Vec<Option<NodeId>> = preferred.collect();
-    if preferred.iter().any(Option::is_some) {
+    let redirects: Vec<Option<Redirect>> = redirects.collect();
+    if redirects.iter().any(Option::is_some) {
         // It reads elsewhere from now on.
         read.wait_max = Duration::ZERO;
     }
@@ -81,12 +80,61 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
     };
     let (outcomes, credit) = read.run(&memory, patience.wait_max).await;
     drop(patience);
-    let found = outcomes.iter().zip(preferred);
+    let found = outcomes.into_iter().zip(redirects).zip(&read.parts);
+    let found = found.map(|((outcome, redirect), part)| Found::new(context, part, outcome, redirect));
     let reply = answer(call, &plan, found.collect(), read.isolation);
     Ok(match credit {
         Some(credit) => reply.holding(credit),
         None => reply,
     })
+}
+
+/// A follower serves consumers that name a rack, whatever its own settings say: a leader with other settings may have
+/// sent them. It also serves tools that compare replicas.
+fn source(request: &kafka::FetchRequest<'_>, version: i16) -> Source {
+    let ids = [request.replica_id, request.replica_state.replica_id];
+    let is_debugging = version >= FOLLOWERS_VERSION_MIN && ids.contains(&DEBUGGING_REPLICA);
+    match is_debugging || !request.rack_id.is_empty() {
+        true => Source::AnyCopy,
+        false => Source::Leader,
+    }
+}
+
+/// What the client is told of one partition.
+struct Found {
+    outcome: Result<Fetched, Error>,
+    /// The replica to read from instead.
+    preferred: Option<NodeId>,
+    /// Named with the errors that mean that the client's metadata is old (KIP-951).
+    leader: LeaderIdAndEpoch,
+}
+
+impl Found {
+    fn new<R: Runtime>(
+        context: &Context<R>,
+        part: &Result<FetchPart, Error>,
+        outcome: Result<Fetched, Error>,
+        redirect: Option<Redirect>,
+    ) -> Self {
+        let leader = match (part, &outcome) {
+            (Ok(part), Err(Error::EpochFenced)) => named(context.broker.route(part.key).leadership),
+            (_, Err(error)) => current_leader(error),
+            _ => LeaderIdAndEpoch::default(),
+        };
+        let (outcome, preferred) = match (outcome, redirect) {
+            (Ok(fetched), Some(Redirect::Nearer(node))) => (Ok(fetched), Some(node)),
+            // Java's client and librdkafka go back to the leader for the error. franz-go only goes where it is sent.
+            (outcome, Some(Redirect::Away(node))) => {
+                (outcome.and(Err(Error::OffsetNotAvailable)), Some(node))
+            }
+            (outcome, _) => (outcome, None),
+        };
+        Self {
+            outcome,
+            preferred,
+            leader,
+        }
+    }
 }
 
 /// Of Kafka's number.
@@ -161,11 +209,12 @@ fn part<R: Runtime>(context: &Context<R>, key: &Key, wanted: &Wanted) -> Result<
 fn answer<R: Runtime>(
     call: &Call<R>,
     plan: &Plan,
-    found: Vec<(&Result<Fetched, Error>, Option<NodeId>)>,
+    found: Vec<Found>,
     isolation: Isolation,
 ) -> Reply {
     let mut topics: Vec<(&TopicRef, Vec<PartitionData<'_>>)> = Vec::new();
-    for ((key, _), (outcome, preferred)) in plan.parts.iter().zip(&found) {
+    for ((key, _), found) in plan.parts.iter().zip(&found) {
+        let (outcome, preferred) = (&found.outcome, found.preferred);
         let is_told = call.context.sessions.with(|sessions| {
             let told = outcome.as_ref().ok().map(|fetched| Told {
                 high_watermark: fetched.high_watermark,
@@ -181,7 +230,8 @@ fn answer<R: Runtime>(
             continue;
         }
         let mut data = partition(key.partition, outcome, call.version, isolation);
-        if let (Ok(_), Some(node)) = (outcome, preferred) {
+        data.current_leader = found.leader;
+        if let Some(node) = preferred {
             data.preferred_read_replica = node.0;
             data.records = Records::EMPTY;
             data.aborted_transactions = data.aborted_transactions.map(|_| Array::EMPTY);
@@ -191,11 +241,9 @@ fn answer<R: Runtime>(
             _ => topics.push((&key.topic, vec![data])),
         }
     }
-    let moved = found.iter().filter_map(|(outcome, _)| match outcome {
-        Err(Error::NotLeader { leader, .. }) => *leader,
-        _ => None,
-    });
-    let endpoints = call.context.endpoints_of(moved);
+    let leaders = found.iter().map(|found| found.leader.leader_id);
+    let leaders = leaders.filter(|leader| *leader >= 0).map(NodeId);
+    let endpoints = call.context.endpoints_of(leaders);
     let responses = topics.into_iter().map(|(topic, partitions)| {
         let (topic, topic_id) = match topic {
             TopicRef::Id(id) => ("", *id),
@@ -257,7 +305,6 @@ fn partition<'a>(
         },
         Err(error) => PartitionData {
             error_code: code(error),
-            current_leader: current_leader(error),
             ..empty
         },
     }
@@ -271,32 +318,4 @@ fn has_zstd(parts: &[Bytes]) -> bool {
         })
     };
     parts.iter().any(is_zstd)
-}
-
-#[cfg(test)]
-mod tests {
-    use corelog_wire::kafka::LeaderIdAndEpoch;
-
-    use super::*;
-
-    #[test]
-    fn a_moved_leader_is_named() {
-        let error = Error::NotLeader {
-            leader: Some(NodeId(2)),
-            epoch: LeaderEpoch(7),
-        };
-        let data = partition(PartitionIndex(4), &Err(error), 16, Isolation::Uncommitted);
-        assert_eq!(data.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        let expected = LeaderIdAndEpoch {
-            leader_id: 2,
-            leader_epoch: 7,
-        };
-        assert_eq!(data.current_leader, expected);
-        let unknown = Error::NotLeader {
-            leader: None,
-            epoch: LeaderEpoch::UNKNOWN,
-        };
-        let data = partition(PartitionIndex(4), &Err(unknown), 16, Isolation::Uncommitted);
-        assert_eq!(data.current_leader, LeaderIdAndEpoch::default());
-    }
 }

@@ -54,10 +54,9 @@ async fn find<R: Runtime>(
         return Err(ErrorCode::INVALID_REQUEST);
     };
     let broker = &call.context.broker;
-    let found = broker.coordinator(kind, key).await;
-    let leader = found.map_err(coordinator_code)?.leader;
-    // The next leader says so itself.
-    let leader = leader.filter(|node| call.context.can_reach(*node));
+    let found = broker.coordinator_partition(kind, key).await;
+    let route = broker.route(found.map_err(coordinator_code)?);
+    let leader = route.leadership.leader;
     let endpoints = call.context.endpoints_of(leader.into_iter());
     let endpoint = endpoints.into_iter().next();
     endpoint.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)

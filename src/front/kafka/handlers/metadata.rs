@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use corelog_base::TopicId;
-use corelog_cluster::{Image, Topic, check_topic_name, is_internal};
+use corelog_broker::Route;
+use corelog_cluster::{Image, Partition, Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -12,8 +13,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Context;
-use super::copies::Copies;
-use super::operations;
+use super::{operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
 
@@ -106,10 +106,10 @@ async fn create_missing<R: Runtime>(context: &Context<R>, found: &mut [Found<'_>
 
 fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Reply {
     let context = &call.context;
-    let copies: Vec<Vec<Copies>> = found
+    let routes: Vec<Vec<Route>> = found
         .iter()
         .map(|found| match found {
-            Found::Topic(id) => Copies::of_topic(&context.broker, *id),
+            Found::Topic(id) => replicas::routes(&context.broker, *id),
             _ => Vec::new(),
         })
         .collect();
@@ -117,15 +117,15 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
         request.include_cluster_authorized_operations,
         request.include_topic_authorized_operations,
     );
-    let endpoints = context.endpoints();
+    let (endpoints, controller) = (context.endpoints(), context.broker.admin_node());
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
         let topics = found
             .iter()
-            .zip(&copies)
-            .map(|(found, copies)| MetadataResponseTopic {
+            .zip(&routes)
+            .map(|(found, routes)| MetadataResponseTopic {
                 topic_authorized_operations: operations::of_topics(of_topics),
-                ..topic(image, found, copies)
+                ..topic(image, found, routes)
             });
         let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
             node_id: endpoint.node.0,
@@ -136,8 +136,7 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
         call.reply(&MetadataResponse {
             brokers: brokers.collect(),
             cluster_id: cluster_id.as_deref(),
-            // As with KRaft: clients send changes to whom they are told, and that is us.
-            controller_id: context.broker.node().0,
+            controller_id: controller.0,
             topics: topics.collect(),
             cluster_authorized_operations: operations::of_cluster(of_cluster),
             ..Default::default()
@@ -145,7 +144,7 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
     })
 }
 
-fn topic<'i>(image: &'i Image, found: &Found<'i>, copies: &[Copies]) -> MetadataResponseTopic<'i> {
+fn topic<'i>(image: &'i Image, found: &Found<'i>, routes: &[Route]) -> MetadataResponseTopic<'i> {
     let failed = |name, topic_id, error_code| MetadataResponseTopic {
         error_code,
         name,
@@ -162,25 +161,29 @@ fn topic<'i>(image: &'i Image, found: &Found<'i>, copies: &[Copies]) -> Metadata
                 name: Some(&topic.name),
                 topic_id: topic.id,
                 is_internal: is_internal(&topic.name),
-                partitions: partitions(topic, copies),
+                partitions: partitions(topic, routes),
                 ..Default::default()
             },
         },
     }
 }
 
-fn partitions<'i>(topic: &Topic, copies: &[Copies]) -> Array<'i, MetadataResponsePartition<'i>> {
-    let of = |(partition, copies): (&corelog_cluster::Partition, &Copies)| {
-        let replicas: Vec<i32> = partition.replicas.iter().map(|r| r.node.0).collect();
+fn partitions<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponsePartition<'i>> {
+    let of = |(partition, route): (&Partition, &Route)| {
+        let present = partition.replicas.iter().map(|replica| replica.node.0);
         MetadataResponsePartition {
-            error_code: copies.error_code(),
+            error_code: match route.leadership.leader {
+                Some(_) => ErrorCode::NONE,
+                None => ErrorCode::LEADER_NOT_AVAILABLE,
+            },
             partition_index: partition.index.0,
-            leader_id: copies.leader_id(),
-            leader_epoch: copies.leadership.epoch.0,
-            isr_nodes: copies.in_sync(partition).into(),
-            replica_nodes: replicas.into(),
-            offline_replicas: copies.offline().into(),
+            leader_id: replicas::leader_id(route),
+            leader_epoch: route.leadership.epoch.0,
+            isr_nodes: replicas::in_sync(partition, route).into(),
+            replica_nodes: replicas::all(partition).into(),
+            offline_replicas: replicas::offline(route).into(),
+            corelog_present: present.filter(|_| partition.moving.is_some()).collect(),
         }
     };
-    topic.partitions().iter().zip(copies).map(of).collect()
+    topic.partitions().iter().zip(routes).map(of).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_broker::{Acks, Error, ProduceRequest, Produced, SubmittedProduce};
+use corelog_broker::{Acks, Error, Leadership, ProduceRequest, Produced, SubmittedProduce};
 use corelog_rt::{Credit, Credits, Runtime};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
@@ -375,12 +375,16 @@ fn record_errors(refusal: &Refusal) -> Array<'_, BatchIndexAndErrorMessage<'_>> 
 }
 
 pub(super) fn current_leader(error: &Error) -> LeaderIdAndEpoch {
-    match error {
-        Error::NotLeader { leader, epoch } => LeaderIdAndEpoch {
-            leader_id: leader.map_or(-1, |node| node.0),
-            leader_epoch: epoch.0,
-        },
+    match *error {
+        Error::NotLeader { leader, epoch } => named(Leadership { leader, epoch }),
         _ => LeaderIdAndEpoch::default(),
+    }
+}
+
+pub(super) fn named(leadership: Leadership) -> LeaderIdAndEpoch {
+    LeaderIdAndEpoch {
+        leader_id: leadership.leader.map_or(-1, |node| node.0),
+        leader_epoch: leadership.epoch.0,
     }
 }
 

@@ -16,6 +16,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done, limit};
+use super::replicas;
 use crate::connection::Reply;
 
 pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
@@ -47,20 +48,12 @@ pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, 
     }))
 }
 
-/// As Kafka tells it: the replicas are those that shall be and those that go.
 fn ongoing(partition: &Partition, moving: &Moving) -> OngoingPartitionReassignment<'static> {
-    let ids = |members: &[corelog_base::Member]| members.iter().map(|m| m.node.0).collect();
-    let (before, after): (Vec<i32>, Vec<i32>) = (ids(&partition.replicas), ids(&moving.target));
-    let without = |all: &[i32], others: &[i32]| -> Vec<i32> {
-        let rest = all.iter().filter(|node| !others.contains(node));
-        rest.copied().collect()
-    };
-    let removing = without(&before, &after);
     OngoingPartitionReassignment {
         partition_index: partition.index.0,
-        replicas: [&after[..], &removing].concat().into(),
-        adding_replicas: without(&after, &before).into(),
-        removing_replicas: removing.into(),
+        replicas: replicas::all(partition).into(),
+        adding_replicas: replicas::adding(partition).into(),
+        removing_replicas: replicas::removing(partition).into(),
         corelog_reason: match moving.reason {
             MoveReason::Asked => "asked",
             MoveReason::Drain => "drain",

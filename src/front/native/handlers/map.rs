@@ -79,7 +79,7 @@ fn topic<R: Runtime>(context: &Context<R>, id: TopicId) -> Option<Topic> {
             topic: id,
             partition: PartitionIndex(partition.index),
         };
-        let Leadership { leader, epoch } = broker.leadership(key);
+        let Leadership { leader, epoch } = broker.route(key).leadership;
         partition.leader = leader.map_or(-1, |node| node.0);
         partition.epoch = epoch.0;
         if let Some(node) = leader.filter(|node| *node != broker.node()) {

@@ -1,0 +1,90 @@
+//! What a node answers about a partition that it can't serve.
+
+use std::time::Duration;
+
+use corelog_base::{LeaderEpoch, NodeId, Offset};
+use corelog_consensus::{Consensus, In, Restored};
+use corelog_rt::{Runtime, Shared};
+use corelog_sim::SimRuntime;
+
+use super::testing::{NODE, check};
+use crate::api::{
+    FetchPart, FetchRequest, Isolation, OffsetPart, OffsetQuery, PartitionKey, Source,
+};
+use crate::{Broker, Error, Result};
+
+const STEP: Duration = Duration::from_millis(1);
+
+async fn high_watermark(
+    broker: &Broker<SimRuntime>,
+    key: PartitionKey,
+    wait_max: Duration,
+) -> Result<Offset> {
+    let request = FetchRequest {
+        source: Source::Leader,
+        wait_max,
+        bytes_min: 1,
+        bytes_max: 1,
+        isolation: Isolation::Uncommitted,
+        parts: vec![FetchPart {
+            key,
+            offset: Offset(0),
+            leader_epoch: None,
+            bytes_max: 1,
+        }],
+    };
+    let fetched = broker.fetch(request).await.remove(0);
+    fetched.map(|fetched| fetched.high_watermark)
+}
+
+#[test]
+fn a_node_without_a_replica_names_the_leader() {
+    check(3, |bench| async move {
+        let (broker, key) = (Broker(bench.here.clone()), bench.learn(&[2])[0]);
+        let part = OffsetPart {
+            key,
+            isolation: Isolation::Uncommitted,
+            leader_epoch: None,
+            query: OffsetQuery::Latest,
+        };
+        let errors = [
+            high_watermark(&broker, key, STEP).await.err(),
+            broker.list_offsets(vec![part]).await.remove(0).err(),
+            broker.producers(vec![key]).await.remove(0).err(),
+        ];
+        let elsewhere = Error::NotLeader {
+            leader: Some(NodeId(2)),
+            epoch: LeaderEpoch(1),
+        };
+        assert_eq!(errors, [(); 3].map(|()| Some(elsewhere.clone())));
+    });
+}
+
+#[test]
+fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.create_replicated("t");
+        let (broker, rt) = (Broker(bench.here.clone()), bench.here.rt.clone());
+        let (mut peer, restored) = (Consensus::new(2, NodeId(2)), Restored::default());
+        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        while broker.leadership(key).leader != Some(NODE) {
+            bench.answer_as(&mut peer);
+            rt.sleep(STEP).await;
+        }
+        // Its opening entry has not committed.
+        let found = high_watermark(&broker, key, STEP).await;
+        assert!(matches!(found, Err(Error::NotLeader { leader: None, .. })), "{found:?}");
+        // A fetch that waits gets no error if the leader is ready in time.
+        let waited = Shared::new(None);
+        let found = waited.clone();
+        rt.spawn(async move {
+            let end = high_watermark(&broker, key, 200 * STEP).await;
+            found.with(|found| *found = Some(end));
+        });
+        for _ in 0..300 {
+            rt.sleep(STEP).await;
+            bench.answer_as(&mut peer);
+        }
+        assert_eq!(waited.with(Option::take), Some(Ok(Offset(0))));
+    });
+}

@@ -1,0 +1,83 @@
+//! Asks the other nodes about the nodes that this one can't reach. `routing.rs` says what their answers are used for.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::NodeId;
+use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_rt::Runtime;
+
+use super::core::Core;
+use super::peers;
+use crate::message::{METADATA_CORE, Message, Reply, Request};
+use crate::remote::{Answer, Question};
+use crate::testimony::{Testimony, Witnessed};
+
+/// The pause between two rounds. A node must also be lost for so long before a round asks about it: if it has died, the
+/// witnesses need a moment to notice that too.
+const ROUND_EVERY: Duration = Duration::from_millis(500);
+/// A witness answers from memory.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Runs on the metadata's core. It sends nothing while all nodes can be reached.
+pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
+    loop {
+        here.rt.sleep(ROUND_EVERY).await;
+        let lost: Vec<NodeId> = here.view(|view| {
+            let lost = view.status.lost();
+            let lost = lost.filter(|(_, at)| view.now().since(*at) >= ROUND_EVERY);
+            lost.map(|(node, _)| node).collect()
+        });
+        let mut witnessed = Witnessed::default();
+        if !lost.is_empty() {
+            for (_, testimony) in ask_all(&here, &lost).await {
+                witnessed.add(testimony);
+            }
+        }
+        if here.view(|view| *view.leaders.witnessed() != witnessed) {
+            let witnessed = Arc::new(witnessed);
+            here.post_to_others(|| Message::Witnessed(Arc::clone(&witnessed)));
+            here.shard
+                .with(|shard| shard.leaders_mut().hear_witnesses(witnessed));
+        }
+    }
+}
+
+/// The answers of all other nodes that answer in time. None do below feature level 5.
+pub(crate) async fn ask_all<R: Runtime>(
+    here: &Core<R>,
+    lost: &[NodeId],
+) -> Vec<(NodeId, Testimony)> {
+    if here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
+        return Vec::new();
+    }
+    let until = here.rt.now() + ANSWER_MAX;
+    let witnesses = here.other_nodes().into_iter();
+    let witnesses = witnesses.filter(|node| here.can_reach(*node));
+    let asked = witnesses.filter_map(|node| {
+        let question = Question::Witness(lost.to_vec());
+        Some((node, peers::question_to(here, node, METADATA_CORE, question)?))
+    });
+    let mut answers = Vec::new();
+    for (node, (_open, receiver)) in asked.collect::<Vec<_>>() {
+        let reply = here.answer(receiver, until.since(here.rt.now())).await;
+        if let Ok(Reply::Remote(Answer::Testimony(testimony))) = reply {
+            answers.push((node, testimony));
+        }
+    }
+    answers
+}
+
+/// This node's own answer, from the metadata's core.
+pub(crate) async fn ask_self<R: Runtime>(here: &Rc<Core<R>>) -> Option<Testimony> {
+    let request = Request::Witness(Vec::new());
+    match here.ask_within(METADATA_CORE, request, ANSWER_MAX).await {
+        Ok(Reply::Testimony(testimony)) => Some(testimony),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+#[path = "witness_test.rs"]
+mod tests;

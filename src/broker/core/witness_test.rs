@@ -1,0 +1,126 @@
+use corelog_base::{GroupId, LeaderEpoch};
+use corelog_cluster::{LEVEL_FEATURE, Node, Record};
+
+use super::super::testing::{Bench, NODE, check, member};
+use super::*;
+use crate::api::{Leadership, PartitionKey};
+use crate::remote::Frame;
+use crate::routing::testify;
+use crate::testimony::LedThere;
+use crate::Broker;
+
+const TWO: NodeId = NodeId(2);
+const THREE: NodeId = NodeId(3);
+
+/// Nodes 1, 2 and 3 are the controller quorum. Node 2 leads the partition, and node 1 has no replica of it.
+fn cluster(bench: &Bench, level: u16) -> (Broker<corelog_sim::SimRuntime>, PartitionKey) {
+    let node = |id| Node {
+        id: NodeId(id),
+        cores: 1,
+        versions: 2..=LEVEL_OF_SAFETY_RULES,
+        ..Node::default()
+    };
+    let name = LEVEL_FEATURE.to_owned();
+    let mut records: Vec<Record> = (1..=3).map(|id| Record::Node(node(id))).collect();
+    records.push(Record::Voters((1..=3).map(member).collect()));
+    records.push(Record::Feature { name, level });
+    for record in records {
+        let _ = bench.here.shard.with(|s| s.image_mut().apply(&record));
+    }
+    (Broker(bench.here.clone()), bench.learn(&[2])[0])
+}
+
+/// For three seconds, node 3 says that node 2 leads these groups, or that it doesn't reach node 2 either.
+async fn hear(bench: &Bench, led: Option<&[GroupId]>) {
+    let led_there = |group: &GroupId| LedThere {
+        group: *group,
+        leadership: led_by_two(),
+        out_of_sync: Vec::new(),
+    };
+    let testimony = Testimony {
+        reached: led.map(|_| TWO).into_iter().collect(),
+        led: led.unwrap_or_default().iter().map(led_there).collect(),
+        metadata_end: 0,
+    };
+    for _ in 0..30 {
+        bench.here.rt.sleep(Duration::from_millis(100)).await;
+        bench.answer(|node| (node == THREE).then(|| Answer::Testimony(testimony.clone())));
+    }
+}
+
+fn led_by_two() -> Leadership {
+    Leadership {
+        leader: Some(TWO),
+        epoch: LeaderEpoch(1),
+    }
+}
+
+#[test]
+fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
+    check(3, |bench| async move {
+        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let group = bench.here.view(|view| view.group_of(key)).unwrap();
+        broker.peer_changed(TWO, false);
+        hear(&bench, Some(&[group])).await;
+        let route = broker.route(key);
+        assert_eq!(route.leadership, led_by_two());
+        assert!(route.offline.is_empty() && !route.out_of_sync.contains(&TWO));
+        assert!(broker.is_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
+        // It has resigned.
+        hear(&bench, Some(&[])).await;
+        assert_eq!(broker.route(key).leadership.leader, None);
+        // It has died.
+        hear(&bench, None).await;
+        let route = broker.route(key);
+        assert_eq!((route.leadership.leader, route.offline), (None, vec![TWO]));
+        assert!(!broker.is_up(TWO) && !broker.is_cut_off());
+    });
+}
+
+#[test]
+fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
+    check(3, |bench| async move {
+        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let group = bench.here.view(|view| view.group_of(key)).unwrap();
+        assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, false));
+        broker.peer_changed(TWO, false);
+        hear(&bench, Some(&[group, GroupId::METADATA])).await;
+        assert_eq!((broker.admin_node(), broker.is_cut_off()), (TWO, true));
+        broker.peer_changed(THREE, false);
+        hear(&bench, Some(&[group])).await;
+        assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, true));
+        assert_eq!(broker.route(key).leadership.leader, None);
+    });
+}
+
+#[test]
+fn no_witness_is_asked_before_the_upgrade_is_finalized() {
+    check(3, |bench| async move {
+        let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
+        let group = bench.here.view(|view| view.group_of(key)).unwrap();
+        broker.peer_changed(TWO, false);
+        hear(&bench, Some(&[group])).await;
+        assert_eq!(broker.route(key).leadership.leader, None);
+    });
+}
+
+#[test]
+fn a_witness_tells_only_of_nodes_that_it_reaches() {
+    check(3, |bench| async move {
+        let (broker, _) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let testimony = bench.here.view(|view| testify(view, &[TWO]));
+        assert_eq!(testimony.reached, [TWO]);
+        let led: Vec<_> = testimony.led.iter().map(|led| led.leadership).collect();
+        assert_eq!(led, [led_by_two()]);
+        let answer = Answer::Testimony(testimony);
+        let sent = Frame::Answer {
+            slot: 1,
+            answer: answer.clone(),
+        };
+        let read = Frame::decode(sent.encode().concat().into());
+        assert!(matches!(read, Ok(Frame::Answer { answer: read, .. }) if read == answer));
+        broker.peer_changed(TWO, false);
+        let testimony = bench.here.view(|view| testify(view, &[TWO]));
+        assert!(testimony.reached.is_empty() && testimony.led.is_empty());
+    });
+}

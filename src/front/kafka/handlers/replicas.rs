@@ -1,0 +1,52 @@
+//! A partition's leader and replicas, as Metadata and DescribeTopicPartitions tell them.
+
+use corelog_base::{Member, TopicId};
+use corelog_broker::{Broker, PartitionKey, Route};
+use corelog_cluster::Partition;
+use corelog_rt::Runtime;
+
+/// The routes of all partitions of a topic, in order. There are none if the topic is gone.
+pub(super) fn routes<R: Runtime>(broker: &Broker<R>, topic: TopicId) -> Vec<Route> {
+    let indexes: Vec<_> = broker.image(|image| {
+        let partitions = image.topic(topic).into_iter().flat_map(|t| t.partitions());
+        partitions.map(|partition| partition.index).collect()
+    });
+    let route = |partition| broker.route(PartitionKey { topic, partition });
+    indexes.into_iter().map(route).collect()
+}
+
+pub(super) fn leader_id(route: &Route) -> i32 {
+    route.leadership.leader.map_or(-1, |node| node.0)
+}
+
+/// During a reassignment, the target comes first and then the replicas that are being removed, as in Kafka.
+pub(super) fn all(partition: &Partition) -> Vec<i32> {
+    let mut all = without(partition.wished(), &[]);
+    all.extend(removing(partition));
+    all
+}
+
+pub(super) fn adding(partition: &Partition) -> Vec<i32> {
+    without(partition.wished(), &partition.replicas)
+}
+
+pub(super) fn removing(partition: &Partition) -> Vec<i32> {
+    without(&partition.replicas, partition.wished())
+}
+
+fn without(members: &[Member], others: &[Member]) -> Vec<i32> {
+    let nodes = members.iter().map(|member| member.node);
+    let rest = nodes.filter(|node| others.iter().all(|other| other.node != *node));
+    rest.map(|node| node.0).collect()
+}
+
+/// A replica that is being added joins the ISR when the reassignment ends.
+pub(super) fn in_sync(partition: &Partition, route: &Route) -> Vec<i32> {
+    let nodes = partition.replicas.iter().map(|replica| replica.node);
+    let in_sync = nodes.filter(|node| !route.out_of_sync.contains(node));
+    in_sync.map(|node| node.0).collect()
+}
+
+pub(super) fn offline(route: &Route) -> Vec<i32> {
+    route.offline.iter().map(|node| node.0).collect()
+}
