@@ -126,6 +126,6 @@ def printed(code, output, names, hidden):
         line = " ".join(names.text(line).split())
         for pattern, word in hidden:
             line = re.sub(pattern, word, line)
-        if line:
+        if line := line.strip():
             found[line] = "printed"
     return found

@@ -15,6 +15,7 @@ def outages(probe):
     down = probe.coordinator("group")
     one, other = (node for node in NODES if node != down)
     probe.names.nodes = {down: "down", one: "one", other: "other"}
+    probe.names.opaque = frozenset({"Rack"})
     # Which of the two others takes over is not compared, so the partition that changes its leader is not shown.
     followed = probe.topic("followed", [one, other, down])
     strict = probe.topic("strict", [one, other, down], configs={"min.insync.replicas": "3"})

@@ -31,7 +31,7 @@ def topic_tools(probe):
         probe.insist("Produce", 1, bodies.produce(topic))
     # Dots in a name make the tool warn of metrics, with either broker.
     tool("TopicCommand", "create", "--create", "--topic", probe.name("new"), "--replication-factor", "3")
-    tool("TopicCommand", "exists", "--create", "--topic", name)
+    tool("TopicCommand", "exists", "--create", "--topic", name, hidden=[(r"(?<=topic command) : .*", "")])
     tool("TopicCommand", "describe", "--describe", "--topic", name, hidden=[*IDS, (r"(?<=Configs: ).*(retention.bytes=\d+).*", r"\1")])
     tool("TopicCommand", "unknown", "--describe", "--topic", "missing")
     tool("ConfigCommand", "alter", "--alter", "--topic", name, "--add-config", "retention.bytes=2000000")
@@ -70,7 +70,7 @@ def verify_replicas(probe, topic):
 def roll_back(probe, topic):
     """The tool prints a plan for the way back, which names each replica's directory."""
     plan = json.dumps({"version": 1, "partitions": [{"topic": topic[0], "partition": 0, "replicas": [1, 3]}]})
-    hidden = [(r'"log_dirs":\[[^]]*\]', "DIRS")]
+    hidden = [(r'"log_dirs":\[[^]]*\]', "DIRS"), (r"directory to \S+", "directory to DIR")]
     for case, replicas in {"move": [1, 3], "roll back": [1, 2]}.items():
         probe.allow_elections(topic[0])
         file = ["--reassignment-json-file", file_of(probe, plan)]
@@ -85,7 +85,7 @@ def cluster_tools(probe):
     tool = probe.tool
     tool("MetadataQuorumCommand", "replication", "describe", "--replication", hidden=NUMBERS)
     tool("MetadataQuorumCommand", "status", "describe", "--status", hidden=[*NUMBERS, (r"(?<=CurrentVoters:).*", "")])
-    tool("FeatureCommand", "describe", "describe", hidden=[(r"Epoch: \d+", "")])
+    tool("FeatureCommand", "describe", "describe", hidden=[(r" Epoch: \d+", "")])
     tool("FeatureCommand", "present level", "upgrade", "--feature", "transaction.version=2")
     tool("AclCommand", "list", "--list")
     topic, name = probe.topic("orders", [1, 2]), probe.name("copier")

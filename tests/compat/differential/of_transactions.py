@@ -1,5 +1,7 @@
 """Transactions in each version, with and without the epoch per transaction of KIP-890."""
 
+import time
+
 import bodies
 from batches import TRANSACTIONAL, batch
 from of_groups import coordinators, on_both
@@ -29,7 +31,9 @@ def transaction(probe, nodes, version):
         return probe.insist("DescribeTransactions", nodes[0], {"TransactionalIds": [name]})["TransactionStates"][0]
 
     def write(case, sequence, node=1):
-        records = batch(producer=(me["ProducerId"], me["ProducerEpoch"]), sequence=sequence, attributes=TRANSACTIONAL)
+        # After a batch with an old timestamp, Kafka would write the marker to a new segment, where a fetch ends.
+        now, producer = int(time.time() * 1000), (me["ProducerId"], me["ProducerEpoch"])
+        records = batch(time=now, producer=producer, sequence=sequence, attributes=TRANSACTIONAL)
         body = bodies.produce(topic, records, transaction=name)
         # Kafka asks the coordinator for these, and says 19 while it is busy.
         probe.ask("Produce", f"transaction, {case}", node, body, PRODUCE_WITH_EPOCH - END_WITH_EPOCH + version, again=[19, *EARLY])

@@ -10,7 +10,6 @@ from clients import HERE, java, run
 NOT_SERVED = [
     "DescribeDelegationToken",
     "AlterClientQuotas",
-    "UnregisterBroker",
 ]
 COMMANDS = "org.apache.kafka.tools"
 

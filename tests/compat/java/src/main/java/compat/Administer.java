@@ -353,10 +353,11 @@ public final class Administer {
     ClientQuotaAlteration quota = new ClientQuotaAlteration(client, List.of(new ClientQuotaAlteration.Op("producer_byte_rate", 1e6)));
     fails(admin.alterClientQuotas(List.of(quota)).all(), unserved);
     names.add("AlterClientQuotas");
-    FeatureUpdate level = new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE);
-    fails(admin.updateFeatures(Map.of("transaction.version", level), new UpdateFeaturesOptions()).all(), InvalidUpdateVersionException.class);
-    fails(admin.unregisterBroker(99).all(), unserved);
-    names.add("UnregisterBroker");
+    FeatureUpdate present = new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE);
+    get(admin.updateFeatures(Map.of("transaction.version", present), new UpdateFeaturesOptions()).all());
+    FeatureUpdate lower = new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE);
+    fails(admin.updateFeatures(Map.of("transaction.version", lower), new UpdateFeaturesOptions()).all(), InvalidUpdateVersionException.class);
+    fails(admin.unregisterBroker(99).all(), BrokerIdNotRegisteredException.class);
     System.out.println("not served: " + names);
   }
 
