@@ -1,4 +1,4 @@
-//! What the broker promises across a restart and behind its doors' backs: asked directly, on a whole
+//! What the broker promises across a restart and behind its listeners' backs: asked directly, on a whole
 //! node.
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ use futures_lite::future::zip;
 use crate::node::{Node, check};
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Of the whole way of a batch, from the door to the disk and back.
+/// Of the whole way of a batch, from the listener to the disk and back.
 const LOOKUPS_MAX: u64 = 6;
 const PRODUCER: Producer = Producer {
     id: ProducerId(5),

@@ -1,6 +1,6 @@
-//! The doors: what comes in from sockets and goes out again. A door never imports the other.
+//! The listeners: what comes in from sockets and goes out again. A listener never imports another.
 //!
-//! [`kafka`] speaks Kafka's protocol on every core, [`native`] corelog's own. A door translates: it
+//! [`kafka`] speaks Kafka's protocol on every core, [`native`] corelog's own. A listener translates: it
 //! knows no disk, no Raft and no partition, only the broker's operations. What is no protocol's own
 //! is beside them: connections, and what is asked of a broker.
 

@@ -1,4 +1,4 @@
-//! For tests: a broker of two cores with its doors on each, on a simulated machine, and a client on
+//! For tests: a broker of two cores with its listeners on each, on a simulated machine, and a client on
 //! another. Deterministic; time is simulated.
 
 use std::future::Future;
@@ -51,7 +51,7 @@ where
     check_with(|_| {}, test);
 }
 
-/// With doors of these settings.
+/// With listeners of these settings.
 pub(crate) fn check_door<Fut>(door: Options, test: impl FnOnce(Node) -> Fut + 'static)
 where
     Fut: Future<Output = ()> + 'static,
@@ -363,7 +363,7 @@ impl Node {
         }
     }
 
-    /// Connected to one core's door for Kafka's protocol.
+    /// Connected to one core's listener for Kafka's protocol.
     pub(crate) async fn client(&self, core: u16) -> Client {
         Client::connect(self.rt.clone(), address(CoreId(core))).await
     }

@@ -1,5 +1,5 @@
 //! What listens while the node recovers. On the housekeeping thread, before any core serves: what
-//! is answered, each door says.
+//! is answered, each listener says.
 
 use std::future::Future;
 use std::io;
@@ -18,7 +18,7 @@ use crate::socket::SocketListener;
 const CONNECTIONS_MAX: usize = 64;
 pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
 
-/// What a door says meanwhile.
+/// What a listener says meanwhile.
 pub(crate) trait Answers: Send + Sync + 'static {
     /// As much of a frame as tells its length.
     const PREFIX_BYTES: usize;

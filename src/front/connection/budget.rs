@@ -1,4 +1,4 @@
-//! What the doors of one core share: memory, and places for connections.
+//! What the listeners of one core share: memory, and places for connections.
 
 use corelog_rt::Credits;
 

@@ -1,4 +1,4 @@
-//! The door of one core: its accept loop, its table of connections, its sweep, its drain.
+//! The listener of one core: its accept loop, its table of connections, its sweep, its drain.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use super::service::Service;
 /// Clients connect again at once, so the log says only this often that the limit is reached.
 const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
 
-/// What the door has done on this core, for metrics.
+/// What the listener has done on this core, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Counters {
     pub connections_open: u64,
@@ -70,7 +70,7 @@ impl Counters {
 /// Makes what a connection's requests are given to.
 pub(crate) type Services = Box<dyn Fn(SocketAddr) -> Box<dyn Service>>;
 
-/// One core's door. Clones share it.
+/// One core's listener. Clones share it.
 pub struct Door<R: Runtime>(Rc<Inner<R>>);
 
 impl<R: Runtime> Clone for Door<R> {

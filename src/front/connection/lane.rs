@@ -87,7 +87,7 @@ struct Clock {
 #[derive(Clone)]
 pub(crate) struct Lane(Shared<State>);
 
-/// Of which of the door's memory somebody waits for more.
+/// Of which of the listener's memory somebody waits for more.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Pressed {
     pub(crate) frames: bool,

@@ -1,7 +1,7 @@
-//! What a connection is at every door: frames out of a socket, their order, their deadlines, and
+//! What a connection is at every listener: frames out of a socket, their order, their deadlines, and
 //! the responses' way back.
 //!
-//! It lives on every core, once a door. It owns sockets, and knows no protocol: a door says how its
+//! It lives on every core, once per listener. It owns sockets, and knows no protocol: a listener says how its
 //! frames are told apart ([`Framing`]) and what becomes of one ([`Service`]).
 
 mod budget;

@@ -1,4 +1,4 @@
-//! What the door is given at start, and the bounds that are no options.
+//! What the listener is given at start, and the bounds that are no options.
 
 use std::time::Duration;
 
@@ -44,10 +44,10 @@ pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
 pub(crate) const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The door's settings on one core.
+/// The listener's settings on one core.
 ///
 /// Memory is a sum: 256 KiB a connection at most (64 KiB for what it sends, 64 KiB for a poll that
-/// waits, 128 KiB for answers that need no pool), `memory_bytes` for all else that the door holds, and
+/// waits, 128 KiB for answers that need no pool), `memory_bytes` for all else that the listener holds, and
 /// `request_bytes_max` once, while a batch is decompressed to be checked or recompressed.
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -291,7 +291,7 @@ impl Listener for MemoryListener {
     }
 }
 
-/// No test of the door opens a file.
+/// No test of the listener opens a file.
 #[derive(Clone)]
 pub(crate) enum NoFile {}
 

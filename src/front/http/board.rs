@@ -1,8 +1,8 @@
-//! What the HTTP door shows, put there by the node.
+//! What the HTTP listener shows, put there by the node.
 
 use std::sync::{Mutex, PoisonError};
 
-/// What the door shows.
+/// What the listener shows.
 #[derive(Default)]
 pub struct Board(Mutex<Shown>);
 

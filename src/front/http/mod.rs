@@ -1,4 +1,4 @@
-//! The HTTP door: liveness, readiness and metrics, on the housekeeping thread.
+//! The HTTP listener: liveness, readiness and metrics, on the housekeeping thread.
 //!
 //! Anyone may connect to it, so a connection has a deadline, and the oldest gives way to one too
 //! many: what asks whether the broker lives is answered under a flood too.

@@ -1,4 +1,4 @@
-//! The door of one core.
+//! The listener of one core.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ fn measure(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
     let length = prefix.first_chunk().map_or(-1, |b| i32::from_be_bytes(*b));
     let known = u32::try_from(length).ok();
     let known = known.filter(|n| (FRAME_BYTES_MIN..=bytes_max).contains(n));
-    known.ok_or_else(|| format!("an impossible length: {length}"))
+    known.ok_or_else(|| format!("invalid request size {length}: see socket.request.max.bytes"))
 }
 
 /// Where clients come in, and what they are told of this broker there.

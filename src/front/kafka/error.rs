@@ -1,4 +1,4 @@
-//! Errors of this door alone, as Kafka's codes; the others are those of every door.
+//! Errors of this listener alone, as Kafka's codes; the others are those of every listener.
 
 use corelog_wire::kafka::ErrorCode;
 

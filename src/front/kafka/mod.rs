@@ -1,4 +1,4 @@
-//! The Kafka door: sockets on one side, the broker's operations on the other.
+//! The Kafka listener: sockets on one side, the broker's operations on the other.
 //!
 //! It lives on every core, with its own accept loop. It owns connections, their order, their caps
 //! and the translation of requests, answers and errors. It decides nothing about records: a

@@ -1,4 +1,4 @@
-//! The door while the node recovers: it says so, with an error that clients retry.
+//! The listener while the node recovers: it says so, with an error that clients retry.
 //!
 //! Only a single node answers so: a client takes the list of brokers for the whole cluster.
 //!

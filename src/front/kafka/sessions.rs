@@ -1,6 +1,6 @@
 //! Fetch sessions (KIP-227): a consumer names its partitions once, then only what changes, and
 //! gets only what changed. One table a core; a session that another core made is unknown here
-//! (70), and the client starts anew.
+//! (70), and the client starts again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -44,7 +44,7 @@ impl Answer {
 }
 
 impl Client {
-    /// Connected to one core's door.
+    /// Connected to one core's listener.
     pub(crate) async fn connect(node: &Node, core: u16) -> Client {
         let rt = node.runtime().clone();
         let stream = rt.connect(native_address(CoreId(core))).await.unwrap();

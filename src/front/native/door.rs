@@ -1,4 +1,4 @@
-//! The door of one core.
+//! The listener of one core.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! The door for corelog's own protocol: sockets on one side, the broker's operations on the other.
+//! The listener for corelog's own protocol: sockets on one side, the broker's operations on the other.
 //!
 //! It lives on every core, and each core has a port of its own, so that a client talks to the core
 //! that owns a partition: its batches go to the shard without a hop. It owns no connection's ways
-//! (those are every door's), only the protocol: archives are validated and read where they lie, and
+//! (those are every listener's), only the protocol: archives are validated and read where they lie, and
 //! batches leave their frame without a copy. It decides nothing about records.
 
 mod call;

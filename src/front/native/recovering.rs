@@ -1,4 +1,4 @@
-//! The door while the node recovers: whatever is asked, the answer is a Hello of version 1 with an
+//! The listener while the node recovers: whatever is asked, the answer is a Hello of version 1 with an
 //! error that clients retry.
 
 use std::time::Duration;

@@ -100,7 +100,7 @@ impl Rules {
                     .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?,
             };
             if is_internal(&topic.name) {
-                let why = "clients may not write to the broker's own topics";
+                let why = "clients may not write to internal topics";
                 return Err(Fault::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why).into());
             }
             let mut rules = Rules::new(topic.id, topic.settings(), zstd, now, cap);
@@ -203,7 +203,7 @@ impl Rules {
     }
 }
 
-/// Tells what is no single batch of format 2 (87) from what is one and damaged (2).
+/// Tells what is no single batch of format 2 (87) from what is one and corrupt (2).
 fn check_shape(bytes: &[u8]) -> Result<(), Refusal> {
     /// Where formats 0, 1 and 2 have their number.
     const MAGIC_AT: usize = 16;
@@ -212,7 +212,7 @@ fn check_shape(bytes: &[u8]) -> Result<(), Refusal> {
         return refuse("a partition needs exactly one batch, and there is none");
     }
     if bytes.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
-        return refuse("batches of format 0 and 1 are not taken");
+        return refuse("message formats 0 and 1 are not supported: upgrade the client");
     }
     if let Ok(first) = BatchHeader::parse(bytes) {
         let rest = bytes.get(first.batch_bytes as usize..).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The one place where what the rooms below say becomes Kafka's numbers, which both protocols use.
+//! The one place where what the crates below say becomes Kafka's numbers, which both protocols use.
 
 use corelog_broker::Error;
 use corelog_cluster::ConfigSource;

@@ -1,4 +1,4 @@
-//! What both doors do with a broker: the checks of batches, the memory of reads, changes of the
+//! What both listeners do with a broker: the checks of batches, the memory of reads, changes of the
 //! metadata, and the numbers of errors. Nothing here knows a protocol's messages; the numbers are
 //! Kafka's, which both protocols use.
 

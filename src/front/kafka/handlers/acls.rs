@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls and DeleteAcls: nobody's rights are looked at here, and tools are told so.
+//! DescribeAcls, CreateAcls and DeleteAcls: no authorizer is configured, and tools are told so.
 
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{

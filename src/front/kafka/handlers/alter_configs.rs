@@ -103,7 +103,7 @@ fn operation(number: i8) -> Result<ConfigOperation, Fault> {
         2 => Ok(ConfigOperation::Append),
         3 => Ok(ConfigOperation::Subtract),
         _ => {
-            let why = format!("there is no operation {number} on configurations");
+            let why = format!("unknown config operation {number}: use SET, DELETE, APPEND or SUBTRACT");
             Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
         }
     }
@@ -187,7 +187,7 @@ fn resource<R: Runtime>(call: &Call<R>, asked: &Asked<'_>) -> Result<ConfigResou
         }
         (GROUP, name) => Ok(ConfigResource::Group(name.to_owned())),
         (BROKER_LOGGER, _) => {
-            let why = "the log's level is set at the start";
+            let why = "the log level can only be set at the start";
             Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
         }
         (kind, _) => Err(unknown_kind(kind)),

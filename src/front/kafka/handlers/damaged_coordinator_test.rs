@@ -1,4 +1,4 @@
-//! What a damaged partition of an internal topic costs.
+//! What a corrupt partition of an internal topic costs.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ fn one_damaged_record_costs_one_offset() {
         node.restart_damaged("group-077").await;
         let mut expected: Vec<i64> = (0..GROUPS).collect();
         expected[77] = -1;
-        // Another start finds nothing to mend.
+        // Another start finds nothing to repair.
         for _ in 0..2 {
             let mut client = node.client(0).await;
             let mut found = Vec::new();

@@ -81,7 +81,7 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
         BROKERS => None,
         CONTROLLERS => Some((
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
-            "this is a broker's address, not a controller's",
+            "this is a broker listener: use --bootstrap-server, not --bootstrap-controller",
         )),
         _ => Some((
             ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,

@@ -100,7 +100,7 @@ fn describe(
         (BROKER, "") => image.describe_brokers(),
         (BROKER, name) => image.describe_broker(broker(image, name)?),
         (GROUP, "") => {
-            let why = "configurations are of one group: name it";
+            let why = "the group id is empty";
             return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
         }
         (GROUP, group) => image.describe_group(group),
@@ -144,7 +144,7 @@ pub(super) fn broker(image: &Image, name: &str) -> Result<NodeId, Fault> {
 }
 
 pub(super) fn unknown_kind(kind: i8) -> Fault {
-    let why = format!("configurations of resource type {kind} are not known here");
+    let why = format!("resource type {kind} has no configs in corelog");
     Fault::new(ErrorCode::INVALID_REQUEST, why)
 }
 

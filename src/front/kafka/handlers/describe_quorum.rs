@@ -13,7 +13,7 @@ use crate::connection::Reply;
 
 /// Kafka's name of the metadata's log.
 const METADATA: &str = "__cluster_metadata";
-/// Of the door that answers this.
+/// Of the listener that answers this.
 const LISTENER: &str = "PLAINTEXT";
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {

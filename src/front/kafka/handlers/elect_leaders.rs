@@ -192,6 +192,11 @@ async fn elect_unclean<R: Runtime>(
         // Its members are others than the metadata say: they are changing.
         return not_needed("the partition has a leader").into();
     }
+    let is_hidden = |node: &&NodeId| broker.is_up(**node) && !broker.can_reach(**node);
+    if let Some(node) = left.lost.iter().find(is_hidden) {
+        let why = format!("node {node} is up, and only this node can't reach it: repair the link between them");
+        return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why).into();
+    }
     let copy = left.survivor();
     if !(kind == UNCLEAN && copy.is_some() || kind == EMPTY && left.is_empty()) {
         return Outcome {
@@ -308,7 +313,7 @@ fn judge(leader: Option<NodeId>, preferred: NodeId) -> Fault {
         Some(leader) if leader == preferred => not_needed("the preferred replica leads"),
         _ => Fault::new(
             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-            "the preferred replica lacks records, can't be reached, or didn't take over in time",
+            "the preferred replica is out of sync, can't be reached, or didn't take over in time",
         ),
     }
 }

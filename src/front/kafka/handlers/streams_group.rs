@@ -47,11 +47,11 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
         })
     };
     if names_patterns(&request) {
-        let why = "topics are named one by one: Kafka's brokers know no patterns here either";
+        let why = "regular expressions for source topics are not supported, as in Kafka: name each topic";
         return Ok(failed(Error::InvalidRequest, why));
     }
     if owned_bytes(&request) > OWNED_BYTES_MAX {
-        let why = "no member has so many tasks, or with such long ids";
+        let why = "the heartbeat has too many tasks, or ids that are too long";
         return Ok(failed(Error::InvalidRequest, why));
     }
     let beat = StreamsHeartbeat {

@@ -145,7 +145,7 @@ fn the_older_protocol_from_end_to_end() {
         }
         assert_eq!(end(&mut client, 4, who, true).await.0, ErrorCode::NONE);
         assert_eq!(committed(&mut client).await, ["a", "b"]);
-        // The next one begins anew: what is written without it would never end.
+        // The next one begins again: what is written without it would never end.
         let late = produce(&mut client, CLASSIC, &batch(who, 2, "late")).await;
         assert_eq!(late, ErrorCode::TRANSACTION_ABORTABLE);
         assert_eq!(add(&mut client, who, &[0]).await, [ErrorCode::NONE]);

@@ -55,7 +55,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         false => (ErrorCode::NONE, ""),
         true => (
             ErrorCode::MESSAGE_TOO_LARGE,
-            "not all topics fit: name those that are wanted, fewer at a time",
+            "the metadata of all topics doesn't fit one response: ask for fewer topics, by name",
         ),
     };
     let response = MetadataResponse {
