@@ -139,3 +139,8 @@ class Kafka(Broker):
 
     def command(self):
         return java("kafka.Kafka", self.config, jars=self.jars)
+
+    def stop(self):
+        """The last node of a cluster would wait for its controller."""
+        self.kill()
+        return self.process.returncode

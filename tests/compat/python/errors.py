@@ -1,12 +1,22 @@
-"""The errors that applications get from their clients, and which of them Apache Kafka causes too.
+"""The errors that applications get from their clients, and which of them a run may show.
 
 A member writes a line `error NAME DETAILS` to its standard error for each one, and goes on. NAME is
 Kafka's name of the error code, or the client's own name where there is no code. A client's log is
 not looked at: it tells of what the client has got over by itself.
+
+`run.py --kafka --nodes 3` prints what the same members get from Apache Kafka. The sets named SEEN are what Kafka 4.4
+has shown so. The other names are allowed by the protocol, and each set says why.
 """
 
 import collections
 import sys
+
+SEEN_IN_GROUPS = {"COORDINATOR_LOAD_IN_PROGRESS", "net.OpError"}
+SEEN_IN_SHARE_GROUPS = {"UNKNOWN_SERVER_ERROR"}
+SEEN_IN_TRANSACTIONS = {"COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT", "_TRANSPORT"}
+# corelog must not show these, though Kafka does. The first says nothing. The others are requests that ran out of time
+# while Kafka waited for a dead broker's session to end, and corelog elects new leaders at once.
+ONLY_KAFKA = {"UNKNOWN_SERVER_ERROR", "COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT"}
 
 # A group rebalances, because a member comes or goes, or because its coordinator has moved.
 REBALANCE = {
@@ -29,10 +39,11 @@ SHARE_SESSION = {
 # What librdkafka and franz-go say of a connection to a broker that has died.
 CONNECTION = {"_TRANSPORT", "_WAIT_COORD", "net.OpError"}
 
-OF_GROUPS = REBALANCE | COORDINATOR | CONNECTION
-OF_SHARE_GROUPS = SHARE_SESSION
+# Each is what Kafka has shown, and what the protocol allows besides.
+OF_GROUPS = SEEN_IN_GROUPS, REBALANCE | COORDINATOR | CONNECTION
+OF_SHARE_GROUPS = SEEN_IN_SHARE_GROUPS, SHARE_SESSION
 # Nothing fences a copier that runs, and none of its transactions takes long enough to be aborted.
-OF_TRANSACTIONS = REBALANCE | CONNECTION
+OF_TRANSACTIONS = SEEN_IN_TRANSACTIONS, REBALANCE | CONNECTION
 
 
 def report(error):
@@ -45,7 +56,7 @@ def name_of(line):
     return "net.OpError" if "unable to dial: dial tcp" in line else line.split()[1]
 
 
-def check(context, members, allowed):
+def check(context, members, expected):
     """Prints how often each error came. Fails if one is not allowed, and other nodes were there."""
     lines = [line for member in members for line in list(member.said) if line.startswith("error ")]
     counts = collections.Counter(name_of(line) for line in lines)
@@ -55,5 +66,7 @@ def check(context, members, allowed):
     if context.options.nodes == 1:
         # While the only broker is away, any call may run out of time.
         return
+    seen, by_protocol = expected
+    allowed = by_protocol | (seen if context.options.kafka else seen - ONLY_KAFKA)
     wrong = [line for name, line in examples.items() if name not in allowed]
-    assert not wrong, "errors that Kafka would not show:\n" + "\n".join(wrong)
+    assert not wrong, "errors that applications should not get:\n" + "\n".join(wrong)
