@@ -44,6 +44,10 @@ sim *ARGUMENTS:
 compat *ARGUMENTS: _release
     BINARY={{release}} tests/compat/run {{ARGUMENTS}}
 
+# Three nodes against the recorded answers of Apache Kafka: just differential --only reads. With --record, Kafka is asked again
+differential *ARGUMENTS: _release
+    BINARY={{release}} tests/compat/differential/run {{ARGUMENTS}}
+
 # Kills under kcat on one runtime
 kills ROUNDS="50" RUNTIME="ring" SEED="1": _release
     BINARY={{release}} tests/compat/run --only kills_lose_nothing \

@@ -39,6 +39,7 @@ mod repair;
 mod replica;
 mod replication;
 mod report;
+mod routing;
 mod shard;
 mod site;
 mod status;
@@ -51,7 +52,7 @@ pub use api::{
     Aborted, Acks, CopyLeft, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest,
     Fetched, Isolation, Leadership, MarkerEpoch, MarkerPart, OffsetFound, OffsetPart, OffsetQuery,
     Outcomes, PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo,
-    Quorum, Source, Standing, StandingPart, TrimPart, Verified,
+    Quorum, Route, Source, Standing, StandingPart, TrimPart, Verified,
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};

@@ -27,6 +27,8 @@ pub(crate) mod peers;
 mod pending;
 mod permit;
 #[cfg(test)]
+mod reads_test;
+#[cfg(test)]
 mod replaced_test;
 mod scatter;
 mod start;

@@ -183,11 +183,8 @@ fn markers<R: Runtime>(
             replica.end(&item, appender, cx)
         });
         if ended.is_none() {
-            shard.take_news(
-                item.group,
-                News::Appended(appender, Err(Error::UnknownPartition)),
-                fx,
-            );
+            let error = shard.no_replica(item.group);
+shard.take_news(item.group, News::Appended(appender, Err(error)), fx);
         }
     }
 }
@@ -201,11 +198,8 @@ fn trim<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, items: Vec<TrimItem>, fx:
             replica.trim(trim, item.before, cx)
         });
         if done.is_none() {
-            shard.take_news(
-                item.group,
-                News::Trimmed(trim, Err(Error::UnknownPartition)),
-                fx,
-            );
+            let error = shard.no_replica(item.group);
+shard.take_news(item.group, News::Trimmed(trim, Err(error)), fx);
         }
     }
 }

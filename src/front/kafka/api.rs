@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::Runtime;
+use corelog_rt::{Runtime, Shared};
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
 use super::call::{Call, Head};
 use super::context::Context;
 use super::handlers;
+use super::stranded::{Lookups, Verdict};
 use crate::connection::{Frame, Order, Reply, Response, Service, Started, Task};
 
 /// What begins to answer a call.
@@ -115,6 +116,8 @@ table! {
     DeleteAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::delete);
     DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle);
     AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle);
+    AlterReplicaLogDirs 1..=2, Estimate::Frames(8),
+        whole!(handlers::alter_replica_log_dirs::handle);
     DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle);
     CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle);
     DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle);
@@ -194,11 +197,32 @@ pub(super) fn advertised() -> Vec<ApiVersion> {
 pub(super) struct Requests<R: Runtime> {
     context: Rc<Context<R>>,
     peer: SocketAddr,
+    lookups: Shared<Lookups>,
 }
 
 impl<R: Runtime> Requests<R> {
     pub(super) fn new(context: Rc<Context<R>>, peer: SocketAddr) -> Self {
-        Self { context, peer }
+        Self {
+            context,
+            peer,
+            lookups: Shared::new(Lookups::default()),
+        }
+    }
+
+    /// Whether the client should ask another node: see `stranded.rs`.
+    fn sends_away(&self, api: ApiKey) -> bool {
+        let broker = &self.context.broker;
+        match api {
+            ApiKey::Metadata | ApiKey::FindCoordinator => {
+                let (now, is_cut_off) = (broker.runtime().now(), broker.is_cut_off());
+                self.lookups.with(|lookups| lookups.judge(now, is_cut_off)) == Verdict::SendAway
+            }
+            ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch => {
+                self.lookups.with(Lookups::note_records);
+                false
+            }
+            _ => false,
+        }
     }
 
     fn refuse(&self, head: Option<Head>) -> Reply {
@@ -255,6 +279,10 @@ impl<R: Runtime> Service for Requests<R> {
         let head = Head::of(&frame.bytes).ok();
         let served = head.and_then(|head| Some((head, Api::at(head.key, head.version)?)));
         match served {
+            Some((_, (_, api))) if self.sends_away(api.key) => {
+                tracing::debug!(peer = %self.peer, "this node is cut off, and the client keeps asking: closed");
+                Box::pin(ready(Started::Done(Reply::Close)))
+            }
             Some((head, (place, api))) => {
                 let context = Rc::clone(&self.context);
                 Self::STARTS[place](Call::new(context, self.peer, api, head, frame))

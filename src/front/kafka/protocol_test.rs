@@ -27,7 +27,7 @@ fn raw(key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<Bytes> {
 }
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 60] = [
+const PROMISED: [(i16, i16, i16); 61] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -57,6 +57,7 @@ const PROMISED: [(i16, i16, i16); 60] = [
     (31, 1, 3),
     (32, 1, 4),
     (33, 0, 2),
+    (34, 1, 2),
     (35, 1, 5),
     (37, 0, 3),
     (42, 0, 3),

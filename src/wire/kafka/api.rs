@@ -38,6 +38,7 @@ macro_rules! with_apis {
             DeleteAcls = 31, 1..=3, flexible 2, DeleteAclsRequest<'a>, DeleteAclsResponse<'a>;
             DescribeConfigs = 32, 1..=4, flexible 4, DescribeConfigsRequest<'a>, DescribeConfigsResponse<'a>;
             AlterConfigs = 33, 0..=2, flexible 2, AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
+            AlterReplicaLogDirs = 34, 1..=2, flexible 2, AlterReplicaLogDirsRequest<'a>, AlterReplicaLogDirsResponse<'a>;
             DescribeLogDirs = 35, 1..=5, flexible 2, DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
             CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
             DeleteGroups = 42, 0..=3, flexible 2, DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;

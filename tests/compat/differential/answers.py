@@ -6,10 +6,9 @@ case: the API, the case, its versions and the facts. A fact that only some versi
 
 import fnmatch
 import json
+import tomllib
 from collections import defaultdict
 from dataclasses import dataclass
-
-import tomllib
 
 ABSENT = "-"
 

@@ -19,8 +19,9 @@ import of_schemas
 import of_tools
 import of_transactions
 import schema
-from cluster import Cluster, corelog_nodes, kafka_nodes
 from probe import NODES, Probe, Tools, until
+
+from cluster import Cluster, corelog_nodes, kafka_nodes
 
 HERE = pathlib.Path(__file__).parent
 # The outages come last, because they leave one node running.

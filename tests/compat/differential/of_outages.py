@@ -3,9 +3,10 @@
 import time
 
 import bodies
-from broker import Kafka
 from of_groups import join
 from probe import NODES, Unanswered, codes, until
+
+from broker import Kafka
 
 # How long a node without a quorum is watched. Kafka's JVM needs longer to get as far as it can.
 KAFKA_STARTING_SECONDS, CORELOG_STARTING_SECONDS = 25, 3

@@ -87,6 +87,12 @@ pub(in super::super) fn check(
     }
 }
 
+/// A feature's present level, if corelog has the feature. `level` is that of `corelog.version`.
+pub(super) fn finalized(name: &str, level: u16) -> Option<i16> {
+    let found = features(level).into_iter().find(|f| f.name == name);
+    found.map(|feature| feature.finalized)
+}
+
 fn features(level: u16) -> [Feature; 5] {
     let number = |level: u16| i16::try_from(level).unwrap_or(i16::MAX);
     let highest = |name, level| Feature {

@@ -229,6 +229,8 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
             (LEVEL_FEATURE, highest + 1, wrong),
             (LEVEL_FEATURE, 0, wrong),
             ("transaction.version", 1, wrong),
+            ("transaction.version", 2, NONE),
+            ("no.such", 1, wrong),
         ];
         for (feature, max_version_level, expected) in cases {
             for version in 0..=2 {
@@ -243,11 +245,7 @@ fn a_single_node_has_the_highest_level_and_never_a_lower_one() {
                 };
                 let body = client.ask(version, &request).await;
                 let response = UpdateFeaturesResponse::decode(version, &body).unwrap();
-                let mut results = response.results.iter();
-                let code = match version {
-                    2 => response.error_code,
-                    _ => results.next().unwrap().error_code,
-                };
+                let code = response.error_code;
                 assert_eq!(code, expected, "{feature} {max_version_level} {version}");
             }
         }

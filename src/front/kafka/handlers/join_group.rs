@@ -36,6 +36,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let refused = |error_code, member_id| JoinGroupResponse {
         error_code,
         member_id,
+        // It may be null from version 7 on.
+        protocol_name: (call.version < 7).then_some(""),
         ..Default::default()
     };
     Ok(

@@ -182,7 +182,7 @@ fn partitions<'i>(topic: &Topic, routes: &[Route]) -> Array<'i, MetadataResponse
             isr_nodes: replicas::in_sync(partition, route).into(),
             replica_nodes: replicas::all(partition).into(),
             offline_replicas: replicas::offline(route).into(),
-            corelog_present: present.filter(|_| partition.moving.is_some()).collect(),
+            corelog_nodes: present.filter(|_| partition.moving.is_some()).collect(),
         }
     };
     topic.partitions().iter().zip(routes).map(of).collect()

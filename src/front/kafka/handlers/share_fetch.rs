@@ -19,6 +19,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use super::super::error::code;
 use super::super::share_sessions::{CLOSE, Entry, Member, OPEN, Place};
+use super::produce;
 use super::shares::{
     acknowledge, ask, by_topic, check, close, enter, is_coming, key, millis, partition_key,
     patience, settings, start, verdicts,
@@ -446,6 +447,14 @@ fn given(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
 }
 
 fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
+    // The leader is named with the error that sends the member to it (KIP-951).
+    let leader = |place: Place, row: &Row| {
+        let has_moved = row.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        let route = has_moved.then(|| call.context.broker.route(partition_key(place)));
+        route.map(|route| route.leadership)
+    };
+    let leaders = rows.iter().filter_map(|(at, row)| leader(*at, row)?.leader);
+    let endpoints = call.context.endpoints_of(leaders);
     let topics = by_topic(rows);
     let responses = topics
         .iter()
@@ -453,12 +462,16 @@ fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -
             topic_id: *topic_id,
             partitions: partitions
                 .iter()
-                .map(|(index, row)| data(*index, row))
+                .map(|(index, row)| ShareFetchPartitionData {
+                    current_leader: leader((*topic_id, *index), row).map(produce::named).unwrap_or_default(),
+                    ..data(*index, row)
+                })
                 .collect(),
         });
     call.reply(&ShareFetchResponse {
         acquisition_lock_timeout_ms: millis(lock),
         responses: responses.collect(),
+        node_endpoints: endpoints.iter().map(|e| e.to_wire()).collect(),
         ..Default::default()
     })
 }

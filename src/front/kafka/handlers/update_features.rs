@@ -10,30 +10,30 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done, limit};
+use super::api_versions::finalized;
 use crate::connection::Reply;
-
-/// Later versions have one outcome for all.
-const LAST_WITH_RESULTS: i16 = 1;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;
-    let mut faults = Vec::new();
-    for update in request.feature_updates.iter() {
-        let fault = finalize(call, &update, &request).await.err();
-        faults.push((update.feature, fault));
+    // As in Kafka, the first refusal is the outcome of the whole request. Only one feature can change, and it comes last.
+    let mut updates: Vec<_> = request.feature_updates.iter().collect();
+    updates.sort_by_key(|update| update.feature == LEVEL_FEATURE);
+    for update in &updates {
+        if let Err(fault) = finalize(call, update, &request).await {
+            return Ok(call.reply(&UpdateFeaturesResponse {
+                error_code: fault.code,
+                error_message: fault.message.as_deref(),
+                ..Default::default()
+            }));
+        }
     }
-    let first = faults.iter().find_map(|(_, fault)| fault.as_ref());
-    let first = first.filter(|_| call.version > LAST_WITH_RESULTS);
-    let results = faults
-        .iter()
-        .map(|(feature, fault)| UpdatableFeatureResult {
-            feature,
-            error_code: code(fault.as_ref()),
-            error_message: message(fault.as_ref()),
-        });
+    let results = updates.iter().map(|update| UpdatableFeatureResult {
+        feature: update.feature,
+        error_message: None,
+        ..Default::default()
+    });
     Ok(call.reply(&UpdateFeaturesResponse {
-        error_code: code(first),
-        error_message: message(first),
+        error_message: None,
         results: results.collect(),
         ..Default::default()
     }))
@@ -46,7 +46,15 @@ async fn finalize<R: Runtime>(
 ) -> Result<(), Fault> {
     let refused = |why: &str| Err(Fault::new(ErrorCode::INVALID_UPDATE_VERSION, why));
     if update.feature != LEVEL_FEATURE {
-        return refused("this feature has one level, which doesn't change");
+        let level = call.context.broker.image(|image| image.level());
+        return match finalized(update.feature, level) {
+            Some(present) if present == update.max_version_level => Ok(()),
+            Some(present) => refused(&format!(
+                "{} stays at {present}: only {LEVEL_FEATURE} can be changed",
+                update.feature
+            )),
+            None => refused("corelog doesn't have this feature"),
+        };
     }
     let Ok(level @ 1..) = u16::try_from(update.max_version_level) else {
         return refused("the feature level can't be disabled");
@@ -60,12 +68,4 @@ async fn finalize<R: Runtime>(
         Err(Error::Cluster(error)) if error.kind == Kind::InvalidRequest => refused(&error.message),
         outcome => outcome.map_err(Fault::from),
     }
-}
-
-fn code(fault: Option<&Fault>) -> ErrorCode {
-    fault.map_or(ErrorCode::NONE, |fault| fault.code)
-}
-
-fn message(fault: Option<&Fault>) -> Option<&str> {
-    fault.and_then(|fault| fault.message.as_deref())
 }

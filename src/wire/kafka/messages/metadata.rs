@@ -60,5 +60,9 @@ message! {
         replica_nodes: Array<'a, i32> [0..],
         isr_nodes: Array<'a, i32> [0..],
         offline_replicas: Array<'a, i32> [5..],
+        @tagged {
+            /// corelog's own, during a reassignment: the replicas before it, without those that are being added.
+            10_000: corelog_nodes: Array<'a, i32> [9..],
+        }
     }
 }
