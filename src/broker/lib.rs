@@ -44,6 +44,7 @@ mod shard;
 mod site;
 mod status;
 mod turns;
+mod testimony;
 mod view;
 mod visits;
 

@@ -26,6 +26,7 @@ use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
 use crate::report::Report;
 use crate::status::IsrNews;
 use crate::status::Reached;
+use crate::testimony::{Testimony, Witnessed};
 use crate::{Outcomes, Result};
 
 /// The core that owns the metadata group.
@@ -84,6 +85,8 @@ pub(crate) enum Message {
     Resigned(NodeId, Vec<GroupId>),
     /// Whether a node can be reached. Dropped: as above.
     Reach(NodeId, Reached),
+    /// What other nodes know of those that this one can't reach. Dropped: as above.
+    Witnessed(Arc<Witnessed>),
     /// From another broker, for a group of this core. Dropped: Raft sends it again.
     Peer(PeerMessage),
 }
@@ -139,6 +142,8 @@ pub(crate) enum Request {
     Coordinate(CoordinateVisit),
     Remains(GroupId),
     Inspect(GroupId, Inspection),
+    /// For the metadata's core: what this node knows of these nodes.
+    Witness(Vec<NodeId>),
     /// Only from another broker.
     Segment(GroupId, SegmentPart),
 }
@@ -200,6 +205,7 @@ impl Request {
             Question::Forwarded(forwarded) => Request::forwarded(forwarded, now),
             Question::Remains(group) => Request::Remains(group),
             Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
+            Question::Witness(lost) => Request::Witness(lost),
             Question::Segment(group, part) => Request::Segment(group, part),
         }
     }
@@ -230,6 +236,7 @@ pub(crate) enum Reply {
     Coordinated(corelog_coordinator::Result<corelog_coordinator::Reply>),
     Remains(Result<Option<CopyLeft>>),
     Inspected(Option<Inspected>),
+    Testimony(Testimony),
     /// For another broker.
     Segment(Result<SegmentPiece>),
 }

@@ -42,6 +42,9 @@ pub(super) fn receive<R: Runtime>(here: &Rc<Core<R>>, from: CoreId, parcel: Vec<
             Message::Reach(node, reached) => {
                 here.shard.with(|shard| shard.hear_reach(node, reached))
             }
+            Message::Witnessed(witnessed) => here
+                .shard
+                .with(|shard| shard.leaders_mut().hear_witnesses(witnessed)),
             Message::Peer(message) => step_raft(here, message),
         }
     }

@@ -8,7 +8,7 @@ use corelog_rt::{Runtime, timeout};
 
 use super::core::Core;
 use super::jobs::kept;
-use super::{announce, controller, disk_report, permit};
+use super::{announce, controller, disk_report, permit, witness};
 use crate::health::cluster::level_warning;
 use crate::message::METADATA_CORE;
 use crate::replication::{Driver, REPORT_EVERY, transfer};
@@ -27,6 +27,7 @@ pub(super) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
             rt.spawn(async move { controller::catch_up(&core).await });
         }
         rt.spawn(warn_of_level(core()));
+        rt.spawn(witness::run(core()));
         rt.spawn(disk_report::run(core()));
     }
     rt.spawn(log_events(core()));

@@ -35,6 +35,7 @@ mod start;
 #[cfg(test)]
 pub(crate) mod testing;
 mod transport;
+pub(crate) mod witness;
 
 pub(crate) use core::Core;
 pub(crate) use permit::wait_for_permit;

@@ -14,6 +14,7 @@ mod segments;
 mod v1;
 mod v2;
 mod v3;
+mod witness;
 
 pub(crate) use forwarded::Forwarded;
 pub(crate) use frame::{Answer, Frame, LeaderNews, Question};

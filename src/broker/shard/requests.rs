@@ -19,6 +19,7 @@ use crate::message::{
 };
 use crate::repair::{force, scrub};
 use crate::replica::{Append, Appender, News, Reader, Share, judge_offsets};
+use crate::routing::testify;
 use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
 
@@ -66,6 +67,7 @@ pub(crate) fn handle<R: Runtime>(
             |id| *id,
             |reader, _| reader.producers(),
         )),
+        Request::Witness(lost) => Reply::Testimony(testify(&shard.view(), &lost)),
         Request::Sizes => Reply::Sizes(sizes(shard)),
         Request::Report => return fx.jobs.push(Job::Report(to)),
         Request::Quorum => Reply::Quorum(shard.quorum()),

@@ -17,7 +17,7 @@ use super::super::context::Context;
 use super::super::error::{code, session_code};
 use super::super::sessions::{Asked, Key, Plan, Told, TopicRef, Wanted};
 use super::nearest::{Redirect, redirect};
-use super::produce::{current_leader, named};
+use super::produce::{current_leader, leader_hint};
 use crate::connection::{Reply, Started, Task};
 use crate::operation::{Memory, Patience, Read};
 
@@ -117,7 +117,7 @@ impl Found {
         redirect: Option<Redirect>,
     ) -> Self {
         let leader = match (part, &outcome) {
-            (Ok(part), Err(Error::EpochFenced)) => named(context.broker.route(part.key).leadership),
+            (Ok(part), Err(Error::EpochFenced)) => leader_hint(context.broker.route(part.key).leadership),
             (_, Err(error)) => current_leader(error),
             _ => LeaderIdAndEpoch::default(),
         };
@@ -230,7 +230,7 @@ fn answer<R: Runtime>(
             continue;
         }
         let mut data = partition(key.partition, outcome, call.version, isolation);
-        data.current_leader = found.leader;
+        data.current_leader = found.leader.clone();
         if let Some(node) = preferred {
             data.preferred_read_replica = node.0;
             data.records = Records::EMPTY;

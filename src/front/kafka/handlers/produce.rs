@@ -376,12 +376,12 @@ fn record_errors(refusal: &Refusal) -> Array<'_, BatchIndexAndErrorMessage<'_>> 
 
 pub(super) fn current_leader(error: &Error) -> LeaderIdAndEpoch {
     match *error {
-        Error::NotLeader { leader, epoch } => named(Leadership { leader, epoch }),
+        Error::NotLeader { leader, epoch } => leader_hint(Leadership { leader, epoch }),
         _ => LeaderIdAndEpoch::default(),
     }
 }
 
-pub(super) fn named(leadership: Leadership) -> LeaderIdAndEpoch {
+pub(super) fn leader_hint(leadership: Leadership) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch {
         leader_id: leadership.leader.map_or(-1, |node| node.0),
         leader_epoch: leadership.epoch.0,
