@@ -205,7 +205,6 @@ impl Request {
             Question::Forwarded(forwarded) => Request::forwarded(forwarded, now),
             Question::Remains(group) => Request::Remains(group),
             Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
-            Question::Witness(lost) => Request::Witness(lost),
             Question::Segment(group, part) => Request::Segment(group, part),
         }
     }

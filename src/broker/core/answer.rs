@@ -39,7 +39,6 @@ pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answ
         }
         Reply::Remains(copy) => Answer::Remains(copy),
         Reply::Inspected(told) => Answer::Inspected(told),
-        Reply::Testimony(testimony) => Answer::Testimony(testimony),
         Reply::Segment(told) => Answer::Segment(told),
         _ => unreachable!("no other question comes from another broker"),
     };

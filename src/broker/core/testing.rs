@@ -297,6 +297,11 @@ impl Bench {
         }
     }
 
+    /// The frames that were sent to other nodes since the last call.
+    pub(crate) fn take_sent(&self) -> Vec<(NodeId, Frame)> {
+        self.sent.with(std::mem::take)
+    }
+
     /// The nodes that were asked something, in this order.
     pub(crate) fn asked(&self) -> Vec<NodeId> {
         let is_question = |frame: &Frame| matches!(frame, Frame::Question { .. });

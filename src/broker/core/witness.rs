@@ -4,14 +4,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::NodeId;
+use corelog_base::{CoreId, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::Runtime;
 
 use super::core::Core;
-use super::peers;
-use crate::message::{METADATA_CORE, Message, Reply, Request};
-use crate::remote::{Answer, Question};
+use super::transport::Traffic;
+use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
+use crate::remote::Frame;
+use crate::routing::testify;
 use crate::testimony::{Testimony, Witnessed};
 
 /// The pause between two rounds. A node must also be lost for so long before a round asks about it: if it has died, the
@@ -56,17 +57,33 @@ pub(crate) async fn ask_all<R: Runtime>(
     let witnesses = here.other_nodes().into_iter();
     let witnesses = witnesses.filter(|node| here.can_reach(*node));
     let asked = witnesses.filter_map(|node| {
-        let question = Question::Witness(lost.to_vec());
-        Some((node, peers::question_to(here, node, METADATA_CORE, question)?))
+        let (slot, receiver) = here.pending.with(|pending| pending.open_to(node));
+        let open = here.closing(slot);
+        let frame = Frame::AskWitness(slot, here.rt.core(), lost.to_vec()).encode();
+        let is_sent = here.peers.send(node, METADATA_CORE, Traffic::Urgent, frame);
+        is_sent.then_some((node, (open, receiver)))
     });
     let mut answers = Vec::new();
     for (node, (_open, receiver)) in asked.collect::<Vec<_>>() {
         let reply = here.answer(receiver, until.since(here.rt.now())).await;
-        if let Ok(Reply::Remote(Answer::Testimony(testimony))) = reply {
+        if let Ok(Reply::Testimony(testimony)) = reply {
             answers.push((node, testimony));
         }
     }
     answers
+}
+
+/// A core of another node has asked this one.
+pub(super) fn answer<R: Runtime>(here: &Core<R>, to: (NodeId, CoreId), slot: u64, lost: &[NodeId]) {
+    let frame = Frame::Testimony(slot, here.view(|view| testify(view, lost)));
+    here.peers.send(to.0, to.1, Traffic::Urgent, frame.encode());
+}
+
+/// An answer to a question of an earlier start is dropped.
+pub(super) fn hear<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, slot: u64, told: Testimony) {
+    if here.pending.with(|pending| pending.is_asked(from, slot)) {
+        here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Testimony(told));
+    }
 }
 
 /// This node's own answer, from the metadata's core.

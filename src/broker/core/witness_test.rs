@@ -1,11 +1,10 @@
 use corelog_base::{GroupId, LeaderEpoch};
 use corelog_cluster::{LEVEL_FEATURE, Node, Record};
 
+use super::super::inbox;
 use super::super::testing::{Bench, NODE, check, member};
 use super::*;
 use crate::api::{Leadership, PartitionKey};
-use crate::remote::Frame;
-use crate::routing::testify;
 use crate::testimony::LedThere;
 use crate::Broker;
 
@@ -31,7 +30,7 @@ fn cluster(bench: &Bench, level: u16) -> (Broker<corelog_sim::SimRuntime>, Parti
 }
 
 /// For three seconds, node 3 says that node 2 leads these groups, or that it doesn't reach node 2 either.
-async fn hear(bench: &Bench, led: Option<&[GroupId]>) {
+async fn listen(bench: &Bench, led: Option<&[GroupId]>) {
     let led_there = |group: &GroupId| LedThere {
         group: *group,
         leadership: led_by_two(),
@@ -44,7 +43,13 @@ async fn hear(bench: &Bench, led: Option<&[GroupId]>) {
     };
     for _ in 0..30 {
         bench.here.rt.sleep(Duration::from_millis(100)).await;
-        bench.answer(|node| (node == THREE).then(|| Answer::Testimony(testimony.clone())));
+        for (node, frame) in bench.take_sent() {
+            if let (THREE, Frame::AskWitness(slot, _, lost)) = (node, frame) {
+                assert!(lost.contains(&TWO));
+                let answer = Frame::Testimony(slot, testimony.clone()).encode();
+                inbox::peer_frame(&bench.here, THREE, answer.concat().into());
+            }
+        }
     }
 }
 
@@ -61,16 +66,16 @@ fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
         let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
         let group = bench.here.view(|view| view.group_of(key)).unwrap();
         broker.peer_changed(TWO, false);
-        hear(&bench, Some(&[group])).await;
+        listen(&bench, Some(&[group])).await;
         let route = broker.route(key);
         assert_eq!(route.leadership, led_by_two());
         assert!(route.offline.is_empty() && !route.out_of_sync.contains(&TWO));
         assert!(broker.is_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
         // It has resigned.
-        hear(&bench, Some(&[])).await;
+        listen(&bench, Some(&[])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
         // It has died.
-        hear(&bench, None).await;
+        listen(&bench, None).await;
         let route = broker.route(key);
         assert_eq!((route.leadership.leader, route.offline), (None, vec![TWO]));
         assert!(!broker.is_up(TWO) && !broker.is_cut_off());
@@ -84,10 +89,10 @@ fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
         let group = bench.here.view(|view| view.group_of(key)).unwrap();
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, false));
         broker.peer_changed(TWO, false);
-        hear(&bench, Some(&[group, GroupId::METADATA])).await;
+        listen(&bench, Some(&[group, GroupId::METADATA])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (TWO, true));
         broker.peer_changed(THREE, false);
-        hear(&bench, Some(&[group])).await;
+        listen(&bench, Some(&[group])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, true));
         assert_eq!(broker.route(key).leadership.leader, None);
     });
@@ -99,7 +104,7 @@ fn no_witness_is_asked_before_the_upgrade_is_finalized() {
         let (broker, key) = cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
         let group = bench.here.view(|view| view.group_of(key)).unwrap();
         broker.peer_changed(TWO, false);
-        hear(&bench, Some(&[group])).await;
+        listen(&bench, Some(&[group])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
     });
 }
@@ -108,19 +113,19 @@ fn no_witness_is_asked_before_the_upgrade_is_finalized() {
 fn a_witness_tells_only_of_nodes_that_it_reaches() {
     check(3, |bench| async move {
         let (broker, _) = cluster(&bench, LEVEL_OF_SAFETY_RULES);
-        let testimony = bench.here.view(|view| testify(view, &[TWO]));
-        assert_eq!(testimony.reached, [TWO]);
-        let led: Vec<_> = testimony.led.iter().map(|led| led.leadership).collect();
-        assert_eq!(led, [led_by_two()]);
-        let answer = Answer::Testimony(testimony);
-        let sent = Frame::Answer {
-            slot: 1,
-            answer: answer.clone(),
+        let ask = || {
+            let question = Frame::AskWitness(7, CoreId(0), vec![TWO]).encode();
+            inbox::peer_frame(&bench.here, THREE, question.concat().into());
+            match bench.take_sent().pop() {
+                Some((THREE, Frame::Testimony(7, testimony))) => testimony,
+                other => panic!("{other:?}"),
+            }
         };
-        let read = Frame::decode(sent.encode().concat().into());
-        assert!(matches!(read, Ok(Frame::Answer { answer: read, .. }) if read == answer));
+        let testimony = ask();
+        let led: Vec<_> = testimony.led.iter().map(|led| led.leadership).collect();
+        assert_eq!((testimony.reached, led), (vec![TWO], vec![led_by_two()]));
         broker.peer_changed(TWO, false);
-        let testimony = bench.here.view(|view| testify(view, &[TWO]));
+        let testimony = ask();
         assert!(testimony.reached.is_empty() && testimony.led.is_empty());
     });
 }

@@ -1,15 +1,21 @@
 //! The question to a witness, and its answer. Frozen: a change is a new version beside it. It is only sent once the
 //! cluster has feature level 5.
 
-use corelog_base::{GroupId, LeaderEpoch, NodeId};
+use bytes::Bytes;
+use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId};
 use rkyv::{Archive, Deserialize, Serialize};
 
+use super::frame::{Frame, archive};
 use crate::api::Leadership;
 use crate::testimony::{LedThere, Testimony};
 
-/// The nodes that the asker can't reach.
 #[derive(Archive, Serialize, Deserialize)]
-pub(super) struct WitnessV1(Vec<i32>);
+pub(super) struct WitnessV1 {
+    /// The asker's, to which the answer goes.
+    core: u16,
+    /// The nodes that the asker can't reach.
+    lost: Vec<i32>,
+}
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) struct TestimonyV1 {
@@ -35,12 +41,19 @@ fn nodes(numbers: Vec<i32>) -> Vec<NodeId> {
 }
 
 impl WitnessV1 {
-    pub(super) fn new(lost: &[NodeId]) -> Self {
-        Self(numbers(lost))
+    pub(super) fn body(CoreId(core): CoreId, lost: &[NodeId]) -> Vec<Bytes> {
+        let lost = numbers(lost);
+        vec![archive(&Self { core, lost })]
     }
 
-    pub(super) fn lost(self) -> Vec<NodeId> {
-        nodes(self.0)
+    pub(super) fn frame(self, slot: u64) -> Frame {
+        Frame::AskWitness(slot, CoreId(self.core), nodes(self.lost))
+    }
+}
+
+impl TestimonyV1 {
+    pub(super) fn body(testimony: &Testimony) -> Vec<Bytes> {
+        vec![archive(&Self::from(testimony))]
     }
 }
 
