@@ -20,7 +20,10 @@ pub(crate) struct Leaders {
 
 impl Leaders {
     pub(crate) fn of(&self, group: GroupId) -> Leadership {
-        self.known.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
+        self.known
+            .get(&group)
+            .copied()
+            .unwrap_or(Leadership::UNKNOWN)
     }
 
     /// The groups that one of these nodes leads.

@@ -43,8 +43,8 @@ mod routing;
 mod shard;
 mod site;
 mod status;
-mod turns;
 mod testimony;
+mod turns;
 mod view;
 mod visits;
 

@@ -81,7 +81,8 @@ pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
 /// The node to which admin clients send changes. Any node passes them on to the controller, if it reaches that.
 pub(crate) fn controller(view: &View<'_>) -> NodeId {
     let led = witnessed(view, GroupId::METADATA);
-    led.and_then(|led| led.leadership.leader).unwrap_or(view.node)
+    led.and_then(|led| led.leadership.leader)
+        .unwrap_or(view.node)
 }
 
 /// Whether other nodes may know more than this one can learn: it reaches no quorum of the controllers, or not the active

@@ -53,8 +53,6 @@ const HONEST: &[&str] = &[
     "copy|copies of a|an|the|its|this|each|every|that data|node's directory",
     "backup|memory|extra copy|copies",
     "copy|copies in memory",
-    // Released versions of `cluster recover` look for these words in the broker's answer.
-    "no copy is left",
     "feature|isolation|compression|log level",
     "quorum|metadata has no leader",
     "offline . it|they has|have no leader",

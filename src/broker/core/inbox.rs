@@ -8,8 +8,7 @@ use corelog_consensus::{In, PeerMessage};
 use corelog_rt::Runtime;
 
 use super::core::Core;
-use super::witness;
-use super::health;
+use super::{health, witness};
 use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::remote::{Frame, LeaderNews};
 use crate::replication::follower;

@@ -73,7 +73,10 @@ fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
         }
         // Its opening entry has not committed.
         let found = high_watermark(&broker, key, STEP).await;
-        assert!(matches!(found, Err(Error::NotLeader { leader: None, .. })), "{found:?}");
+        assert!(
+            matches!(found, Err(Error::NotLeader { leader: None, .. })),
+            "{found:?}"
+        );
         // A fetch that waits gets no error if the leader is ready in time.
         let waited = Shared::new(None);
         let found = waited.clone();

@@ -4,9 +4,9 @@ use corelog_cluster::{LEVEL_FEATURE, Node, Record};
 use super::super::inbox;
 use super::super::testing::{Bench, NODE, check, member};
 use super::*;
+use crate::Broker;
 use crate::api::{Leadership, PartitionKey};
 use crate::testimony::LedThere;
-use crate::Broker;
 
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);

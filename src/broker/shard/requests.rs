@@ -186,7 +186,7 @@ fn markers<R: Runtime>(
         });
         if ended.is_none() {
             let error = shard.no_replica(item.group);
-shard.take_news(item.group, News::Appended(appender, Err(error)), fx);
+            shard.take_news(item.group, News::Appended(appender, Err(error)), fx);
         }
     }
 }
@@ -201,7 +201,7 @@ fn trim<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, items: Vec<TrimItem>, fx:
         });
         if done.is_none() {
             let error = shard.no_replica(item.group);
-shard.take_news(item.group, News::Trimmed(trim, Err(error)), fx);
+            shard.take_news(item.group, News::Trimmed(trim, Err(error)), fx);
         }
     }
 }

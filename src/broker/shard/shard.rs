@@ -197,11 +197,7 @@ impl<R: Runtime> Shard<R> {
         let appender = append.appender;
         let appended = self.with(id, fx, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
-            self.take_news(
-                id,
-                News::Appended(appender, Err(self.no_replica(id))),
-                fx,
-            );
+            self.take_news(id, News::Appended(appender, Err(self.no_replica(id))), fx);
         }
     }
 

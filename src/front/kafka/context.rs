@@ -58,7 +58,9 @@ impl<R: Runtime> Context<R> {
     /// Where clients of this listener can go, by id: to the brokers that are up.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let all = self.registered();
-        let up = all.iter().filter(|endpoint| self.broker.is_up(endpoint.node));
+        let up = all
+            .iter()
+            .filter(|endpoint| self.broker.is_up(endpoint.node));
         let up: Vec<Endpoint> = up.cloned().collect();
         // A broker that misses half of the others may be cut off itself. Its clients may still reach them, and would
         // not find them without being told.

@@ -19,6 +19,8 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
     for field in [
         "corelog_health: ",
         "corelog_findings: ",
+        "corelog_may_stop: ",
+        "corelog_verdict: ",
         "corelog_version: ",
         "corelog_now_ms: ",
         "corelog_nodes: ",

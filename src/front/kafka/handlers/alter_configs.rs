@@ -103,7 +103,8 @@ fn operation(number: i8) -> Result<ConfigOperation, Fault> {
         2 => Ok(ConfigOperation::Append),
         3 => Ok(ConfigOperation::Subtract),
         _ => {
-            let why = format!("unknown config operation {number}: use SET, DELETE, APPEND or SUBTRACT");
+            let why =
+                format!("unknown config operation {number}: use SET, DELETE, APPEND or SUBTRACT");
             Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
         }
     }

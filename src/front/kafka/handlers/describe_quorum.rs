@@ -74,7 +74,11 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// `ends` says where the log ends on the nodes that have answered. Those without a vote are observers.
-fn partition(quorum: &Quorum, ends: &[(NodeId, i64)], now: TimestampMs) -> QuorumPartition<'static> {
+fn partition(
+    quorum: &Quorum,
+    ends: &[(NodeId, i64)],
+    now: TimestampMs,
+) -> QuorumPartition<'static> {
     let replica = |node: &NodeId| {
         let told = ends.iter().find(|(other, _)| other == node);
         let end = match *node == quorum.leader {
@@ -125,7 +129,12 @@ mod tests {
             (r.replica_id, r.log_end_offset, times)
         };
         let voters: Vec<_> = found.current_voters.iter().map(row).collect();
-        let expected = [(1, 91, (7, 7)), (2, 91, (7, 7)), (3, 40, (7, -1)), (4, -1, (-1, -1))];
+        let expected = [
+            (1, 91, (7, 7)),
+            (2, 91, (7, 7)),
+            (3, 40, (7, -1)),
+            (4, -1, (-1, -1)),
+        ];
         assert_eq!(voters, expected);
         let observers: Vec<_> = found.observers.iter().map(row).collect();
         assert_eq!(observers, [(5, 90, (7, 7))]);

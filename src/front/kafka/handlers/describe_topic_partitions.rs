@@ -130,17 +130,19 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic<'_> {
 fn topic<'a>(topic: &'a Topic, page: &Page) -> DescribeTopicPartitionsResponseTopic<'a> {
     let rows = topic.partitions().iter().skip(page.first).zip(&page.routes);
     // Unlike Metadata, this API has no error for a partition that is offline.
-    let rows = rows.map(|(partition, route)| DescribeTopicPartitionsResponsePartition {
-        error_code: ErrorCode::NONE,
-        partition_index: partition.index.0,
-        leader_id: replicas::leader_id(route),
-        leader_epoch: route.leadership.epoch.0,
-        isr_nodes: replicas::in_sync(partition, route).into(),
-        replica_nodes: replicas::all(partition).into(),
-        offline_replicas: replicas::offline(route).into(),
-        eligible_leader_replicas: Some(Array::EMPTY),
-        last_known_elr: Some(Array::EMPTY),
-    });
+    let rows = rows.map(
+        |(partition, route)| DescribeTopicPartitionsResponsePartition {
+            error_code: ErrorCode::NONE,
+            partition_index: partition.index.0,
+            leader_id: replicas::leader_id(route),
+            leader_epoch: route.leadership.epoch.0,
+            isr_nodes: replicas::in_sync(partition, route).into(),
+            replica_nodes: replicas::all(partition).into(),
+            offline_replicas: replicas::offline(route).into(),
+            eligible_leader_replicas: Some(Array::EMPTY),
+            last_known_elr: Some(Array::EMPTY),
+        },
+    );
     DescribeTopicPartitionsResponseTopic {
         name: Some(&topic.name),
         topic_id: topic.id,

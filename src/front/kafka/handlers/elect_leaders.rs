@@ -194,7 +194,9 @@ async fn elect_unclean<R: Runtime>(
     }
     let is_hidden = |node: &&NodeId| broker.is_up(**node) && !broker.can_reach(**node);
     if let Some(node) = left.lost.iter().find(is_hidden) {
-        let why = format!("node {node} is up, and only this node can't reach it: repair the link between them");
+        let why = format!(
+            "node {node} is up, and only this node can't reach it: repair the link between them"
+        );
         return Fault::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, why).into();
     }
     let copy = left.survivor();

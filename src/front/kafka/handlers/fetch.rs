@@ -81,7 +81,8 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
     let (outcomes, credit) = read.run(&memory, patience.wait_max).await;
     drop(patience);
     let found = outcomes.into_iter().zip(redirects).zip(&read.parts);
-    let found = found.map(|((outcome, redirect), part)| Found::new(context, part, outcome, redirect));
+    let found =
+        found.map(|((outcome, redirect), part)| Found::new(context, part, outcome, redirect));
     let reply = answer(call, &plan, found.collect(), read.isolation);
     Ok(match credit {
         Some(credit) => reply.holding(credit),
@@ -117,7 +118,9 @@ impl Found {
         redirect: Option<Redirect>,
     ) -> Self {
         let leader = match (part, &outcome) {
-            (Ok(part), Err(Error::EpochFenced)) => leader_hint(context.broker.route(part.key).leadership),
+            (Ok(part), Err(Error::EpochFenced)) => {
+                leader_hint(context.broker.route(part.key).leadership)
+            }
             (_, Err(error)) => current_leader(error),
             _ => LeaderIdAndEpoch::default(),
         };

@@ -75,7 +75,12 @@ mod tests {
     use super::*;
 
     /// The replicas are on nodes 1, 2 and 3, and the consumer is in the rack of node 3.
-    fn ask(node: i32, leader: Option<i32>, out_of_sync: &[i32], is_cut_off: bool) -> Option<Redirect> {
+    fn ask(
+        node: i32,
+        leader: Option<i32>,
+        out_of_sync: &[i32],
+        is_cut_off: bool,
+    ) -> Option<Redirect> {
         let route = Route {
             leadership: Leadership {
                 leader: leader.map(NodeId),
@@ -89,16 +94,24 @@ mod tests {
             id: 1,
         });
         let node = NodeId(node);
-        decide(Here { node, is_cut_off }, &route, &replicas, |node| node.0 == 3)
+        decide(Here { node, is_cut_off }, &route, &replicas, |node| {
+            node.0 == 3
+        })
     }
 
     #[test]
     fn a_consumer_reads_only_from_a_follower_that_keeps_up() {
-        assert_eq!(ask(1, Some(1), &[], false), Some(Redirect::Nearer(NodeId(3))));
+        assert_eq!(
+            ask(1, Some(1), &[], false),
+            Some(Redirect::Nearer(NodeId(3)))
+        );
         assert_eq!(ask(1, Some(1), &[3], false), None);
         assert_eq!(ask(3, Some(3), &[], false), None);
         assert_eq!(ask(3, Some(1), &[2], false), None);
-        assert_eq!(ask(3, Some(2), &[3], false), Some(Redirect::Away(NodeId(2))));
+        assert_eq!(
+            ask(3, Some(2), &[3], false),
+            Some(Redirect::Away(NodeId(2)))
+        );
         assert_eq!(ask(3, None, &[], true), Some(Redirect::Away(NodeId(1))));
         // An election is short, and a node without a replica names the leader with its error.
         assert_eq!(ask(3, None, &[], false), None);

@@ -463,7 +463,9 @@ fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -
             partitions: partitions
                 .iter()
                 .map(|(index, row)| ShareFetchPartitionData {
-                    current_leader: leader((*topic_id, *index), row).map(produce::leader_hint).unwrap_or_default(),
+                    current_leader: leader((*topic_id, *index), row)
+                        .map(produce::leader_hint)
+                        .unwrap_or_default(),
                     ..data(*index, row)
                 })
                 .collect(),

@@ -47,7 +47,8 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
         })
     };
     if names_patterns(&request) {
-        let why = "regular expressions for source topics are not supported, as in Kafka: name each topic";
+        let why =
+            "regular expressions for source topics are not supported, as in Kafka: name each topic";
         return Ok(failed(Error::InvalidRequest, why));
     }
     if owned_bytes(&request) > OWNED_BYTES_MAX {
