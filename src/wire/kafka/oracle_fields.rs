@@ -21,6 +21,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_findings: ",
         "corelog_may_stop: ",
         "corelog_verdict: ",
+        "corelog_obstacles: ",
         "corelog_version: ",
         "corelog_now_ms: ",
         "corelog_nodes: ",
