@@ -7,9 +7,11 @@
 //! | 6 | of a question: the asker's core in the first 2. Of an answer about the quorum: the node's clock in ms since 1970, or 0 from versions before 0.2.0, which don't read it. Else 0 |
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
+//!
+//! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{CoreId, GroupId, LogIndex, Offset, TimestampMs};
+use corelog_base::{CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
 use rkyv::api::high::{HighDeserializer, HighValidator};
@@ -24,12 +26,14 @@ use super::report::{DiskV1, ReportV1};
 use super::v1::{AnswerV1, IsrV1, LeaderV1, QuestionV1};
 use super::v2::{AdmittedV2, QuestionV2};
 use super::v3::{AnswerV3, QuestionV3};
+use super::witness::{TestimonyV1, WitnessV1};
 use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{CopyLeft, Inspected, Inspection, Leadership, Produced, Quorum};
 use crate::items::MarkerItem;
 use crate::report::{DiskReport, Report};
 use crate::status::IsrNews;
+use crate::testimony::Testimony;
 use crate::{Outcomes, Result};
 
 const VERSION: u8 = 1;
@@ -49,6 +53,8 @@ const ASK_REPORT: u8 = 10;
 const REPORT: u8 = 11;
 const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
+const WITNESS: u8 = 40;
+const TESTIMONY: u8 = 41;
 const INSPECT: u8 = 30;
 const INSPECTED: u8 = 31;
 const FORWARDED: u8 = 50;
@@ -81,6 +87,9 @@ pub(crate) enum Frame {
     },
     /// For the controller.
     Disk(DiskReport),
+    /// With its slot: what the node knows of these nodes, which the asker can't reach.
+    AskWitness(u64, CoreId, Vec<NodeId>),
+    Testimony(u64, Testimony),
 }
 
 /// What a broker asks of another one.
@@ -208,6 +217,8 @@ impl Frame {
                 (REPORT, *slot, vec![archive(&ReportV1::new(report))])
             }
             Frame::Disk(report) => (DISK, 0, vec![archive(&DiskV1::new(report))]),
+            Frame::AskWitness(slot, core, lost) => (WITNESS, *slot, WitnessV1::body(*core, lost)),
+            Frame::Testimony(slot, told) => (TESTIMONY, *slot, TestimonyV1::body(told)),
             Frame::Leaders(news) => {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
@@ -217,12 +228,9 @@ impl Frame {
                 (COPIES, 0, vec![archive(&news)])
             }
         };
-        let mut header = BytesMut::with_capacity(HEADER_BYTES);
-        header.put_u8(VERSION);
-        header.put_u8(kind);
-        header.put_uint_le(sender, SENDER_BYTES);
-        header.put_u64_le(slot);
-        std::iter::once(header.freeze()).chain(body).collect()
+        std::iter::once(header(kind, sender, slot))
+            .chain(body)
+            .collect()
     }
 
     /// The reverse of [`Frame::encode`].
@@ -284,6 +292,8 @@ impl Frame {
                 slot,
                 answer: read::<InspectedV1>(&bytes)?.into(),
             }),
+            WITNESS => Ok(read::<WitnessV1>(&bytes)?.frame(slot)),
+            TESTIMONY => Ok(Frame::Testimony(slot, read::<TestimonyV1>(&bytes)?.into())),
             LEADERS => {
                 let news: Vec<LeaderV1> = read(&bytes)?;
                 Ok(Frame::Leaders(news.iter().map(LeaderNews::from).collect()))
@@ -297,8 +307,17 @@ impl Frame {
     }
 }
 
+fn header(kind: u8, sender: u64, slot: u64) -> Bytes {
+    let mut header = BytesMut::with_capacity(HEADER_BYTES);
+    header.put_u8(VERSION);
+    header.put_u8(kind);
+    header.put_uint_le(sender, SENDER_BYTES);
+    header.put_u64_le(slot);
+    header.freeze()
+}
+
 /// Writing to memory fails only if lengths overflow 32 bits, which a frame's limit rules out.
-fn archive(
+pub(super) fn archive(
     value: &impl for<'a> rkyv::Serialize<
         rkyv::api::high::HighSerializer<
             AlignedVec,

@@ -1,15 +1,20 @@
 //! InitProducerId: a fresh id for an idempotent producer, or a transactional id's, with an epoch
 //! above all others.
 
+use std::time::Duration;
+
 use corelog_coordinator::transactions::{Init, Reply as Answer, Request};
 use corelog_coordinator::{Error, Producer};
-use corelog_rt::Runtime;
+use corelog_rt::{Runtime, timeout};
 use corelog_wire::kafka::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
 use super::transactions::{NO_ID, ask, producer};
 use crate::connection::Reply;
+
+/// How long a node that is cut off tries to get an id. It may still have some from before.
+const CUT_OFF_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = InitProducerIdRequest::decode(call.version, call.body())?;
@@ -33,7 +38,16 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             });
         }
     }
-    let response = match call.context.broker.producer_id().await {
+    let broker = &call.context.broker;
+    let given = match broker.is_cut_off() {
+        false => broker.producer_id().await,
+        // Only the controller has new ids. The client gets one from another node once it has lost this connection.
+        true => match timeout(broker.runtime(), CUT_OFF_WAIT_MAX, broker.producer_id()).await {
+            Ok(given) => given,
+            Err(_) => return Ok(Reply::Close),
+        },
+    };
+    let response = match given {
         Ok((id, epoch)) => InitProducerIdResponse {
             producer_id: id.0,
             producer_epoch: epoch.0,
