@@ -253,7 +253,7 @@ impl Client {
             return Ok(found.core);
         }
         let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
-        let context = format!("partition {partition} of '{name}' has no leader here");
+        let context = format!("partition {partition} of '{name}' is not led by this broker");
         Err(Error::new(code, context))
     }
 
