@@ -7,10 +7,10 @@ use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::{Runtime, timeout};
 
 use super::core::Core;
-use super::jobs::kept;
 use super::{announce, controller, disk_report, permit, witness};
 use crate::health::cluster::level_warning;
 use crate::message::METADATA_CORE;
+use crate::repair::kept;
 use crate::replication::{Driver, REPORT_EVERY, transfer};
 use crate::shard::{self, timers};
 

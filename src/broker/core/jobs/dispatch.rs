@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use corelog_rt::{Runtime, timeout};
 
-use super::{aside, dead_letters, kept, load, markers, reads, rescue};
+use super::{aside, dead_letters, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
 use crate::core::core::Core;
 use crate::core::health;
 use crate::job::{FlushJob, Flushed, IdsJob, Job};
 use crate::message::{FetchReply, Reply};
-use crate::repair::{blocks, scrub, segments, snapshot};
+use crate::repair::{blocks, kept, scrub, segments, snapshot};
 use crate::replica::heard_of_ids;
 use crate::replication::catch_up;
 use crate::{Error, Outcomes, Result};

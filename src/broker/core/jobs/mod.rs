@@ -11,6 +11,5 @@ pub(super) mod markers;
 mod reads;
 pub(super) mod rescue;
 
-pub(super) use crate::repair::kept;
 pub(super) use dispatch::{REPLICATION_TURNS, spawn};
 pub(super) use reads::DISK_TURNS;
