@@ -135,7 +135,7 @@ impl List {
             let name = format!("broker {} at {}", broker.node, broker.address());
             (name, error)
         });
-        outcomes(answered, &failed.collect::<Vec<_>>(), "list the groups of")?;
+        outcomes(answered, &failed.collect::<Vec<_>>(), "ask")?;
         whole
     }
 

@@ -26,6 +26,7 @@ use crate::cores::startup_status::StartupStatus;
 use crate::cores::supervisor::Supervisor;
 use crate::cores::watchdog::Watchdog;
 use crate::data_dir::blocking::on_disk;
+use crate::data_dir::empty_folders::remove_empty_topic_folders;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::{DirState, Identity, lock, read_state};
 use crate::data_dir::member::{Member, replicas};
@@ -154,6 +155,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     signals.unless(booted).await??;
     let _ = print_banner(settings, &plan, own.as_ref(), started.elapsed());
     systemd::ready();
+    tokio::spawn(remove_empty_topic_folders(settings.data.clone()));
     let ended = tokio::select! {
         ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
         end = watching => Err(end),

@@ -170,6 +170,26 @@ fn an_outcome_is_true_and_said_once() {
 }
 
 #[test]
+fn a_deleted_topic_leaves_no_folder() {
+    let mut broker = broker();
+    // The stop writes the records to segments.
+    assert!(broker.stop());
+    broker.process = serve(broker.dir.path(), &broker.address, &[]);
+    let folders = || {
+        fs::read_dir(broker.dir.path().join("topics"))
+            .unwrap()
+            .count()
+    };
+    assert_eq!(folders(), 1);
+    broker.check("topic delete t", 0, "Deleted");
+    let deadline = Instant::now() + super::until::WAIT_MAX;
+    while folders() > 0 {
+        assert!(Instant::now() < deadline, "the folder stays");
+        broker.check("topic describe t", 1, "UNKNOWN_TOPIC");
+    }
+}
+
+#[test]
 fn ids_stay_text_on_a_terminal() {
     let broker = broker();
     let id = "a\x1b[31m\u{9b}\nbilling";

@@ -17,9 +17,12 @@ pub(crate) async fn list<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<DirEntry
 
 /// Creates a folder and makes its name, and its parents' names, durable.
 pub(crate) async fn make_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
-    rt.create_dir_all(path)
-        .await
-        .map_err(|e| Error::io("create folder", path, e))?;
+    let created = match rt.create_dir_all(path).await {
+        // The node removes empty topic folders every few seconds, and may have hit the one that was just made.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => rt.create_dir_all(path).await,
+        other => other,
+    };
+    created.map_err(|e| Error::io("create folder", path, e))?;
     // The data directory and the two levels below it.
     for parent in path.ancestors().skip(1).take(3) {
         // Where a relative path begins.

@@ -2,6 +2,7 @@
 //! which core. Logs are the business of `corelog-log`. Nothing here opens a socket.
 
 pub(crate) mod blocking;
+pub(crate) mod empty_folders;
 pub(crate) mod foreign;
 pub(crate) mod identity;
 pub(crate) mod member;

@@ -61,14 +61,8 @@ pub(super) async fn ask_all<R: Runtime>(
         let asked = broker.coordinate_at(partition, request.clone(), ANSWER_MAX);
         match asked.await {
             Ok(answer) => answers.push(answer),
-            // It is this broker's and doesn't answer yet, or it has no leader. The list would lack its part, so the
-            // client must come again.
-            Err(Error::NotCoordinator)
-                if broker
-                    .leadership(partition)
-                    .leader
-                    .is_none_or(|leader| leader == broker.node()) =>
-            {
+            // The list would lack its part, so the client must come again.
+            Err(Error::NotCoordinator) if may_coordinate(call, partition) => {
                 failed = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
             }
             // Another broker's.
@@ -77,6 +71,23 @@ pub(super) async fn ask_all<R: Runtime>(
         }
     }
     (answers, failed)
+}
+
+/// Whether this broker leads the partition, or has a replica that may win its election. Other brokers list what they
+/// have: else one offline partition would hide the groups of all others for as long as it is offline.
+fn may_coordinate<R: Runtime>(call: &Call<R>, key: PartitionKey) -> bool {
+    let broker = &call.context.broker;
+    let has_replica = || {
+        broker.image(|image| {
+            let partition = image
+                .topic(key.topic)
+                .and_then(|topic| topic.partition(key.partition));
+            partition
+                .is_some_and(|found| found.replicas.iter().any(|one| one.node == broker.node()))
+        })
+    };
+    let leader = broker.leadership(key).leader;
+    leader.map_or_else(has_replica, |leader| leader == broker.node())
 }
 
 /// The code of a request that succeeds or fails as a whole.
