@@ -155,7 +155,6 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     signals.unless(booted).await??;
     let _ = print_banner(settings, &plan, own.as_ref(), started.elapsed());
     systemd::ready();
-    tokio::spawn(remove_empty_topic_folders(settings.data.clone()));
     let ended = tokio::select! {
         ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
         end = watching => Err(end),
@@ -307,6 +306,7 @@ async fn serve_until(
     supervisor: &mut Supervisor,
     board: &Board,
 ) -> Result<(), String> {
+    tokio::spawn(remove_empty_topic_folders(supervisor.plan().dir.clone()));
     let mut watchdog = Watchdog::new(supervisor.heartbeats(), Instant::now());
     let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corelog_broker::PartitionKey;
 use corelog_coordinator::groups::{Client, Membership, Reply, Request};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
 use corelog_rt::Runtime;
