@@ -8,7 +8,9 @@ from of_admin import GROUP
 from of_partitions import ROLES
 from probe import NODES, until
 
-LOADING = [14]
+# A coordinator loads. Or, on a busy machine, its followers have not confirmed it lately, and it answers no reads.
+NOT_COORDINATOR = 16
+LOADING = [14, NOT_COORDINATOR]
 ACCEPT, RELEASE = 1, 2
 
 
@@ -28,9 +30,10 @@ def only(group):
 def on_both(probe, nodes, version):
     """Asks the other node first, because the coordinator's answer may change the state."""
 
-    def ask(api, case, body, **more):
-        probe.ask(api, f"{case}, not the coordinator", nodes[1], body, version, **more)
-        return probe.ask(api, case, nodes[0], body, version, **{"again": LOADING, **more})
+    def ask(api, case, body, again=LOADING, **more):
+        early = set(again) - {NOT_COORDINATOR}
+        probe.ask(api, f"{case}, not the coordinator", nodes[1], body, version, again=early, **more)
+        return probe.ask(api, case, nodes[0], body, version, again=again, **more)
 
     return ask
 
@@ -62,7 +65,7 @@ def classic_group(probe, ask, node, topic, version):
     ask("JoinGroup", "unknown member", join(group, "nobody"))
     joined = ask("JoinGroup", "first", join(group, metadata=metadata))
     if joined["ErrorCode"] == 79:
-        joined = probe.ask("JoinGroup", "with its id", node, join(group, joined["MemberId"], metadata), version)
+        joined = probe.ask("JoinGroup", "with its id", node, join(group, joined["MemberId"], metadata), version, again=LOADING)
     me = {"GroupId": group, "MemberId": joined["MemberId"]}
     member = {**me, "GenerationId": joined["GenerationId"]}
     ask("JoinGroup", "another protocol", join(group, ProtocolType="connect"))
@@ -147,9 +150,9 @@ def consumer_groups(probe):
         commit = {"GroupId": group, "MemberId": "member", "Topics": offsets(topic)}
         for case, epoch in {"member": me["MemberEpoch"], "epoch from the future": 99}.items():
             body = {**commit, "GenerationIdOrMemberEpoch": epoch}
-            probe.ask_all("OffsetCommit", f"consumer group, {case}", nodes[0], body)
-        probe.ask_all("ListGroups", "consumer group", nodes[0], {}, keep=only(group))
-        probe.ask_all("DescribeGroups", "consumer group", nodes[0], {"Groups": [group]})
+            probe.ask_all("OffsetCommit", f"consumer group, {case}", nodes[0], body, again=LOADING)
+        probe.ask_all("ListGroups", "consumer group", nodes[0], {}, again=LOADING, keep=only(group))
+        probe.ask_all("DescribeGroups", "consumer group", nodes[0], {"Groups": [group]}, again=LOADING)
         ask(api, "leave", {**me, "MemberEpoch": -1})
 
 

@@ -3,7 +3,7 @@
 import time
 
 import bodies
-from of_groups import join
+from of_groups import LOADING, join
 from probe import NODES, Unanswered, codes, until
 
 from broker import Kafka
@@ -47,7 +47,7 @@ def outages(probe):
         probe.ask("CreateTopics", f"a node is down, {case}", one, body, 4)
     node = until("the next coordinator", lambda: (found := probe.coordinator("group", node=one)) != down and found)
     probe.insist("OffsetFetch", node, bodies.offset_fetch(group, followed))
-    probe.ask_all("Heartbeat", "the next coordinator", node, member)
+    probe.ask_all("Heartbeat", "the next coordinator", node, member, again=LOADING)
     probe.allow_elections()
     starting(probe, down, [one, other])
 

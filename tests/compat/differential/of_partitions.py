@@ -103,7 +103,8 @@ def edges(probe, topic):
         "unknown session": fetch(topic, SessionId=12345, SessionEpoch=1),
     }
     for case, body in fetches.items():
-        probe.ask_all("Fetch", case, 1, body)
+        # A leader says that an offset is out of range only once a quorum has confirmed it, and 6 until then.
+        probe.ask_all("Fetch", case, 1, body, again=[6] if case == "past the end" else [])
     probe.ask_all("Fetch", "follower, in its rack, past the end", 2, fetch(topic, 9, RackId="r2"), first=11)
     for time in [TIME + 1, TIME + 9, -2, -3, -4, -5, -6, -7]:
         probe.ask_all("ListOffsets", f"time {time}", 1, list_offsets(topic, time))

@@ -1,6 +1,7 @@
 """Requests that are made from the schemas alone, so that no API and no version goes unasked."""
 
 from bodies import NO_TOPIC
+from of_groups import LOADING
 
 # Values that keep a request from waiting, or from making something.
 GIVEN = {"AllowAutoTopicCreation": False, "TimeoutMs": 20_000, "ReplicaId": -1, "Acks": -1, "BrokerId": 9, "ControllerId": 9}
@@ -53,15 +54,17 @@ def generated(probe):
                     found.pop("Port", None)
 
         node = node_for(probe, api)
+        # The coordinator of share group state may be on any node.
+        again = [] if "ShareGroupState" in api.name else LOADING
         empty = {field.name: GIVEN[field.name] for field in api.request if field.name in GIVEN}
         for version in api.versions:
             # A request about SASL leaves its connection in another state.
             probe.close()
-            probe.ask(api.name, "empty", node, empty, version, keep=keep)
+            probe.ask(api.name, "empty", node, empty, version, again, keep)
             # Metadata before version 4 makes the topics that it is asked for.
             if api.name != "Metadata" or version >= 4:
                 probe.close()
-                probe.ask(api.name, "unknown names", node, filled(api.request, probe.name("missing")), version, keep=keep)
+                probe.ask(api.name, "unknown names", node, filled(api.request, probe.name("missing")), version, again, keep)
 
 
 ALL = [generated]

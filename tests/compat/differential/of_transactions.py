@@ -4,12 +4,12 @@ import time
 
 import bodies
 from batches import TRANSACTIONAL, batch
-from of_groups import coordinators, on_both
+from of_groups import LOADING, coordinators, on_both
 from of_partitions import ROLES
 from probe import until
 
 # The coordinator loads, or still writes the markers of the transaction before.
-EARLY = [14, 51]
+EARLY = [*LOADING, 51]
 # From these versions on, a transaction has its own epoch, and Produce adds the partition.
 END_WITH_EPOCH, PRODUCE_WITH_EPOCH = 5, 12
 
@@ -64,7 +64,8 @@ def transaction(probe, nodes, version):
     commit = {"GroupId": group, "Topics": bodies.offsets(topic)}
     of_group("TxnOffsetCommit", "fenced", {**fenced, **commit}, again=EARLY)
     of_group("TxnOffsetCommit", "member", {**me, **commit}, again=EARLY)
-    probe.ask_all("OffsetFetch", "pending", probe.coordinator("group"), bodies.offset_fetch(group, topic, RequireStable=True))
+    stable = bodies.offset_fetch(group, topic, RequireStable=True)
+    probe.ask_all("OffsetFetch", "pending", probe.coordinator("group"), stable, again=LOADING)
     probe.ask_all("ListOffsets", "open transaction", 1, bodies.list_offsets(topic, IsolationLevel=1))
     probe.ask("DescribeProducers", "open transaction", 1, bodies.indexes(topic))
     ask("DescribeTransactions", "open", {"TransactionalIds": [name]})
