@@ -1,13 +1,15 @@
 //! Topics that were deleted. Some things outlive them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use corelog_base::{ProducerId, TopicId};
+use corelog_base::{GroupId, ProducerId, TopicId};
 use corelog_cluster::{Image, Record};
 use corelog_partition::Partition;
 
 /// How many topics are remembered.
 const TOPICS_MAX: usize = 1000;
+/// How many of their partitions are remembered. Only requests that were under way at the deletion ask for them.
+const GROUPS_MAX: usize = 1 << 16;
 
 /// Topics that were deleted since the image was last written as one record, or since this process
 /// started. If one is made again, producers that wrote to the old one go on with their sequences. And a
@@ -18,6 +20,9 @@ pub(crate) struct Deleted {
     topics: VecDeque<(TopicId, String)>,
     /// How many of them had this name.
     names: BTreeMap<String, usize>,
+    /// The groups of their partitions: the oldest first, and the same for lookups.
+    group_order: VecDeque<GroupId>,
+    groups: BTreeSet<GroupId>,
 }
 
 impl Deleted {
@@ -33,6 +38,20 @@ impl Deleted {
         }
         self.topics.push_back((topic, name.to_owned()));
         *self.names.entry(name.to_owned()).or_default() += 1;
+    }
+
+    pub(crate) fn note_group(&mut self, group: GroupId) {
+        if self.group_order.len() == GROUPS_MAX
+            && let Some(oldest) = self.group_order.pop_front()
+        {
+            self.groups.remove(&oldest);
+        }
+        self.group_order.push_back(group);
+        self.groups.insert(group);
+    }
+
+    pub(crate) fn has_group(&self, group: GroupId) -> bool {
+        self.groups.contains(&group)
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &(TopicId, String)> {

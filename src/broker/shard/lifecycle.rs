@@ -186,6 +186,7 @@ fn forget_groups<R: Runtime>(
 ) {
     for (_, group) in groups {
         shard.leaders.remove(*group);
+        shard.deleted.note_group(*group);
         fx.deleted.push(*group);
     }
 }

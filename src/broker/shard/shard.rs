@@ -178,9 +178,12 @@ impl<R: Runtime> Shard<R> {
         self.lease_end(id).is_some_and(|end| now <= end)
     }
 
-    /// The answer for a partition that the metadata has, and this core doesn't. Its leader is elsewhere.
+    /// The answer for a partition that this core doesn't have. It is on other nodes, or was deleted while the request waited.
     pub(super) fn no_replica(&self, id: GroupId) -> Error {
-        self.leadership(id).not_leader(self.site.node)
+        match self.deleted.has_group(id) {
+            true => Error::UnknownPartition,
+            false => self.leadership(id).not_leader(self.site.node),
+        }
     }
 
     /// A replica that can be read: it leads.
