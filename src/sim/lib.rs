@@ -63,7 +63,6 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
-pub use corelog_history as history;
 pub use disk::{Disk, DiskFaults, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use file::SimFile;

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use corelog_base::NodeId;
 use corelog_client::{Client, Connecting, Network, Options, Socket};
 use corelog_rt::{Notify, Runtime, Stream};
 use corelog_sim::{SimRuntime, SimStream};
@@ -28,6 +29,19 @@ pub fn is_healthy(rt: &SimRuntime, bootstrap: SocketAddr) -> Task<Result<bool, S
     Box::pin(run(rt.clone(), bootstrap, |client| async move {
         let health = client.health().await.map_err(|error| error.to_string())?;
         Ok(health.is_healthy())
+    }))
+}
+
+/// Whether `corelog cluster may-stop` says "yes". The error is why the command fails.
+pub fn may_stop(
+    rt: &SimRuntime,
+    bootstrap: SocketAddr,
+    node: NodeId,
+) -> Task<Result<bool, String>> {
+    Box::pin(run(rt.clone(), bootstrap, move |client| async move {
+        let obstacles = client.stop_obstacles(node).await;
+        let obstacles = obstacles.map_err(|error| error.to_string())?;
+        Ok(obstacles.expect("corelog gives a verdict").is_empty())
     }))
 }
 

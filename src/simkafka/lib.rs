@@ -12,7 +12,7 @@ mod connection;
 mod listener;
 mod messages;
 
-pub use commands::is_healthy;
+pub use commands::{is_healthy, may_stop};
 pub use connection::{Answer, Call, Connection, Task};
 pub use corelog_wire::kafka::ErrorCode;
 pub use listener::Listener;

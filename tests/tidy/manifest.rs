@@ -60,7 +60,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("client", &["base", "record", "wire"]),
     ("native", &["base", "record", "wire"]),
     ("bench", &["base", "record", "wire", "client", "native"]),
-    ("sim", &["base", "history", "rt"]),
+    ("sim", &["base", "rt"]),
     ("history", &["base"]),
     (
         "simkafka",

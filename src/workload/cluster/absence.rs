@@ -15,9 +15,9 @@ use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
 
-use super::client::Shop;
-use super::life::{Cluster, HEALED_WITHIN, Setting};
+use super::client::Context;
 use super::node::{Handle, Node};
+use super::run::{Cluster, HEALED_WITHIN, Setting};
 use crate::batch::{Kind, value_batch};
 
 const NODES: usize = 3;
@@ -56,11 +56,11 @@ impl Cluster {
             node.start(1 + self.random.below(2) as u16, &self.rt);
         }
         let keys = self.found().await;
-        let shop = self.shop(keys, false);
-        self.roll_often(&shop).await;
-        let away = shop.any_node(&mut self.random);
-        let mut quiet = Writer::new(&shop, Process(0)).await;
-        let mut busy = Writer::new(&shop, Process(1)).await;
+        let cx = self.cx(keys, false);
+        self.roll_often(&cx).await;
+        let away = cx.any_node(&mut self.random);
+        let mut quiet = Writer::new(&cx, Process(0)).await;
+        let mut busy = Writer::new(&cx, Process(1)).await;
         quiet.write(2).await;
         let had = quiet.end();
 
@@ -68,10 +68,10 @@ impl Cluster {
         quiet.write(2).await;
         busy.write(3).await;
         // The last batches of the quiet producer go, too.
-        trim(&shop, quiet.end() + self.random.below(2 * RECORDS) as i64).await;
+        trim(&cx, quiet.end() + self.random.below(2 * RECORDS) as i64).await;
         busy.write(2).await;
         self.rt.sleep(UPKEEP).await;
-        let passed = have_passed(&shop, had);
+        let passed = have_passed(&cx, had);
         assert!(!passed.contains(&false), "logs wait: {passed:?}");
 
         let since = self.rt.now();
@@ -83,23 +83,23 @@ impl Cluster {
             assert!(is_well, "node {} hears of {:?}", node.id, node.health());
         }
         let took = self.rt.now().since(since);
-        self.let_lead(&shop, &away).await;
+        self.let_lead(&cx, &away).await;
         for writer in [&mut quiet, &mut busy] {
             writer.repeat(&away).await;
             writer.write(1).await;
         }
         // It reads from the preferred copies.
-        self.judge(&shop, false).await;
+        self.judge(&cx, false).await;
         took
     }
 
-    async fn roll_often(&self, shop: &Shop) {
+    async fn roll_often(&self, cx: &Context) {
         let change = ConfigChange {
             name: "segment.ms".into(),
             operation: ConfigOperation::Set,
             value: Some(SEGMENT_MS.to_string()),
         };
-        let mut names: Vec<&str> = shop.topics.iter().map(|topic| topic.name).collect();
+        let mut names: Vec<&str> = cx.topics.iter().map(|topic| topic.name).collect();
         names.dedup();
         let resource = |name: &str| (ConfigResource::Topic(name.into()), vec![change.clone()]);
         let request = AdminRequest::AlterConfigs {
@@ -122,10 +122,10 @@ impl Cluster {
     }
 
     /// Makes a node the preferred one of all partitions, and waits until it leads them.
-    async fn let_lead(&self, shop: &Shop, node: &Node) {
+    async fn let_lead(&self, cx: &Context, node: &Node) {
         let mut nodes: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
         nodes.sort_by_key(|id| *id != node.id);
-        let partitions = shop.keys.iter().zip(&shop.topics);
+        let partitions = cx.keys.iter().zip(&cx.topics);
         let partitions = partitions.map(|(key, topic)| Reassignment {
             topic: topic.name.into(),
             partition: key.partition,
@@ -137,7 +137,7 @@ impl Cluster {
         };
         assert_done(&self.admin(request).await);
         let until = self.rt.now() + HEALED_WITHIN;
-        while !shop.keys.iter().all(|key| leads(node, *key)) {
+        while !cx.keys.iter().all(|key| leads(node, *key)) {
             assert!(self.rt.now() < until, "node {} never leads", node.id);
             self.rt.sleep(ROUND_EVERY).await;
         }
@@ -155,9 +155,9 @@ fn leads(node: &Node, key: PartitionKey) -> bool {
 }
 
 /// Of each partition that is trimmed: whether the first segment of its leader begins above `offset`.
-fn have_passed(shop: &Shop, offset: i64) -> Vec<bool> {
+fn have_passed(cx: &Context, offset: i64) -> Vec<bool> {
     let has_passed = |key: PartitionKey| {
-        let leader = shop.nodes.iter().find(|node| leads(node, key));
+        let leader = cx.nodes.iter().find(|node| leads(node, key));
         let files = leader
             .expect("two of three nodes are there")
             .host
@@ -169,56 +169,56 @@ fn have_passed(shop: &Shop, offset: i64) -> Vec<bool> {
         let bases = segments.filter_map(|name| name.get(..20)?.parse::<i64>().ok());
         bases.min().is_some_and(|base| base > offset)
     };
-    let keys = shop.keys.iter().zip(&shop.topics);
+    let keys = cx.keys.iter().zip(&cx.topics);
     let trimmed = keys.filter(|(_, topic)| !topic.is_compacted);
     trimmed.map(|(key, _)| has_passed(*key)).collect()
 }
 
 /// Asks the leader of a partition, or any node, until it has done what is asked.
 async fn insist<T: 'static, E: 'static, F>(
-    shop: &Shop,
+    cx: &Context,
     key: Option<PartitionKey>,
     ask: impl Fn(Handle) -> F,
 ) -> T
 where
     F: Future<Output = Result<T, E>> + 'static,
 {
-    let until = shop.rt.now() + HEALED_WITHIN;
-    while shop.rt.now() < until {
+    let until = cx.rt.now() + HEALED_WITHIN;
+    while cx.rt.now() < until {
         let is_asked = |node: &&Node| key.is_none_or(|key| leads(node, key));
-        for node in shop.nodes.iter().filter(is_asked) {
-            if let Some(Ok(done)) = node.call(&shop.rt, PATIENCE, &ask).await {
+        for node in cx.nodes.iter().filter(is_asked) {
+            if let Some(Ok(done)) = node.call(&cx.rt, PATIENCE, &ask).await {
                 return done;
             }
         }
-        shop.rt.sleep(Duration::from_millis(20)).await;
+        cx.rt.sleep(Duration::from_millis(20)).await;
     }
     panic!("nobody does what is asked for {key:?}");
 }
 
 /// Of all partitions that are not compacted.
-async fn trim(shop: &Shop, before: i64) {
-    for (at, key) in (0..).zip(shop.keys.iter().copied()) {
-        if shop.topics[at as usize].is_compacted {
+async fn trim(cx: &Context, before: i64) {
+    for (at, key) in (0..).zip(cx.keys.iter().copied()) {
+        if cx.topics[at as usize].is_compacted {
             continue;
         }
         let action = Action::Trim {
             key: Key(at),
             before,
         };
-        let id = shop.invoke(Process(2), action);
+        let id = cx.invoke(Process(2), action);
         let before = Some(Offset(before));
         let ask = |broker: Handle| async move {
             broker.trim(vec![TrimPart { key, before }]).await.remove(0)
         };
-        insist(shop, Some(key), ask).await;
-        shop.complete(id, Outcome::Done);
+        insist(cx, Some(key), ask).await;
+        cx.complete(id, Outcome::Done);
     }
 }
 
 /// An idempotent producer that gives each partition as many records as the others.
 struct Writer {
-    shop: Shop,
+    cx: Context,
     process: Process,
     id: ProducerId,
     /// Of the next batches.
@@ -235,12 +235,12 @@ struct Batch {
 }
 
 impl Writer {
-    async fn new(shop: &Shop, process: Process) -> Self {
+    async fn new(cx: &Context, process: Process) -> Self {
         let ask = |broker: Handle| async move { broker.producer_id().await };
         Self {
-            shop: shop.clone(),
+            cx: cx.clone(),
             process,
-            id: insist(shop, None, ask).await.0,
+            id: insist(cx, None, ask).await.0,
             sequence: 0,
             last: Vec::new(),
         }
@@ -253,33 +253,33 @@ impl Writer {
 
     /// One batch per partition and round.
     async fn write(&mut self, rounds: u32) {
-        let shop = &self.shop;
+        let cx = &self.cx;
         for _ in 0..rounds {
             self.last.clear();
-            for (at, key) in (0..).map(Key).zip(shop.keys.iter().copied()) {
+            for (at, key) in (0..).map(Key).zip(cx.keys.iter().copied()) {
                 let producer = ProducerState {
                     id: self.id,
                     epoch: ProducerEpoch(0),
                     base_sequence: self.sequence,
                 };
-                let values = shop.values(RECORDS);
+                let values = cx.values(RECORDS);
                 let send = Action::Send {
                     key: at,
                     values: values.clone(),
                     within: None,
                 };
-                let id = shop.invoke(self.process, send);
+                let id = cx.invoke(self.process, send);
                 let batch = Batch {
                     key,
                     producer,
                     values,
                 };
-                let base = insist(shop, Some(key), |broker| batch.clone().send(broker)).await;
-                shop.complete(id, Outcome::Sent { base: base.0 });
+                let base = insist(cx, Some(key), |broker| batch.clone().send(broker)).await;
+                cx.complete(id, Outcome::Sent { base: base.0 });
                 self.last.push((batch, base));
             }
             self.sequence += RECORDS as i32;
-            shop.rt.sleep(ROUND_EVERY).await;
+            cx.rt.sleep(ROUND_EVERY).await;
         }
     }
 
@@ -287,7 +287,7 @@ impl Writer {
     async fn repeat(&self, node: &Node) {
         for (batch, base) in &self.last {
             let ask = |broker| batch.clone().send(broker);
-            let told = node.call(&self.shop.rt, PATIENCE, ask).await;
+            let told = node.call(&self.cx.rt, PATIENCE, ask).await;
             assert_eq!(told, Some(Ok(*base)), "a repeated batch of {:?}", batch.key);
         }
     }

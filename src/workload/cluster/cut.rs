@@ -6,7 +6,7 @@ use corelog_base::Random;
 use corelog_rt::Runtime;
 use corelog_sim::Sim;
 
-use super::life::{Cluster, Setting};
+use super::run::{Cluster, Setting};
 
 const NODES: usize = 5;
 const CUTS: u32 = 4;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use corelog_rt::Runtime;
 
-use super::life::Cluster;
 use super::node::Node;
+use super::run::Cluster;
 use super::steady::{Felt, Load, on_three_nodes};
 
 /// Longer than any election takes.

@@ -11,13 +11,13 @@ use corelog_broker::{
     ProducePart, ProduceRequest, TrimPart, Verified,
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, TopicSpec};
+use corelog_history::Value;
 use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Runtime, timeout};
 use corelog_sim::Sim;
-use corelog_sim::history::Value;
 
-use super::life::{Cluster, HEALED_WITHIN, Setting};
 use super::node::{Handle, Node};
+use super::run::{Cluster, HEALED_WITHIN, Setting};
 use crate::batch::{Kind, value_batch};
 
 const TOPIC: &str = "kept";

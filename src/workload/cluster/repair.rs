@@ -7,8 +7,8 @@ use corelog_broker::{AdminReply, AdminRequest, Isolation, OffsetPart, OffsetQuer
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, TopicSpec};
 use corelog_rt::{Runtime, timeout};
 
-use super::life::{Cluster, HEALED_WITHIN};
 use super::node::{Handle, Node};
+use super::run::{Cluster, HEALED_WITHIN};
 use super::steady::{Felt, Load, RECORD_EVERY, on_three_nodes};
 
 const PARTITIONS: i32 = 6;

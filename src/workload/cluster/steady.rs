@@ -8,8 +8,8 @@ use corelog_record::{BatchHeader, ProducerState};
 use corelog_rt::{Gate, Runtime, Shared};
 use corelog_sim::{Sim, SimRuntime};
 
-use super::life::{Cluster, Setting};
 use super::node::{Handle, Node};
+use super::run::{Cluster, Setting};
 use crate::batch::{Kind, value_batch};
 
 pub(super) const RECORD_EVERY: Duration = Duration::from_millis(5);

@@ -90,7 +90,7 @@ impl Topic {
     /// One that is not there for long.
     pub(super) fn passing(replication: i16) -> Self {
         Self {
-            name: passing::NAME,
+            name: short_lived::NAME,
             replication,
             durability: Durability::Disk,
             is_compacted: false,

@@ -8,7 +8,7 @@
 
 mod checker;
 mod facts;
-mod life;
+mod run;
 mod writer;
 
-pub use life::{Report, Setting, run};
+pub use run::{Report, Setting, run};

@@ -5,9 +5,9 @@
 //! nothing of a log in whose place another one began.
 
 pub(super) mod boot;
-mod life;
 pub(super) mod model;
 mod reader;
+mod run;
 mod writer;
 
-pub use life::{Report, Setting, run, sites};
+pub use run::{Report, Setting, run, sites};

@@ -8,8 +8,8 @@ use corelog_history::{Action, Key, Outcome, Process, Value, View};
 use corelog_record::{EndMarker, batches, records};
 use corelog_simkafka::{Answer, ErrorCode, Fetch, FetchPart, Fetched, Refusal};
 
+use super::context::Context;
 use super::sessions::Sessions;
-use super::shop::Shop;
 
 /// The records of what was fetched from an offset on, and the offset to go on from.
 pub(in crate::cluster) struct Records {
@@ -62,7 +62,7 @@ impl Records {
 
 /// Some partitions from their places on. None if nobody answers.
 async fn fetch(
-    shop: &Shop,
+    cx: &Context,
     sessions: &mut Sessions,
     places: &[(Key, i64)],
     view: View,
@@ -74,7 +74,7 @@ async fn fetch(
         1 + random.below(most)
     };
     let parts = places.iter().map(|(key, offset)| FetchPart {
-        partition: shop.partition(*key),
+        partition: cx.partition(*key),
         offset: Offset(*offset),
         bytes_max: limit(random),
     });
@@ -87,39 +87,39 @@ async fn fetch(
         bytes_max: limit(random),
         parts,
     };
-    let node = shop.pick(first, random);
+    let node = cx.pick(first, random);
     // The next connection may lead to another core.
     if random.chance(100) {
         sessions.close(node.id);
     }
-    sessions.ask(shop, &node, |to| to.fetch(&request)).await
+    sessions.ask(cx, &node, |to| to.fetch(&request)).await
 }
 
 /// None if nobody tells it now.
 pub(in crate::cluster) async fn log_start(
-    shop: &Shop,
+    cx: &Context,
     key: Key,
     random: &mut Random,
 ) -> Option<i64> {
-    let (node, mut sessions) = (shop.pick(key, random), Sessions::default());
-    let asked = sessions.ask(shop, &node, |to| to.log_start(shop.partition(key)));
+    let (node, mut sessions) = (cx.pick(key, random), Sessions::default());
+    let asked = sessions.ask(cx, &node, |to| to.log_start(cx.partition(key)));
     Some(asked.await?.told.ok()?.0)
 }
 
 /// Reads on, from node to node; now and then starts anew somewhere.
 pub(in crate::cluster) async fn consume(
-    shop: Shop,
+    cx: Context,
     process: Process,
     view: View,
     mut random: Random,
 ) {
-    let mut places: BTreeMap<Key, i64> = shop.all_keys().into_iter().map(|k| (k, 0)).collect();
+    let mut places: BTreeMap<Key, i64> = cx.all_keys().into_iter().map(|k| (k, 0)).collect();
     let mut sessions = Sessions::default();
-    while !shop.is_ending() {
+    while !cx.is_ending() {
         if random.chance(20) {
-            let key = shop.any_key(&mut random);
+            let key = cx.any_key(&mut random);
             let offset = random.below(places[&key] as u64 + 1) as i64;
-            seek(&shop, process, key, offset);
+            seek(&cx, process, key, offset);
             places.insert(key, offset);
         }
         let mut asked: Vec<(Key, i64)> = places.iter().map(|(k, o)| (*k, *o)).collect();
@@ -128,14 +128,14 @@ pub(in crate::cluster) async fn consume(
         asked.truncate(1 + random.below(asked.len() as u64) as usize);
         let polls = asked.iter().map(|(key, _)| {
             let key = *key;
-            shop.invoke(process, Action::Poll { key, view })
+            cx.invoke(process, Action::Poll { key, view })
         });
         let polls: Vec<_> = polls.collect();
-        let Some(answer) = fetch(&shop, &mut sessions, &asked, view, &mut random).await else {
+        let Some(answer) = fetch(&cx, &mut sessions, &asked, view, &mut random).await else {
             polls
                 .into_iter()
-                .for_each(|poll| shop.complete(poll, Outcome::Unknown));
-            shop.rest(&mut random).await;
+                .for_each(|poll| cx.complete(poll, Outcome::Unknown));
+            cx.rest(&mut random).await;
             continue;
         };
         for (((key, offset), poll), told) in asked.into_iter().zip(polls).zip(answer.told) {
@@ -143,43 +143,43 @@ pub(in crate::cluster) async fn consume(
                 Ok(fetched) => {
                     let Records { found, next } = Records::of(&fetched, offset, view);
                     places.insert(key, next);
-                    shop.complete_at(answer.at, poll, Outcome::Read { records: found });
+                    cx.complete_at(answer.at, poll, Outcome::Read { records: found });
                     continue;
                 }
                 Err(refusal) => refusal.code,
             };
-            shop.complete(poll, Outcome::Failed);
+            cx.complete(poll, Outcome::Failed);
             let is_sound = code != ErrorCode::KAFKA_STORAGE_ERROR;
             assert!(
-                is_sound || shop.rots,
+                is_sound || cx.rots,
                 "a sound disk is not read at {offset} of {key:?}"
             );
             // It may be beyond the end, too: a node that is alone may have lost that.
             if code == ErrorCode::OFFSET_OUT_OF_RANGE
-                && let Some(start) = log_start(&shop, key, &mut random).await
+                && let Some(start) = log_start(&cx, key, &mut random).await
                 && start > offset
             {
-                seek(&shop, process, key, start);
+                seek(&cx, process, key, start);
                 places.insert(key, start);
             }
         }
-        shop.rest(&mut random).await;
+        cx.rest(&mut random).await;
     }
 }
 
-fn seek(shop: &Shop, process: Process, key: Key, offset: i64) {
-    let id = shop.invoke(process, Action::Seek { key, offset });
-    shop.complete(id, Outcome::Done);
+fn seek(cx: &Context, process: Process, key: Key, offset: i64) {
+    let id = cx.invoke(process, Action::Seek { key, offset });
+    cx.complete(id, Outcome::Done);
 }
 
 /// Reads all that there is of a partition, however long it takes. Every transaction comes to an end.
-pub(in crate::cluster) async fn read_all(shop: &Shop, key: Key, view: View, random: &mut Random) {
-    let id = shop.invoke(Process(u32::MAX), Action::FinalRead { key, view });
+pub(in crate::cluster) async fn read_all(cx: &Context, key: Key, view: View, random: &mut Random) {
+    let id = cx.invoke(Process(u32::MAX), Action::FinalRead { key, view });
     let mut all = Vec::new();
     let mut offset = 0;
     let mut sessions = Sessions::default();
     loop {
-        let answer = fetch(shop, &mut sessions, &[(key, offset)], view, random).await;
+        let answer = fetch(cx, &mut sessions, &[(key, offset)], view, random).await;
         match answer.and_then(|mut answer| answer.told.pop()) {
             Some(Ok(fetched)) => {
                 let records = Records::of(&fetched, offset, view);
@@ -189,15 +189,15 @@ pub(in crate::cluster) async fn read_all(shop: &Shop, key: Key, view: View, rand
                     break;
                 }
                 if fetched.batches.is_empty() {
-                    shop.rest(random).await;
+                    cx.rest(random).await;
                 }
             }
             Some(Err(refusal)) if refusal.code == ErrorCode::OFFSET_OUT_OF_RANGE => {
-                let start = log_start(shop, key, random).await;
+                let start = log_start(cx, key, random).await;
                 offset = offset.max(start.unwrap_or(0));
             }
-            _ => shop.rest(random).await,
+            _ => cx.rest(random).await,
         }
     }
-    shop.complete(id, Outcome::Read { records: all });
+    cx.complete(id, Outcome::Read { records: all });
 }

@@ -5,6 +5,7 @@
 //! broker's handle.
 
 mod consumer;
+mod context;
 mod lane;
 #[cfg(test)]
 mod lane_test;
@@ -14,15 +15,14 @@ mod producer;
 mod sender;
 mod sessions;
 mod sharer;
-mod shop;
 mod transactor;
 mod trimmer;
 
 pub(super) use consumer::{Records, consume, log_start, read_all};
+pub(super) use context::Context;
 pub(super) use offsets::commit;
 pub(super) use plain::produce;
 pub(super) use producer::produce_idempotently;
 pub(super) use sharer::{Deliveries, share};
-pub(super) use shop::Shop;
 pub(super) use transactor::transact;
 pub(super) use trimmer::trim;

@@ -9,7 +9,7 @@ use corelog_coordinator::groups::{
 use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
 use corelog_history::{Key, Process};
 
-use super::shop::{Shop, is_passing};
+use super::context::{Context, is_passing};
 
 /// Where nothing was committed.
 const NONE: i64 = -1;
@@ -42,12 +42,12 @@ impl Offsets {
 
     async fn ask(
         &self,
-        shop: &Shop,
+        cx: &Context,
         request: Request,
         random: &mut Random,
     ) -> Result<Reply, Error> {
         let asked = Asked::Group(request);
-        let told = shop.coordinate(Kind::Groups, &self.group, asked, random);
+        let told = cx.coordinate(Kind::Groups, &self.group, asked, random);
         match told.await? {
             Answer::Group(reply) => Ok(reply),
             _ => unreachable!("a coordinator of groups answers about them"),
@@ -55,9 +55,9 @@ impl Offsets {
     }
 
     /// The next offset for a partition, higher than all before.
-    fn commit_to(&mut self, shop: &Shop, key: Key) -> (Commit, i64) {
+    fn commit_to(&mut self, cx: &Context, key: Key) -> (Commit, i64) {
         self.next += 1;
-        let (name, partition) = shop.name(key);
+        let (name, partition) = cx.name(key);
         let partition = CommitPartition {
             partition,
             offset: Offset(self.next),
@@ -73,16 +73,16 @@ impl Offsets {
             retention_ms: None,
             topics: vec![CommitTopic {
                 name,
-                id: shop.key(key).topic,
+                id: cx.key(key).topic,
                 partitions: vec![partition],
             }],
         };
         (commit, self.next)
     }
 
-    pub(super) async fn commit(&mut self, shop: &Shop, key: Key, random: &mut Random) {
-        let (commit, offset) = self.commit_to(shop, key);
-        let answer = self.ask(shop, Request::Commit(commit), random).await;
+    pub(super) async fn commit(&mut self, cx: &Context, key: Key, random: &mut Random) {
+        let (commit, offset) = self.commit_to(cx, key);
+        let answer = self.ask(cx, Request::Commit(commit), random).await;
         match answer.and_then(only) {
             Ok(()) => *self.possible(key) = BTreeSet::from([offset]),
             Err(error) => {
@@ -98,15 +98,15 @@ impl Offsets {
     /// What the coordinator says. Clients ask again after some of it.
     pub(super) async fn commit_within(
         &mut self,
-        shop: &Shop,
+        cx: &Context,
         key: Key,
         producer: Producer,
         random: &mut Random,
     ) -> Result<(), Error> {
-        let (commit, offset) = self.commit_to(shop, key);
+        let (commit, offset) = self.commit_to(cx, key);
         let commit = TransactionalCommit { producer, commit };
         let request = Request::TransactionalCommit(commit);
-        self.ask(shop, request, random).await.and_then(only)?;
+        self.ask(cx, request, random).await.and_then(only)?;
         self.pending.insert(key, offset);
         Ok(())
     }
@@ -124,14 +124,14 @@ impl Offsets {
     ///
     /// # Panics
     /// If one has another offset than it may have.
-    pub(super) async fn check(&mut self, shop: &Shop, random: &mut Random) {
-        for key in shop.all_keys() {
-            self.check_one(shop, key, random).await;
+    pub(super) async fn check(&mut self, cx: &Context, random: &mut Random) {
+        for key in cx.all_keys() {
+            self.check_one(cx, key, random).await;
         }
     }
 
-    async fn check_one(&mut self, shop: &Shop, key: Key, random: &mut Random) {
-        let found = self.fetch(shop, key, random).await;
+    async fn check_one(&mut self, cx: &Context, key: Key, random: &mut Random) {
+        let found = self.fetch(cx, key, random).await;
         let possible = self.possible(key).clone();
         assert!(
             possible.contains(&found),
@@ -142,16 +142,16 @@ impl Offsets {
         *self.possible(key) = BTreeSet::from([found]);
     }
 
-    async fn fetch(&self, shop: &Shop, key: Key, random: &mut Random) -> i64 {
+    async fn fetch(&self, cx: &Context, key: Key, random: &mut Random) -> i64 {
         loop {
-            let (name, partition) = shop.name(key);
+            let (name, partition) = cx.name(key);
             let fetch = Fetch {
                 group: self.group.clone(),
                 membership: None,
                 topics: Some(vec![(name, vec![partition])]),
                 require_stable: true,
             };
-            let found = match self.ask(shop, Request::Fetch(fetch), random).await {
+            let found = match self.ask(cx, Request::Fetch(fetch), random).await {
                 Ok(Reply::Fetched(topics)) => {
                     let mut all = topics.into_iter().flat_map(|topic| topic.partitions);
                     all.next().expect("one for each partition").1
@@ -164,7 +164,7 @@ impl Offsets {
                 Err(error) => {
                     let is_later = is_passing(error) || error == Error::UnstableOffset;
                     assert!(is_later, "an offset is not told: {error}");
-                    shop.rest(random).await;
+                    cx.rest(random).await;
                 }
             }
         }
@@ -179,18 +179,18 @@ fn only(reply: Reply) -> Result<(), Error> {
 }
 
 /// Commits offsets outside of transactions, and looks at them now and then.
-pub(in crate::cluster) async fn commit(shop: Shop, process: Process, mut random: Random) {
+pub(in crate::cluster) async fn commit(cx: Context, process: Process, mut random: Random) {
     let mut offsets = Offsets::new(process);
-    while !shop.is_ending() {
-        let key = shop.any_key(&mut random);
-        offsets.commit(&shop, key, &mut random).await;
+    while !cx.is_ending() {
+        let key = cx.any_key(&mut random);
+        offsets.commit(&cx, key, &mut random).await;
         if random.chance(100) {
-            offsets.check(&shop, &mut random).await;
+            offsets.check(&cx, &mut random).await;
         } else if random.chance(500) {
             // A coordinator that was replaced a moment ago would lack just this one.
-            offsets.check_one(&shop, key, &mut random).await;
+            offsets.check_one(&cx, key, &mut random).await;
         }
-        shop.rest(&mut random).await;
+        cx.rest(&mut random).await;
     }
-    offsets.check(&shop, &mut random).await;
+    offsets.check(&cx, &mut random).await;
 }

@@ -8,15 +8,15 @@ use corelog_record::ProducerState;
 use corelog_rt::Runtime;
 use corelog_simkafka::{Acks, ErrorCode, Produce, Refusal};
 
+use super::context::Context;
 use super::sender::random_shape;
 use super::sessions::Sessions;
-use super::shop::Shop;
 use crate::batch::{Kind, value_batch};
 
 /// Sends requests with batches for some partitions.
-pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random: Random) {
+pub(in crate::cluster) async fn produce(cx: Context, process: Process, mut random: Random) {
     let mut sessions = Sessions::default();
-    while !shop.is_ending() {
+    while !cx.is_ending() {
         let mut operations = Vec::new();
         let mut request = Produce {
             acks: match random.chance(500) {
@@ -27,36 +27,36 @@ pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random
             within: None,
             batches: Vec::new(),
         };
-        let first = shop.any_key(&mut random);
-        let node = shop.pick(first, &mut random);
-        let others = shop.all_keys().into_iter();
+        let first = cx.any_key(&mut random);
+        let node = cx.pick(first, &mut random);
+        let others = cx.all_keys().into_iter();
         let keys = others.filter(|key| *key == first || random.chance(200));
         for key in keys.collect::<Vec<_>>() {
             let (count, padding) = random_shape(&mut random);
-            let values = shop.values(count);
+            let values = cx.values(count);
             let kind = Kind {
                 producer: ProducerState::NONE,
                 is_transactional: false,
-                has_keys: shop.is_compacted(key),
+                has_keys: cx.is_compacted(key),
             };
-            let batch = value_batch(&values, &kind, shop.rt.wall(), padding);
-            request.batches.push((shop.partition(key), batch.freeze()));
+            let batch = value_batch(&values, &kind, cx.rt.wall(), padding);
+            request.batches.push((cx.partition(key), batch.freeze()));
             let send = Action::Send {
                 key,
                 values,
                 within: None,
             };
-            operations.push(shop.invoke(process, send));
+            operations.push(cx.invoke(process, send));
         }
-        match sessions.ask(&shop, &node, |to| to.produce(&request)).await {
+        match sessions.ask(&cx, &node, |to| to.produce(&request)).await {
             Some(answer) => {
                 for (operation, told) in operations.into_iter().zip(answer.told) {
-                    shop.complete_at(answer.at, operation, outcome(told));
+                    cx.complete_at(answer.at, operation, outcome(told));
                 }
             }
             None => {
                 for operation in operations {
-                    shop.complete(operation, Outcome::Unknown);
+                    cx.complete(operation, Outcome::Unknown);
                 }
             }
         }
@@ -64,7 +64,7 @@ pub(in crate::cluster) async fn produce(shop: Shop, process: Process, mut random
         if random.chance(100) {
             sessions.close(node.id);
         }
-        shop.rest(&mut random).await;
+        cx.rest(&mut random).await;
     }
 }
 

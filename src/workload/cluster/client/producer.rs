@@ -3,29 +3,29 @@
 use corelog_base::Random;
 use corelog_history::Process;
 
+use super::context::Context;
 use super::sender::Sender;
-use super::shop::Shop;
 
 /// Writes until the cluster is healed; then every batch must get its answer.
 pub(in crate::cluster) async fn produce_idempotently(
-    shop: Shop,
+    cx: Context,
     process: Process,
     mut random: Random,
 ) {
-    let Some(id) = shop.producer_id(&mut random).await else {
+    let Some(id) = cx.producer_id(&mut random).await else {
         return;
     };
-    let mut sender = Sender::new(shop.clone(), process, random, id);
+    let mut sender = Sender::new(cx.clone(), process, random, id);
     loop {
-        if !shop.is_ending() {
+        if !cx.is_ending() {
             for _ in 0..sender.random.below(4) {
-                let key = shop.any_key(&mut sender.random);
+                let key = cx.any_key(&mut sender.random);
                 sender.write(key);
             }
         } else if sender.is_done() {
             return;
         }
         sender.turn().await;
-        shop.rest(&mut sender.random).await;
+        cx.rest(&mut sender.random).await;
     }
 }

@@ -10,9 +10,9 @@ use corelog_record::ProducerState;
 use corelog_rt::{Runtime, timeout};
 use corelog_simkafka::{Acks, Call, ErrorCode, Produce, Refusal, Transactional};
 
+use super::context::{Context, PATIENCE};
 use super::lane::{Content, Fate, Habit, Lane, Said};
 use super::sessions::Sessions;
-use super::shop::{PATIENCE, Shop};
 use crate::batch::{Kind, value_batch};
 
 /// Requests on their way over one connection.
@@ -28,7 +28,7 @@ struct Flight {
 }
 
 pub(super) struct Sender {
-    pub shop: Shop,
+    pub cx: Context,
     pub process: Process,
     pub random: Random,
     pub id: ProducerId,
@@ -56,16 +56,16 @@ pub(super) fn random_shape(random: &mut Random) -> (u64, usize) {
 }
 
 impl Sender {
-    pub(super) fn new(shop: Shop, process: Process, mut random: Random, id: ProducerId) -> Self {
-        shop.history.with(|history| history.order(process));
+    pub(super) fn new(cx: Context, process: Process, mut random: Random, id: ProducerId) -> Self {
+        cx.history.with(|history| history.order(process));
         let habit = match random.chance(600) {
             true => Habit::OneByOne,
             false => Habit::AllAtOnce,
         };
-        let keys = shop.all_keys().into_iter();
+        let keys = cx.all_keys().into_iter();
         Self {
             lanes: keys.map(|key| (key, Lane::new(habit, 0))).collect(),
-            shop,
+            cx,
             process,
             random,
             id,
@@ -90,9 +90,9 @@ impl Sender {
         }
         let (count, padding) = random_shape(&mut self.random);
         let content = Content {
-            values: self.shop.values(count),
+            values: self.cx.values(count),
             padding,
-            time: self.shop.rt.wall(),
+            time: self.cx.rt.wall(),
         };
         let operation = self.invoke(key, &content.values);
         let lane = self.lanes.get_mut(&key).expect("one for each partition");
@@ -105,7 +105,7 @@ impl Sender {
             values: values.to_vec(),
             within: self.within.as_ref().map(|within| within.0),
         };
-        self.shop.invoke(self.process, send)
+        self.cx.invoke(self.process, send)
     }
 
     /// Sends what may go, and hears one answer, or rests if there is nothing to hear.
@@ -116,7 +116,7 @@ impl Sender {
         while !self.is_doomed && self.flights.len() < IN_FLIGHT_MAX && self.send().await {}
         match self.flights.pop_front() {
             Some(flight) => self.hear(flight).await,
-            None => self.shop.rest(&mut self.random).await,
+            None => self.cx.rest(&mut self.random).await,
         }
     }
 
@@ -148,7 +148,7 @@ impl Sender {
                 true => Outcome::Unknown,
                 false => Outcome::Failed,
             };
-            self.shop.complete(operation, outcome);
+            self.cx.complete(operation, outcome);
         }
         self.is_doomed = false;
     }
@@ -166,11 +166,11 @@ impl Sender {
             batches: Vec::new(),
         };
         let mut batches = Vec::new();
-        let mut keys = self.shop.all_keys();
+        let mut keys = self.cx.all_keys();
         let first = self.random.below(keys.len() as u64) as usize;
         keys.rotate_left(first);
         for key in keys {
-            let node = self.shop.pick(key, &mut self.random);
+            let node = self.cx.pick(key, &mut self.random);
             if to.is_some_and(|to| to != node.id) {
                 continue;
             }
@@ -183,7 +183,7 @@ impl Sender {
                     base_sequence: next.sequence,
                 },
                 is_transactional: self.within.is_some(),
-                has_keys: self.shop.is_compacted(key),
+                has_keys: self.cx.is_compacted(key),
             };
             let Content {
                 values,
@@ -193,7 +193,7 @@ impl Sender {
             let batch = value_batch(&values, &kind, time, padding);
             request
                 .batches
-                .push((self.shop.partition(key), batch.freeze()));
+                .push((self.cx.partition(key), batch.freeze()));
             batches.push((key, next.operation));
             to = Some(node.id);
             if self.random.chance(300) {
@@ -204,8 +204,8 @@ impl Sender {
         if !self.sessions.is_up(to) {
             self.disconnect(to);
         }
-        let node = &self.shop.nodes[to.0 as usize];
-        let Some(session) = self.sessions.open(&self.shop, node).await else {
+        let node = &self.cx.nodes[to.0 as usize];
+        let Some(session) = self.sessions.open(&self.cx, node).await else {
             for (key, operation) in batches {
                 self.answered(key, operation, Said::Refused);
             }
@@ -233,7 +233,7 @@ impl Sender {
     }
 
     async fn hear(&mut self, flight: Flight) {
-        let answer = timeout(&self.shop.rt, PATIENCE, flight.answer).await;
+        let answer = timeout(&self.cx.rt, PATIENCE, flight.answer).await;
         // Now and then a connection breaks.
         let answers = answer.ok().flatten().filter(|_| !self.random.chance(20));
         let Some(answers) = answers else {
@@ -241,14 +241,14 @@ impl Sender {
                 self.answered(key, operation, Said::Nothing);
             }
             self.disconnect(flight.to);
-            return self.shop.rest(&mut self.random).await;
+            return self.cx.rest(&mut self.random).await;
         };
         let mut is_refused = false;
         for ((key, operation), answer) in flight.batches.into_iter().zip(answers.told) {
             let said = match answer {
                 Ok(base) => {
                     let sent = Outcome::Sent { base: base.0 };
-                    self.shop.complete_at(answers.at, operation, sent);
+                    self.cx.complete_at(answers.at, operation, sent);
                     Said::Written
                 }
                 Err(refusal) => self.refused(operation, refusal.code),
@@ -257,7 +257,7 @@ impl Sender {
             self.answered(key, operation, said);
         }
         if is_refused {
-            self.shop.rest(&mut self.random).await;
+            self.cx.rest(&mut self.random).await;
         }
     }
 
@@ -266,14 +266,14 @@ impl Sender {
             ErrorCode::MESSAGE_TOO_LARGE => Said::TooLarge,
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => Said::Gap,
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                self.shop.complete(operation, Outcome::Written);
+                self.cx.complete(operation, Outcome::Written);
                 Said::Written
             }
             // The first is also what a coordinator says that can't verify a transaction now.
             ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::CONCURRENT_TRANSACTIONS => Said::Refused,
             // One of several nodes may not have heard of the topic yet.
             ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                if self.shop.nodes.len() > 1 =>
+                if self.cx.nodes.len() > 1 =>
             {
                 Said::Refused
             }
@@ -303,7 +303,7 @@ impl Sender {
                 // Only another epoch mends it, and that needs another transaction.
                 self.is_doomed |= self.within.is_some();
                 let sequences = lane.to_string();
-                self.shop.check_doubt(key, &sequences);
+                self.cx.check_doubt(key, &sequences);
             }
             Fate::GivenUp { in_doubt } => {
                 self.is_doomed |= self.within.is_some();
@@ -311,7 +311,7 @@ impl Sender {
                     true => Outcome::Unknown,
                     false => Outcome::Failed,
                 };
-                self.shop.complete(operation, outcome);
+                self.cx.complete(operation, outcome);
             }
             Fate::Split => self.split(key, operation),
         }
@@ -319,7 +319,7 @@ impl Sender {
 
     /// In two, or in single records.
     fn split(&mut self, key: Key, operation: OperationId) {
-        self.shop.complete(operation, Outcome::Split);
+        self.cx.complete(operation, Outcome::Split);
         let content = self.lanes[&key].content(operation);
         let half = content.values.len().div_ceil(2);
         let most = if self.random.chance(300) { 1 } else { half };

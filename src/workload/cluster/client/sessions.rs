@@ -6,7 +6,7 @@ use corelog_base::NodeId;
 use corelog_rt::timeout;
 use corelog_simkafka::{Answer, Call, Connection};
 
-use super::shop::{PATIENCE, Shop};
+use super::context::{Context, PATIENCE};
 use crate::cluster::node::Node;
 
 #[derive(Default)]
@@ -30,13 +30,13 @@ impl Sessions {
     }
 
     /// The session with the process that runs now, on any of its cores. None if it doesn't listen.
-    pub(super) async fn open(&mut self, shop: &Shop, node: &Node) -> Option<&Session> {
+    pub(super) async fn open(&mut self, cx: &Context, node: &Node) -> Option<&Session> {
         if !self.is_up(node.id) {
             self.close(node.id);
             let life = node.is_serving().then(|| node.life.get())?;
-            let opening = Connection::open(&shop.rt, node.address());
+            let opening = Connection::open(&cx.rt, node.address());
             let session = Session {
-                connection: timeout(&shop.rt, PATIENCE, opening).await.ok()?.ok()?,
+                connection: timeout(&cx.rt, PATIENCE, opening).await.ok()?.ok()?,
                 node: node.clone(),
                 life,
             };
@@ -48,12 +48,12 @@ impl Sessions {
     /// Sends one request and waits for its response. None if none comes in time.
     pub(super) async fn ask<T: 'static>(
         &mut self,
-        shop: &Shop,
+        cx: &Context,
         node: &Node,
         request: impl FnOnce(&Connection) -> Call<T>,
     ) -> Option<Answer<T>> {
-        let call = self.open(shop, node).await?.send(request);
-        let answer = timeout(&shop.rt, PATIENCE, call).await.ok().flatten();
+        let call = self.open(cx, node).await?.send(request);
+        let answer = timeout(&cx.rt, PATIENCE, call).await.ok().flatten();
         if answer.is_none() {
             self.close(node.id);
         }

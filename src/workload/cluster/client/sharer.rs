@@ -14,7 +14,7 @@ use corelog_history::{Key, Process};
 use corelog_record::batches;
 use corelog_rt::Shared;
 
-use super::shop::{PATIENCE, Shop, is_passing};
+use super::context::{Context, PATIENCE, is_passing};
 use crate::cluster::node::Handle;
 
 const GROUP: &str = "sharers";
@@ -47,7 +47,7 @@ enum Look {
 }
 
 struct Sharer {
-    shop: Shop,
+    cx: Context,
     member: String,
     connection: ConnectionId,
     random: Random,
@@ -56,40 +56,40 @@ struct Sharer {
 
 /// Takes records and accepts most of them; goes on until nothing is left.
 pub(in crate::cluster) async fn share(
-    shop: Shop,
+    cx: Context,
     process: Process,
     deliveries: Shared<Deliveries>,
     random: Random,
 ) {
     let mut sharer = Sharer {
-        shop: shop.clone(),
+        cx: cx.clone(),
         member: format!("sharer {}", process.0),
         connection: ConnectionId(u64::from(process.0)),
         random,
         deliveries,
     };
-    let keys: Vec<Key> = shop
+    let keys: Vec<Key> = cx
         .all_keys()
         .into_iter()
-        .filter(|key| shop.keeps(*key))
+        .filter(|key| cx.keeps(*key))
         .collect();
-    while !shop.is_written() {
+    while !cx.is_written() {
         let key = keys[sharer.random.below(keys.len() as u64) as usize];
         sharer.look(key).await;
         for _ in 0..sharer.random.below(6) {
-            shop.rest(&mut sharer.random).await;
+            cx.rest(&mut sharer.random).await;
         }
     }
     for key in keys {
         while sharer.look(key).await != Look::AtEnd {
-            shop.rest(&mut sharer.random).await;
+            cx.rest(&mut sharer.random).await;
         }
     }
 }
 
 impl Sharer {
     fn place(&self, key: Key) -> Place {
-        let found = self.shop.key(key);
+        let found = self.cx.key(key);
         Place {
             group: GROUP.into(),
             topic: found.topic,
@@ -101,7 +101,7 @@ impl Sharer {
         let of = self.place(key).coordinator_key();
         let asked = Asked::Share(request);
         let told = self
-            .shop
+            .cx
             .coordinate(Kind::ShareState, &of, asked, &mut self.random);
         match told.await? {
             Answer::Share(reply) => Ok(reply),
@@ -180,7 +180,7 @@ impl Sharer {
         let Reply::Position(position) = self.ask(key, read).await? else {
             return Ok(Look::Later);
         };
-        let place = self.shop.end(key, &mut self.random).await;
+        let place = self.cx.end(key, &mut self.random).await;
         match is_end && place == Some(position.start) {
             true => Ok(Look::AtEnd),
             false => Ok(Look::Later),
@@ -190,7 +190,7 @@ impl Sharer {
     async fn fetch(&mut self, key: Key, offset: Offset) -> Option<Result<Fetched, Error>> {
         let bytes_max = 1 + self.random.below(20_000);
         let part = FetchPart {
-            key: self.shop.key(key),
+            key: self.cx.key(key),
             offset,
             leader_epoch: None,
             bytes_max,
@@ -203,9 +203,9 @@ impl Sharer {
             bytes_max,
             parts: vec![part],
         };
-        let node = self.shop.pick(key, &mut self.random);
+        let node = self.cx.pick(key, &mut self.random);
         let ask = |broker: Handle| async move { broker.fetch(request).await };
-        let answers = node.call(&self.shop.rt, PATIENCE, ask).await?;
+        let answers = node.call(&self.cx.rt, PATIENCE, ask).await?;
         answers.into_iter().next()
     }
 
@@ -221,7 +221,7 @@ impl Sharer {
             );
             deliveries.delivered.entry(key).or_default().extend(offsets);
         });
-        let is_ending = self.shop.is_written();
+        let is_ending = self.cx.is_written();
         if !is_ending && self.random.chance(50) {
             return;
         }

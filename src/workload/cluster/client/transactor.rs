@@ -8,13 +8,13 @@ use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Ask
 use corelog_history::{Action, Key, Outcome, Process, Transaction};
 use corelog_simkafka::Transactional;
 
+use super::context::{Context, is_passing};
 use super::offsets::Offsets;
 use super::sender::Sender;
-use super::shop::{Shop, is_passing};
 
 /// Until the cluster is healed. What is open then is ended, or left to its time-out.
-pub(in crate::cluster) async fn transact(shop: Shop, process: Process, mut random: Random) {
-    let Some(id) = shop.producer_id(&mut random).await else {
+pub(in crate::cluster) async fn transact(cx: Context, process: Process, mut random: Random) {
+    let Some(id) = cx.producer_id(&mut random).await else {
         return;
     };
     let protocol = match random.chance(500) {
@@ -25,7 +25,7 @@ pub(in crate::cluster) async fn transact(shop: Shop, process: Process, mut rando
         offsets: Offsets::new(process),
         id: format!("transactor {}", process.0),
         protocol,
-        sender: Sender::new(shop, process, random, id),
+        sender: Sender::new(cx, process, random, id),
     };
     while let Some(producer) = transactor.init().await {
         transactor.sender.begin(producer.id, producer.epoch.0);
@@ -38,7 +38,7 @@ pub(in crate::cluster) async fn transact(shop: Shop, process: Process, mut rando
         mut offsets,
         ..
     } = transactor;
-    offsets.check(&sender.shop, &mut sender.random).await;
+    offsets.check(&sender.cx, &mut sender.random).await;
 }
 
 struct Transactor {
@@ -51,14 +51,14 @@ struct Transactor {
 }
 
 impl Transactor {
-    fn shop(&self) -> Shop {
-        self.sender.shop.clone()
+    fn cx(&self) -> Context {
+        self.sender.cx.clone()
     }
 
     /// For about as long as a few requests take.
     async fn rest(&mut self) {
         for _ in 0..self.sender.random.below(8) {
-            self.sender.shop.rest(&mut self.sender.random).await;
+            self.sender.cx.rest(&mut self.sender.random).await;
         }
     }
 
@@ -70,9 +70,9 @@ impl Transactor {
     }
 
     async fn ask(&mut self, request: Request) -> Result<Reply, Error> {
-        let (shop, random) = (self.sender.shop.clone(), &mut self.sender.random);
+        let (cx, random) = (self.sender.cx.clone(), &mut self.sender.random);
         let asked = Asked::Transaction(request);
-        let told = shop.coordinate(Kind::Transactions, &self.id, asked, random);
+        let told = cx.coordinate(Kind::Transactions, &self.id, asked, random);
         match told.await? {
             Answer::Transaction(reply) => Ok(reply),
             _ => unreachable!("a coordinator of transactions answers about them"),
@@ -82,9 +82,9 @@ impl Transactor {
     /// Takes the transactional id over from whoever had it: itself, before it gave up. None once there
     /// is to be no other transaction.
     async fn init(&mut self) -> Option<Producer> {
-        let shop = self.shop();
-        while !shop.is_ending() {
-            let fresh = shop.producer_id(&mut self.sender.random).await?;
+        let cx = self.cx();
+        while !cx.is_ending() {
+            let fresh = cx.producer_id(&mut self.sender.random).await?;
             let init = Request::Init(Init {
                 id: self.id.clone(),
                 timeout_ms: 1_000 + self.sender.random.below(9_000) as i32,
@@ -96,18 +96,18 @@ impl Transactor {
                 Ok(_) => unreachable!("a producer gets its id"),
                 Err(error) => assert!(is_passing(error), "no transactional id: {error}"),
             }
-            shop.rest(&mut self.sender.random).await;
+            cx.rest(&mut self.sender.random).await;
         }
         None
     }
 
     /// One transaction. False if the producer has to begin anew.
     async fn transaction(&mut self) -> bool {
-        let shop = self.shop();
-        if shop.is_ending() {
+        let cx = self.cx();
+        if cx.is_ending() {
             return false;
         }
-        let transaction = shop.next_transaction();
+        let transaction = cx.next_transaction();
         let within = Transactional {
             id: self.id.clone(),
             has_epochs: self.protocol == Protocol::Epochs,
@@ -142,13 +142,13 @@ impl Transactor {
 
     /// Writes to some partitions, and waits until everything is there. False if that cannot be.
     async fn write(&mut self) -> bool {
-        let shop = self.shop();
+        let cx = self.cx();
         let mut keys: BTreeSet<Key> = BTreeSet::new();
         for _ in 0..1 + self.sender.random.below(6) {
-            let key = shop.any_key(&mut self.sender.random);
+            let key = cx.any_key(&mut self.sender.random);
             let is_new = keys.insert(key);
             if is_new && self.protocol == Protocol::Classic {
-                let (topic, partition) = shop.name(key);
+                let (topic, partition) = cx.name(key);
                 let partitions = Partitions::from([(topic, BTreeSet::from([partition]))]);
                 if !self.add(partitions).await {
                     return false;
@@ -171,7 +171,7 @@ impl Transactor {
     /// Names partitions to the coordinator, as older clients do before they write to them. False if the
     /// transaction is over.
     async fn add(&mut self, partitions: Partitions) -> bool {
-        let shop = self.shop();
+        let cx = self.cx();
         loop {
             let add = Request::Add(Add {
                 id: self.id.clone(),
@@ -181,7 +181,7 @@ impl Transactor {
             });
             match self.ask(add).await {
                 Ok(_) => return true,
-                Err(error) if is_passing(error) => shop.rest(&mut self.sender.random).await,
+                Err(error) if is_passing(error) => cx.rest(&mut self.sender.random).await,
                 Err(error) => {
                     assert_eq!(error, Error::ProducerFenced, "its time was over");
                     return false;
@@ -192,13 +192,13 @@ impl Transactor {
 
     /// Commits an offset of the group in the transaction. False if that is over.
     async fn commit_offset(&mut self) -> bool {
-        let (shop, producer) = (self.shop(), self.producer());
+        let (cx, producer) = (self.cx(), self.producer());
         let random = &mut self.sender.random;
-        let key = shop.any_key(random);
+        let key = cx.any_key(random);
         let partitions = loop {
-            match shop.offsets_partition(&self.offsets.group, random).await {
+            match cx.offsets_partition(&self.offsets.group, random).await {
                 Ok(partitions) => break partitions,
-                Err(_) => shop.rest(random).await,
+                Err(_) => cx.rest(random).await,
             }
         };
         if !self.add(partitions).await {
@@ -206,10 +206,10 @@ impl Transactor {
         }
         let random = &mut self.sender.random;
         loop {
-            let committed = self.offsets.commit_within(&shop, key, producer, random);
+            let committed = self.offsets.commit_within(&cx, key, producer, random);
             match committed.await {
                 Ok(()) => return true,
-                Err(error) if is_passing(error) => shop.rest(random).await,
+                Err(error) if is_passing(error) => cx.rest(random).await,
                 Err(error) => {
                     assert_eq!(error, Error::ProducerFenced, "its time was over");
                     return false;
@@ -220,12 +220,12 @@ impl Transactor {
 
     /// What to go on with; None if the coordinator has ended the transaction by time.
     async fn end(&mut self, transaction: Transaction, committed: bool) -> Option<Producer> {
-        let shop = self.shop();
+        let cx = self.cx();
         let end = Action::End {
             transaction,
             committed,
         };
-        let operation = shop.invoke(self.sender.process, end);
+        let operation = cx.invoke(self.sender.process, end);
         loop {
             let end = Request::End(End {
                 id: self.id.clone(),
@@ -236,11 +236,11 @@ impl Transactor {
             });
             match self.ask(end).await {
                 Ok(Reply::Producer(next)) => {
-                    shop.complete(operation, Outcome::Done);
+                    cx.complete(operation, Outcome::Done);
                     return Some(next);
                 }
                 Ok(_) => unreachable!("an end is answered by a producer"),
-                Err(error) if is_passing(error) => shop.rest(&mut self.sender.random).await,
+                Err(error) if is_passing(error) => cx.rest(&mut self.sender.random).await,
                 // Had an earlier attempt gone through, this one would have been told so.
                 Err(error) => {
                     let is_over = matches!(
@@ -248,7 +248,7 @@ impl Transactor {
                         Error::ProducerFenced | Error::InvalidTransactionState
                     );
                     assert!(is_over, "a transaction does not end: {error}");
-                    shop.complete(operation, Outcome::Failed);
+                    cx.complete(operation, Outcome::Failed);
                     return None;
                 }
             }

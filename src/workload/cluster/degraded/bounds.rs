@@ -2,20 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_rt::{Runtime, Shared};
-use corelog_sim::SimRuntime;
 
+use super::fault::{Fault, Victim};
+use crate::cluster::client::Context;
 use crate::cluster::node::Node;
 use crate::cluster::topics::RETENTION_BYTES;
 use crate::placement::DIR;
 
 /// What each partition gets while the fault lasts.
-pub(super) const WRITTEN_BYTES: u64 = 24 * RETENTION_BYTES;
-/// The retention, and what producers write in 11 s. Deletion waits for a segment's end, for a round of upkeep, for a
-/// permit and for other replicas, about a second each. An election may come in between.
+pub(super) const WRITTEN_BYTES: u64 = 40 * RETENTION_BYTES;
+/// The retention, and what producers write in 9 s, with the segments' maps. Deletion waits for a segment's end, for a
+/// round of upkeep, for a permit and for other replicas, about a second each.
 const REPLICA_BYTES_MAX: u64 = 8 * RETENTION_BYTES;
+/// How long a replica may be larger. With retention, that is the time for an election and for a new controller.
+const RETENTION_LATE_MAX: Duration = Duration::from_secs(10);
+/// Compaction pauses while another replica copies the segments, and for 30 s after that. Then a pass takes about five
+/// rounds of upkeep, and a follower is one pass behind its leader.
+const COMPACTION_LATE_MAX: Duration = Duration::from_secs(50);
 /// The largest journal that a core may choose: four files of 2 MiB.
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// Per core: unsettled records (2 MiB), caches, buffers of the journal and of connections.
@@ -24,23 +32,44 @@ const MEMORY_BYTES_MAX: u64 = 6 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Looks at all disks for ever. `largest` is the most that one replica has taken.
-pub(super) async fn watch_disks(rt: SimRuntime, nodes: Vec<Node>, largest: Shared<u64>) {
+pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, largest: Shared<u64>) {
+    let keys = cx
+        .all_keys()
+        .into_iter()
+        .filter(|key| cx.is_compacted(*key));
+    let compacted: Vec<String> = keys
+        .map(|key| cx.partition(key).topic.to_string())
+        .collect();
+    // When each folder was last seen within its bound.
+    let mut within: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
     loop {
-        rt.sleep(LOOK_EVERY).await;
-        for node in &nodes {
+        cx.rt.sleep(LOOK_EVERY).await;
+        let now = cx.rt.now();
+        for node in &cx.nodes {
+            // A slow or full disk can't rewrite or delete as fast as others. That harms only its own node.
+            let is_excused =
+                victim.is(node) && matches!(victim.fault, Fault::SlowDisk | Fault::FullDisk);
             for (folder, bytes) in folders(node) {
-                let bytes_max = match folder.starts_with("journal") {
-                    true => JOURNAL_BYTES_MAX,
-                    false => {
-                        largest.with(|largest| *largest = bytes.max(*largest));
-                        REPLICA_BYTES_MAX
-                    }
+                let is_compacted = compacted.iter().any(|topic| folder.contains(topic));
+                let (bytes_max, late_max) = match folder.starts_with("journal") {
+                    true => (JOURNAL_BYTES_MAX, Duration::ZERO),
+                    false if is_compacted => (REPLICA_BYTES_MAX, COMPACTION_LATE_MAX),
+                    false => (REPLICA_BYTES_MAX, RETENTION_LATE_MAX),
                 };
-                let (id, now) = (node.id, rt.now().0 as f64 / 1e9);
+                if bytes_max == REPLICA_BYTES_MAX && !is_excused {
+                    largest.with(|largest| *largest = bytes.max(*largest));
+                }
+                let since = within.entry((node.id.0, folder.clone())).or_insert(now);
+                // A node that is down deletes nothing, and gets nothing.
+                if bytes <= bytes_max || is_excused || !node.is_started() {
+                    *since = now;
+                }
                 assert!(
-                    bytes <= bytes_max,
-                    "node {id} has {bytes} bytes in {folder} at {now:.1} s: {:?}",
-                    files(node, &folder)
+                    now.since(*since) <= late_max,
+                    "node {} has {bytes} bytes in {folder} at {:.1} s: {:?}",
+                    node.id,
+                    now.0 as f64 / 1e9,
+                    files(node, &folder),
                 );
             }
         }
@@ -59,9 +88,10 @@ fn folders(node: &Node) -> BTreeMap<String, u64> {
     folders
 }
 
-/// The name and the length of each file in one of these folders.
+/// The name and the length of each file in one of these folders, but for the segments' maps.
 fn files(node: &Node, folder: &str) -> Vec<(String, u64)> {
     let all = node.host.disk(|disk| disk.files()).into_iter();
+    let all = all.filter(|(path, _)| path.extension().is_none_or(|end| end != "map"));
     let named = all
         .filter_map(|(path, bytes)| Some((path.to_str()?.split_once(folder)?.1.to_owned(), bytes)));
     named.collect()

@@ -12,6 +12,8 @@ use crate::cluster::node::Node;
 /// A node that stutters stands still for the first time, once in each period of the second.
 const STUTTER: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(400));
 
+const FILL_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// Its process is gone, and its kernel says so.
@@ -24,7 +26,7 @@ pub enum Fault {
     SlowNetwork,
     /// Its process stands still for three quarters of the time.
     Stutters,
-    /// Another program has taken all free space of its disk, or all but a little.
+    /// Another program takes all free space of its disk, or all but half of the reserve, again and again.
     FullDisk,
     /// It and one other node don't hear each other.
     LinkCut,
@@ -80,6 +82,11 @@ impl Victim {
         }
     }
 
+    /// Whether this node has the fault now.
+    pub(super) fn is(&self, node: &Node) -> bool {
+        node.id == self.node.id && self.is_faulty.with(|is| *is)
+    }
+
     pub(super) fn strike(&self, rt: &SimRuntime, random: &mut Random) {
         self.is_faulty.with(|is| *is = true);
         let host = &self.node.host;
@@ -103,11 +110,15 @@ impl Victim {
                 self.node.clone(),
                 self.is_faulty.clone(),
             )),
-            Fault::FullDisk => host.disk(|disk| {
-                let used: u64 = disk.files().iter().map(|(_, bytes)| bytes).sum();
-                let left = [0, 512 << 10, 1536 << 10][random.below(3) as usize];
-                disk.faults.capacity_bytes = Some(used + left);
-            }),
+            Fault::FullDisk => {
+                let left = [0, 512 << 10][random.below(2) as usize];
+                rt.spawn(fill(
+                    rt.clone(),
+                    self.node.clone(),
+                    left,
+                    self.is_faulty.clone(),
+                ));
+            }
             Fault::LinkCut | Fault::CutOff => both.for_each(cut),
             Fault::LinkCutOneWay | Fault::CutOffOneWay => match random.chance(500) {
                 true => out.for_each(cut),
@@ -132,6 +143,17 @@ impl fmt::Display for Victim {
             [peer] => write!(f, " from node {peer}"),
             _ => Ok(()),
         }
+    }
+}
+
+async fn fill(rt: SimRuntime, node: Node, left_bytes: u64, is_faulty: Shared<bool>) {
+    while is_faulty.with(|is| *is) {
+        node.host.disk(|disk| {
+            let used: u64 = disk.files().iter().map(|(_, bytes)| bytes).sum();
+            let before = disk.faults.capacity_bytes.unwrap_or(u64::MAX);
+            disk.faults.capacity_bytes = Some(before.min(used + left_bytes));
+        });
+        rt.sleep(FILL_EVERY).await;
     }
 }
 

@@ -9,7 +9,7 @@ use corelog_rt::{Gate, Runtime, Shared};
 
 use super::client::Client;
 use crate::batch::{Kind, value_batch};
-use crate::cluster::client::{Records, Shop};
+use crate::cluster::client::{Context, Records};
 use crate::cluster::node::Node;
 
 /// An old producer writes one record of this size, and waits for this time after its acknowledgement.
@@ -20,7 +20,7 @@ const NEW_CLIENT_MS_MAX: u64 = 1_500;
 /// Clones share it.
 #[derive(Clone)]
 pub(super) struct Load {
-    pub(super) shop: Shop,
+    pub(super) cx: Context,
     /// By key.
     progress: Shared<Vec<Progress>>,
     processes: Shared<u32>,
@@ -45,10 +45,10 @@ struct Producer {
 }
 
 impl Load {
-    pub(super) fn new(shop: Shop) -> Self {
+    pub(super) fn new(cx: Context) -> Self {
         Self {
-            progress: Shared::new(vec![Progress::default(); shop.keys.len()]),
-            shop,
+            progress: Shared::new(vec![Progress::default(); cx.keys.len()]),
+            cx,
             processes: Shared::new(0),
             longest: Shared::new(Duration::ZERO),
         }
@@ -57,7 +57,7 @@ impl Load {
     /// Starts the clients. They end when the gate closes.
     pub(super) fn start(&self) -> Gate {
         let gate = Gate::new();
-        for key in self.shop.all_keys() {
+        for key in self.cx.all_keys() {
             self.spawn(&gate, self.clone().produce(key, gate.clone()));
             self.spawn(&gate, self.clone().consume(key, gate.clone()));
         }
@@ -91,7 +91,7 @@ impl Load {
 
     fn spawn(&self, gate: &Gate, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = gate.enter() {
-            self.shop.rt.spawn(async move {
+            self.cx.rt.spawn(async move {
                 task.await;
                 drop(pass);
             });
@@ -99,9 +99,9 @@ impl Load {
     }
 
     async fn welcome(self, gate: Gate) {
-        let rt = &self.shop.rt;
+        let rt = &self.cx.rt;
         while !gate.is_closed() {
-            let key = Key((rt.random() % self.shop.keys.len() as u64) as u32);
+            let key = Key((rt.random() % self.cx.keys.len() as u64) as u32);
             let load = self.clone();
             self.spawn(&gate, async move {
                 load.visit(key).await;
@@ -121,7 +121,7 @@ impl Load {
                 progress.count += 1;
                 progress.end = Offset(offset.0 + 1);
             });
-            self.shop.rt.sleep(RECORD_EVERY).await;
+            self.cx.rt.sleep(RECORD_EVERY).await;
         }
     }
 
@@ -135,14 +135,9 @@ impl Load {
     }
 
     fn client(&self, key: Key) -> Client {
-        let Shop { rt, nodes, .. } = &self.shop;
+        let Context { rt, nodes, .. } = &self.cx;
         let bootstrap = nodes.iter().map(Node::address).collect();
-        Client::new(
-            rt,
-            self.shop.partition(key),
-            bootstrap,
-            self.longest.clone(),
-        )
+        Client::new(rt, self.cx.partition(key), bootstrap, self.longest.clone())
     }
 
     fn process(&self) -> Process {
@@ -162,9 +157,9 @@ impl Load {
     }
 
     async fn write(&self, producer: &mut Producer, client: &mut Client, bytes: u64) -> Offset {
-        let (shop, key) = (&self.shop, producer.key);
+        let (cx, key) = (&self.cx, producer.key);
         // Compaction bounds a partition only if its keys come again.
-        let mut values = shop.values(2);
+        let mut values = cx.values(2);
         values.retain(|value| value.shares_its_key());
         values.truncate(1);
         let kind = Kind {
@@ -174,12 +169,12 @@ impl Load {
                 base_sequence: producer.sequence,
             },
             is_transactional: false,
-            has_keys: shop.is_compacted(key),
+            has_keys: cx.is_compacted(key),
         };
         producer.sequence += 1;
-        let batch = value_batch(&values, &kind, shop.rt.wall(), bytes as usize);
+        let batch = value_batch(&values, &kind, cx.rt.wall(), bytes as usize);
         let within = None;
-        let send = shop.invoke(
+        let send = cx.invoke(
             producer.process,
             Action::Send {
                 key,
@@ -188,7 +183,7 @@ impl Load {
             },
         );
         let base = client.write(batch.freeze()).await;
-        shop.complete(send, Outcome::Sent { base: base.0 });
+        cx.complete(send, Outcome::Sent { base: base.0 });
         base
     }
 
@@ -201,10 +196,10 @@ impl Load {
         owed: std::ops::Range<Offset>,
     ) -> Offset {
         let view = View::All;
-        let poll = self.shop.invoke(process, Action::Poll { key, view });
+        let poll = self.cx.invoke(process, Action::Poll { key, view });
         let (from, fetched) = client.read(owed.start, owed.end).await;
         let Records { found, next } = Records::of(&fetched, from.0, view);
-        self.shop.complete(poll, Outcome::Read { records: found });
+        self.cx.complete(poll, Outcome::Read { records: found });
         Offset(next)
     }
 }

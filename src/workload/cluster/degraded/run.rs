@@ -12,8 +12,8 @@ use super::bounds::{WRITTEN_BYTES, kill_and_weigh, watch_disks};
 use super::fault::{Fault, Victim};
 use super::load::{Load, RECORD_BYTES};
 use super::operator::{Answers, Operator};
-use crate::cluster::life::{Cluster, HEALED_WITHIN, Setting};
 use crate::cluster::logging;
+use crate::cluster::run::{Cluster, HEALED_WITHIN, Setting};
 use crate::seeds::text;
 
 /// The load before the fault.
@@ -78,11 +78,16 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
     }
     let keys = cluster.found().await;
     cluster.all_ready().await;
-    let load = Load::new(cluster.shop(keys, false));
+    let load = Load::new(cluster.cx(keys, false));
     let largest = Shared::new(0);
-    rt.spawn(watch_disks(rt.clone(), nodes.clone(), largest.clone()));
+    rt.spawn(watch_disks(
+        load.cx.clone(),
+        Rc::clone(&victim),
+        largest.clone(),
+    ));
     let mut operator = Operator {
         load: &load,
+        victim: &victim,
         random: Random::new(random.next_u64()),
         answers: Answers::default(),
     };
@@ -121,13 +126,13 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
     );
     clients.close().await;
     cluster.all_ready().await;
-    cluster.judge(&load.shop, false).await;
+    cluster.judge(&load.cx, false).await;
     Endured {
         trace_hash: 0,
         fault: victim.fault,
         nodes: nodes.len(),
         acknowledged: load
-            .shop
+            .cx
             .history
             .with(|history| history.counts().acknowledged),
         longest: load.longest.with(|longest| *longest),

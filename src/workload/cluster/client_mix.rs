@@ -5,8 +5,8 @@ use corelog_history::{Process, View};
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
-use super::client::{self, Shop};
-use super::life::{Cluster, HEALED_WITHIN, Setting};
+use super::client::{self, Context};
+use super::run::{Cluster, HEALED_WITHIN, Setting};
 
 /// What a client does all the time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,20 +69,20 @@ pub(super) fn choose(setting: &Setting, random: &mut Random) -> Vec<Work> {
 }
 
 impl Cluster {
-    pub(super) fn open(&mut self, shop: &Shop, works: Vec<Work>) -> Vec<Client> {
+    pub(super) fn open(&mut self, cx: &Context, works: Vec<Work>) -> Vec<Client> {
         let mut clients = Vec::new();
         for (process, work) in (0..).map(Process).zip(works) {
             let random = Random::new(self.random.next_u64());
-            let (shop, deliveries) = (shop.clone(), self.deliveries.clone());
+            let (cx, deliveries) = (cx.clone(), self.deliveries.clone());
             let ended = self.follow(async move {
                 match work {
-                    Work::Produce => client::produce(shop, process, random).await,
-                    Work::Number => client::produce_idempotently(shop, process, random).await,
-                    Work::Consume(view) => client::consume(shop, process, view, random).await,
-                    Work::Trim => client::trim(shop, process, random).await,
-                    Work::Commit => client::commit(shop, process, random).await,
-                    Work::Transact => client::transact(shop, process, random).await,
-                    Work::Share => client::share(shop, process, deliveries, random).await,
+                    Work::Produce => client::produce(cx, process, random).await,
+                    Work::Number => client::produce_idempotently(cx, process, random).await,
+                    Work::Consume(view) => client::consume(cx, process, view, random).await,
+                    Work::Trim => client::trim(cx, process, random).await,
+                    Work::Commit => client::commit(cx, process, random).await,
+                    Work::Transact => client::transact(cx, process, random).await,
+                    Work::Share => client::share(cx, process, deliveries, random).await,
                 }
             });
             clients.push(Client {

@@ -12,7 +12,7 @@ use corelog_history::{Action, History, Outcome, Process, View};
 use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot};
 
-use super::client::{self, Shop};
+use super::client::{self, Context};
 use super::node::{Handle, Node};
 use super::topics::{PARTITIONS, Topic};
 
@@ -24,7 +24,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 pub(super) struct Passing {
     /// Its nodes, values and end are those of the other topics.
-    pub shop: Shop,
+    pub cx: Context,
     pub random: Random,
     /// Fewer copies are never wished: a disk may be lost.
     pub copies_min: u64,
@@ -34,7 +34,7 @@ pub(super) struct Passing {
 /// What there is in the end.
 pub(super) struct Passed {
     /// Of the topic that was made last. Its clients have ended.
-    pub shop: Shop,
+    pub cx: Context,
     pub deleted: Vec<TopicId>,
 }
 
@@ -42,25 +42,25 @@ impl Passing {
     /// Makes and deletes topics until the clients of the others end. The last one stays.
     pub(super) async fn work(mut self) -> Passed {
         loop {
-            let shop = self.make().await;
-            let clients = self.open(&shop);
+            let cx = self.make().await;
+            let clients = self.open(&cx);
             let ms = self.random.below(LIFE_MS_MAX);
-            self.shop.rt.sleep(Duration::from_millis(ms)).await;
-            shop.ending.with(|ending| *ending = true);
-            if self.shop.is_ending() {
+            self.cx.rt.sleep(Duration::from_millis(ms)).await;
+            cx.ending.with(|ending| *ending = true);
+            if self.cx.is_ending() {
                 for client in clients {
                     client.await.expect("clients live as long as their machine");
                 }
                 let deleted = self.deleted;
-                return Passed { shop, deleted };
+                return Passed { cx, deleted };
             }
             // Some clients still wait for their answers.
-            self.delete(shop.keys[0].topic).await;
+            self.delete(cx.keys[0].topic).await;
         }
     }
 
     /// With a history of its own.
-    async fn make(&mut self) -> Shop {
+    async fn make(&mut self) -> Context {
         let (topic, id) = loop {
             // Other nodes may be there at the next try.
             let copies = self.copies_min + self.random.below(4 - self.copies_min);
@@ -81,7 +81,7 @@ impl Passing {
             };
             match id {
                 Some(id) => break (topic, id),
-                None => self.shop.rt.sleep(AGAIN_AFTER).await,
+                None => self.cx.rt.sleep(AGAIN_AFTER).await,
             }
         };
         let partitions = (0..PARTITIONS).map(PartitionIndex);
@@ -89,18 +89,18 @@ impl Passing {
             topic: id,
             partition,
         };
-        Shop {
+        Context {
             keys: partitions.map(key).collect(),
             topics: vec![topic; PARTITIONS as usize],
             history: Shared::new(History::default()),
             ending: Shared::new(false),
-            ..self.shop.clone()
+            ..self.cx.clone()
         }
     }
 
     /// The topic that has the name now, as far as some node has heard.
     fn known(&self) -> Option<TopicId> {
-        let brokers = self.shop.nodes.iter().filter_map(|node| node.broker(0));
+        let brokers = self.cx.nodes.iter().filter_map(|node| node.broker(0));
         let known = |broker: Handle| broker.image(|image| image.topic_named(NAME).map(|t| t.id));
         let mut known = brokers.filter_map(known);
         known.find(|id| !self.deleted.contains(id))
@@ -111,32 +111,32 @@ impl Passing {
         loop {
             let told = self.ask(AdminRequest::DeleteTopics(vec![topic])).await;
             let Some(AdminReply::Done(done)) = told else {
-                self.shop.rt.sleep(AGAIN_AFTER).await;
+                self.cx.rt.sleep(AGAIN_AFTER).await;
                 continue;
             };
             match done.into_iter().next().expect("one for each topic") {
                 Ok(()) => return,
                 Err(Error::Cluster(why)) if why.kind == Kind::UnknownTopicId => return,
-                Err(_) => self.shop.rt.sleep(AGAIN_AFTER).await,
+                Err(_) => self.cx.rt.sleep(AGAIN_AFTER).await,
             }
         }
     }
 
     async fn ask(&mut self, request: AdminRequest) -> Option<AdminReply> {
-        let node = self.shop.any_node(&mut self.random);
+        let node = self.cx.any_node(&mut self.random);
         let ask = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
-        node.call(&self.shop.rt, PATIENCE, ask).await?.ok()
+        node.call(&self.cx.rt, PATIENCE, ask).await?.ok()
     }
 
-    fn open(&mut self, shop: &Shop) -> Vec<Receiver<()>> {
+    fn open(&mut self, cx: &Context) -> Vec<Receiver<()>> {
         let writers = [true, true, false];
         let clients = (0..).map(Process).zip(writers).map(|(process, writes)| {
-            let (shop, random) = (shop.clone(), Random::new(self.random.next_u64()));
+            let (cx, random) = (cx.clone(), Random::new(self.random.next_u64()));
             let (tx, ended) = oneshot();
-            self.shop.rt.spawn(async move {
+            self.cx.rt.spawn(async move {
                 match writes {
-                    true => client::produce(shop, process, random).await,
-                    false => client::consume(shop, process, View::All, random).await,
+                    true => client::produce(cx, process, random).await,
+                    false => client::consume(cx, process, View::All, random).await,
                 }
                 // Nobody waits for the clients of a topic that is deleted.
                 let _ = tx.send(());
@@ -150,7 +150,7 @@ impl Passing {
 impl Passed {
     /// Where the records of the last topic begin, by partition. Called after the final reads.
     pub(super) fn first_offsets(&self) -> Vec<i64> {
-        self.shop.history.with(|history| {
+        self.cx.history.with(|history| {
             let first = history.operations().iter().filter_map(|operation| {
                 match (&operation.action, &operation.completed) {
                     (Action::FinalRead { .. }, Some((_, Outcome::Read { records }))) => {
@@ -172,7 +172,7 @@ impl Passed {
             names.any(|name| folders.iter().any(|folder| name.contains(folder.as_str())))
         };
         while nodes.iter().any(is_left) {
-            self.shop.rt.sleep(Duration::from_millis(100)).await;
+            self.cx.rt.sleep(Duration::from_millis(100)).await;
         }
     }
 }

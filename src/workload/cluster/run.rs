@@ -10,13 +10,13 @@ use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{Host, Sim, SimRuntime};
 
-use super::client::{Deliveries, Shop};
-use super::crowd::{self, Client, Work};
+use super::client::{Context, Deliveries};
+use super::client_mix::{self, Client, Work};
 use super::members::{Membership, keep_house};
 use super::nemesis::{Harm, Nemesis};
 use super::node::{Directory, Handle, Node};
 use super::operator::{Operator, at_rest};
-use super::passing::{self, Passed, Passing};
+use super::short_lived::{self, Passed, Passing};
 use super::topics::{self, PARTITIONS, Topic};
 
 /// What a seed did.
@@ -159,7 +159,10 @@ impl Cluster {
     pub(super) fn new(sim: &Sim, setting: &Setting) -> (Self, Host) {
         let directory: Directory = Shared::new(vec![Vec::new(); setting.nodes]);
         let file: &[_] = match setting.is_bounded {
-            true => &[("replica.lag.time.max.ms", "2000")],
+            true => &[
+                ("replica.lag.time.max.ms", "2000"),
+                ("log.retention.check.interval.ms", "500"),
+            ],
             false => &[],
         };
         let nodes: Vec<Node> = (0..setting.nodes)
@@ -199,13 +202,13 @@ impl Cluster {
             node.start(1 + self.random.below(3) as u16, &self.rt);
         }
         let keys = self.found().await;
-        let shop = self.shop(keys.clone(), setting.rots);
-        let works = crowd::choose(&setting, &mut self.random);
-        let clients = self.open(&shop, works);
-        self.rt.spawn(watch(shop.clone(), self.leaders.clone()));
+        let cx = self.cx(keys.clone(), setting.rots);
+        let works = client_mix::choose(&setting, &mut self.random);
+        let clients = self.open(&cx, works);
+        self.rt.spawn(watch(cx.clone(), self.leaders.clone()));
         // What one disk has lost and another one damaged, nobody may have.
         let keeps_disks = setting.rots || setting.moves && self.random.chance(500);
-        let changes = setting.moves.then(|| self.change(&shop, keeps_disks));
+        let changes = setting.moves.then(|| self.change(&cx, keeps_disks));
         let nemesis = Nemesis {
             rt: self.rt.clone(),
             nodes: self.nodes.clone(),
@@ -219,24 +222,24 @@ impl Cluster {
             stops: Vec::new(),
         };
         let harm = nemesis.rage(setting.duration).await;
-        shop.ending.with(|ending| *ending = true);
+        cx.ending.with(|ending| *ending = true);
         let is_sharer = |client: &Client| client.work == Work::Share;
         let (sharers, others): (Vec<_>, Vec<_>) = clients.into_iter().partition(is_sharer);
         let are_shared = !sharers.is_empty();
         self.join(others).await;
-        shop.written.with(|written| *written = true);
+        cx.written.with(|written| *written = true);
         self.join(sharers).await;
         self.all_ready().await;
         let changed = match changes {
             Some(changes) => self.settle(changes).await,
             None => Changed::default(),
         };
-        self.judge(&shop, are_shared).await;
+        self.judge(&cx, are_shared).await;
         self.report(harm, changed)
     }
 
-    pub(super) fn shop(&self, keys: Vec<PartitionKey>, rots: bool) -> Shop {
-        Shop {
+    pub(super) fn cx(&self, keys: Vec<PartitionKey>, rots: bool) -> Context {
+        Context {
             rt: self.rt.clone(),
             nodes: self.nodes.clone(),
             keys,
@@ -353,24 +356,24 @@ impl Cluster {
         panic!("no node decides on metadata");
     }
 
-    fn change(&mut self, shop: &Shop, keeps_disks: bool) -> Changes {
+    fn change(&mut self, cx: &Context, keeps_disks: bool) -> Changes {
         let copies_min = if keeps_disks { 1 } else { 2 };
         let mut topics: Vec<String> = self.topics.iter().map(|t| t.name.to_owned()).collect();
-        topics.push(passing::NAME.to_owned());
+        topics.push(short_lived::NAME.to_owned());
         let operator = Operator {
             rt: self.rt.clone(),
             nodes: self.nodes.clone(),
             random: Random::new(self.random.next_u64()),
             topics,
             copies_min,
-            ending: shop.ending.clone(),
+            ending: cx.ending.clone(),
             entering: Shared::new(BTreeSet::new()),
         };
         let housekeeping = Random::new(self.random.next_u64());
         let housekeeping = keep_house(self.rt.clone(), self.nodes.clone(), housekeeping);
         self.rt.spawn(housekeeping);
         let passing = Passing {
-            shop: shop.clone(),
+            cx: cx.clone(),
             random: Random::new(self.random.next_u64()),
             copies_min,
             deleted: Vec::new(),
@@ -396,18 +399,18 @@ impl Cluster {
 }
 
 /// One leader an epoch: what each node says of itself never contradicts another.
-async fn watch(shop: Shop, leaders: Leaders) {
+async fn watch(cx: Context, leaders: Leaders) {
     // A lone node contradicts nobody: it is only counted how often it was elected.
-    let pause = if shop.nodes.len() == 1 { 100 } else { 5 };
+    let pause = if cx.nodes.len() == 1 { 100 } else { 5 };
     loop {
-        shop.rt.sleep(Duration::from_millis(pause)).await;
-        for node in &shop.nodes {
+        cx.rt.sleep(Duration::from_millis(pause)).await;
+        for node in &cx.nodes {
             let broker = node
                 .directory
                 .with(|nodes| nodes[node.id.0 as usize].clone());
             for (broker, key) in broker
                 .iter()
-                .flat_map(|b| shop.keys.iter().map(move |k| (b, k)))
+                .flat_map(|b| cx.keys.iter().map(move |k| (b, k)))
             {
                 let known = broker.leadership(*key);
                 if let Some(leader) = known.leader {

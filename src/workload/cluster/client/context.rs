@@ -17,7 +17,7 @@ use crate::cluster::node::{Handle, Node};
 use crate::cluster::topics::Topic;
 
 #[derive(Clone)]
-pub(in crate::cluster) struct Shop {
+pub(in crate::cluster) struct Context {
     pub rt: SimRuntime,
     pub nodes: Vec<Node>,
     pub keys: Vec<PartitionKey>,
@@ -49,7 +49,7 @@ pub(super) fn is_passing(error: Error) -> bool {
     )
 }
 
-impl Shop {
+impl Context {
     pub(in crate::cluster) fn invoke(&self, process: Process, action: Action) -> OperationId {
         let now = self.rt.now();
         self.history.with(|h| h.invoke(now, process, action))

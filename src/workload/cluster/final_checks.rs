@@ -8,22 +8,22 @@ use corelog_history::check;
 use corelog_history::{Action, History, Key, Outcome, Process, Value, View};
 use corelog_rt::{Runtime, Shared, timeout};
 
-use super::client::{self, Shop};
-use super::life::{Cluster, HEALED_WITHIN};
+use super::client::{self, Context};
 use super::node::{Handle, Node};
-use super::passing::Passed;
+use super::run::{Cluster, HEALED_WITHIN};
+use super::short_lived::Passed;
 
 /// Enough to see a pattern.
 const ANOMALIES_TOLD: usize = 8;
 
 impl Cluster {
-    pub(super) async fn judge(&mut self, shop: &Shop, are_shared: bool) {
-        self.read_all(shop).await;
-        self.note_retention(shop).await;
+    pub(super) async fn judge(&mut self, cx: &Context, are_shared: bool) {
+        self.read_all(cx).await;
+        self.note_retention(cx).await;
         if are_shared {
-            self.check_shared(shop);
+            self.check_shared(cx);
         }
-        check_history(&shop.history);
+        check_history(&cx.history);
         for node in &self.nodes {
             let hearing = node.hears_that_all_is_well(&self.rt);
             let is_well = timeout(&self.rt, HEALED_WITHIN, hearing).await.is_ok();
@@ -31,7 +31,7 @@ impl Cluster {
             let sharing = timeout(&self.rt, HEALED_WITHIN, self.shares_image(node)).await;
             assert!(sharing.is_ok(), "node {} has several images", node.id);
         }
-        if shop.rots {
+        if cx.rots {
             let mending = self.nodes[0].is_mended(&self.rt);
             let is_mended = timeout(&self.rt, HEALED_WITHIN, mending).await.is_ok();
             assert!(is_mended, "what nobody reads stays damaged");
@@ -39,8 +39,8 @@ impl Cluster {
     }
 
     pub(super) async fn judge_passed(&mut self, passed: &Passed) {
-        self.read_all(&passed.shop).await;
-        check_history(&passed.shop.history);
+        self.read_all(&passed.cx).await;
+        check_history(&passed.cx.history);
         let first = passed.first_offsets();
         let is_new = first.iter().all(|offset| *offset == 0);
         assert!(is_new, "the records of a new topic begin at {first:?}");
@@ -49,14 +49,14 @@ impl Cluster {
     }
 
     /// Everything that there is, through leaders that are where they should be.
-    async fn read_all(&mut self, shop: &Shop) {
-        let returning = self.led_as_preferred(&shop.keys);
+    async fn read_all(&mut self, cx: &Context) {
+        let returning = self.led_as_preferred(&cx.keys);
         let returned = timeout(&self.rt, HEALED_WITHIN, returning).await;
         let health = self.witness().health();
         assert!(returned.is_ok(), "leaders stay where they are: {health:?}");
-        for key in shop.all_keys() {
+        for key in cx.all_keys() {
             for view in [View::All, View::Committed] {
-                let reading = client::read_all(shop, key, view, &mut self.random);
+                let reading = client::read_all(cx, key, view, &mut self.random);
                 let ended = timeout(&self.rt, HEALED_WITHIN, reading).await;
                 assert!(ended.is_ok(), "{key:?} is not read after healing: {view:?}");
             }
@@ -64,17 +64,17 @@ impl Cluster {
     }
 
     /// Tells the checker what retention has deleted. Called after the final reads.
-    async fn note_retention(&mut self, shop: &Shop) {
-        let keys = shop.all_keys().into_iter().zip(&shop.topics);
+    async fn note_retention(&mut self, cx: &Context) {
+        let keys = cx.all_keys().into_iter().zip(&cx.topics);
         for (key, _) in keys.filter(|(_, topic)| topic.bound.is_some() && !topic.is_compacted) {
             let before = loop {
-                match client::log_start(shop, key, &mut self.random).await {
+                match client::log_start(cx, key, &mut self.random).await {
                     Some(start) => break start,
                     None => self.rt.sleep(Duration::from_millis(10)).await,
                 }
             };
-            let trim = shop.invoke(Process(u32::MAX), Action::Trim { key, before });
-            shop.complete(trim, Outcome::Done);
+            let trim = cx.invoke(Process(u32::MAX), Action::Trim { key, before });
+            cx.complete(trim, Outcome::Done);
         }
     }
 
@@ -111,12 +111,12 @@ impl Cluster {
     }
 
     /// Every record that is there was given to some member of the share group.
-    fn check_shared(&self, shop: &Shop) {
-        for key in shop.all_keys().into_iter().filter(|key| shop.keeps(*key)) {
-            let last = |view| shop.history.with(|history| last_read(history, key, view));
+    fn check_shared(&self, cx: &Context) {
+        for key in cx.all_keys().into_iter().filter(|key| cx.keeps(*key)) {
+            let last = |view| cx.history.with(|history| last_read(history, key, view));
             // Each copy is compacted by itself. So the group may have read a copy that had lost a replaced or aborted
             // record, and the last read another copy that still has it.
-            let owed = match shop.is_compacted(key) && self.nodes.len() > 1 {
+            let owed = match cx.is_compacted(key) && self.nodes.len() > 1 {
                 true => latest_of_keys(last(View::Committed)),
                 false => last(View::All),
             };
