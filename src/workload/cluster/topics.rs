@@ -4,7 +4,7 @@ use corelog_base::Random;
 use corelog_cluster::{Durability, TopicSpec};
 use corelog_history::{Action, History, Key, Outcome, Process};
 
-use super::passing;
+use super::short_lived;
 
 /// Partitions of each topic.
 pub(super) const PARTITIONS: i32 = 2;
