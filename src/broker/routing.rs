@@ -2,7 +2,8 @@
 //!
 //! A node that can't reach another one doesn't know that it is down, because only the link between the two may be cut.
 //! Clients may still reach both. So the node asks the others, its *witnesses*, and repeats what they know. Nothing but
-//! answers to clients rests on that: elections, health and the controller go by what a node sees itself.
+//! answers to clients rests on that: elections, health and plans go by what a node sees itself. The one exception is
+//! `replication/controller_move.rs`.
 
 use corelog_base::{GroupId, NodeId};
 

@@ -4,14 +4,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_consensus::In;
 use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::transport::Traffic;
 use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::remote::Frame;
+use crate::replication::controller_move::ControllerMove;
 use crate::routing::testify;
 use crate::testimony::{Testimony, Witnessed};
 
@@ -23,6 +25,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Runs on the metadata's core. It sends nothing while all nodes can be reached.
 pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
+    let mut controller = ControllerMove::default();
     loop {
         here.rt.sleep(ROUND_EVERY).await;
         let lost: Vec<NodeId> = here.view(|view| {
@@ -30,11 +33,14 @@ pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
             let lost = lost.filter(|(_, at)| view.now().since(*at) >= ROUND_EVERY);
             lost.map(|(node, _)| node).collect()
         });
+        let answers = match lost.is_empty() {
+            true => Vec::new(),
+            false => ask_all(&here, &lost).await,
+        };
+        move_controller(&here, &mut controller, &answers);
         let mut witnessed = Witnessed::default();
-        if !lost.is_empty() {
-            for (_, testimony) in ask_all(&here, &lost).await {
-                witnessed.add(testimony);
-            }
+        for (_, testimony) in answers {
+            witnessed.add(testimony);
         }
         if here.view(|view| *view.leaders.witnessed() != witnessed) {
             let witnessed = Arc::new(witnessed);
@@ -42,6 +48,26 @@ pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
             here.shard
                 .with(|shard| shard.leaders_mut().hear_witnesses(witnessed));
         }
+    }
+}
+
+/// Consensus transfers only to a voter that is close behind. So a wrong answer costs an election at most.
+fn move_controller<R: Runtime>(
+    here: &Rc<Core<R>>,
+    controller: &mut ControllerMove,
+    answers: &[(NodeId, Testimony)],
+) {
+    let better = here.view(|view| {
+        let voters = match view.leads_metadata() {
+            true => view.image.voters(),
+            false => &[],
+        };
+        controller.look(view.now(), voters, answers)
+    });
+    if let Some(better) = better {
+        let (group, node) = (GroupId::METADATA, better.node);
+        tracing::info!("asking node {node} to become the controller: it reaches nodes that this one can't");
+        here.run(|_, fx| fx.inputs.push(In::Transfer { group, to: better.id }));
     }
 }
 

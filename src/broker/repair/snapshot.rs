@@ -22,6 +22,8 @@ use crate::job::{InstallSnapshotJob, Job, SendSnapshotJob};
 /// After a try that failed. It takes twice as long each time, up to the last.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// While the disk stays full. The reserve may have room for the segments all the same.
+const STUCK_RETRY: Duration = Duration::from_secs(600);
 
 /// Sends a snapshot to a follower. If it gets lost, consensus asks for another one.
 pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
@@ -125,10 +127,22 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
                     tracing::error!(partition, "cannot install the snapshot yet: {why}");
                     told = why;
                 }
+                wait_for_disk(core, &job).await;
             }
         }
         core.rt().sleep(pause).await;
         pause = RETRY_MAX.min(pause * 2);
+    }
+}
+
+/// Each try stops the leader's compaction for half a minute. A full disk that tried again and again would so fill the
+/// disks of the other replicas.
+async fn wait_for_disk(core: &impl Driver, job: &InstallSnapshotJob) {
+    let until = core.rt().now() + STUCK_RETRY;
+    let asks_for_segments = job.beginning.start.offset < job.beginning.next_offset;
+    let is_wanted = || !core.is_stopping() && !core.repair(|cx| is_over(&cx.view, job));
+    while asks_for_segments && core.log().is_stuck() && is_wanted() && core.rt().now() < until {
+        core.rt().sleep(RETRY).await;
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `catch_up` | reads entries from the log for a follower that lags |
 //! | `throttle`, `window` | bound the rate of those reads, and the bytes in flight per node |
 //! | `isr` | finds the replicas that are out of sync |
+//! | `controller_move` | moves the controller away from a cut link |
 //! | `transfer`, `preferred` | move leadership: before a planned stop, and back to the preferred leader |
 //! | `reassign` | finds the reassignments that are complete |
 //!
@@ -14,6 +15,7 @@
 
 mod bucket;
 pub(crate) mod catch_up;
+pub(crate) mod controller_move;
 mod cx;
 pub(crate) mod follower;
 pub(crate) mod isr;
