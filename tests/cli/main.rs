@@ -40,13 +40,14 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use corelog_faults::{Process, Serve};
 use serde_json::Value;
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 
 struct Broker {
-    process: Child,
+    process: Process,
     address: String,
     dir: TempDir,
 }
@@ -81,10 +82,7 @@ impl Broker {
     }
 
     fn stop(&mut self) -> bool {
-        let id = self.process.id().to_string();
-        let asked = Command::new("kill").arg(&id).status().unwrap();
-        assert!(asked.success());
-        self.process.wait().unwrap().success()
+        self.process.stop()
     }
 
     fn run(&self, arguments: &[&str], input: &str) -> Ended {
@@ -99,31 +97,11 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // It has ended already if the test has stopped it.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 /// Starts a broker and waits until it says what to try.
-fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Child {
-    let mut process = Command::new(BINARY)
-        .args(["serve", "--listen-kafka", address, "--cores", "1"])
-        .args(["--listen-native", "off"])
-        .args(["--listen-http", &free_address()])
-        .args(arguments)
-        .arg("--data")
-        .arg(dir)
-        // It is meant for the tests, and a broker would take it for a setting.
-        .env_remove("CORELOG_REWRITE")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let ready = corelog_faults::is_started(&mut process);
-    assert!(ready, "the broker starts");
-    process
+fn serve(dir: &Path, address: &str, arguments: &[&str]) -> Process {
+    let serve = Serve::new(BINARY).kafka(address).args(arguments).data(dir);
+    // It is meant for the tests, and a broker would take it for a setting.
+    serve.with(|c| c.env_remove("CORELOG_REWRITE")).start()
 }
 
 fn run(address: &str, arguments: &[&str], input: &str) -> Ended {
@@ -161,18 +139,12 @@ fn run_with_bytes(address: &str, arguments: &[&str], input: &[u8]) -> Ended {
 fn a_data_directory_is_made_where_one_stands() {
     let dir = scratch();
     for _ in 0..2 {
-        let mut process = Command::new(BINARY)
-            .args(["serve", "--listen-kafka", &free_address()])
-            .args(["--listen-native", "off"])
-            .args(["--listen-http", &free_address()])
-            .current_dir(dir.path())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let ready = corelog_faults::is_started(&mut process);
-        process.kill().unwrap();
-        process.wait().unwrap();
-        assert!(ready, "the broker starts");
+        let serve = Serve::new(BINARY).any_cores();
+        drop(
+            serve
+                .with(|command| command.current_dir(dir.path()))
+                .start(),
+        );
         assert!(dir.path().join("corelog-data/node.json").exists());
     }
 }

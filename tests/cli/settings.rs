@@ -75,21 +75,14 @@ fn check(path: &Path, text: &str, arguments: &[&str], variables: &[(String, Stri
 /// A broker with these settings, but on ports and in a folder of its own.
 fn start(arguments: &[&str], variables: &[(String, String)]) {
     let (dir, address) = (scratch(), free_address());
-    let mut process = Command::new(BINARY)
-        .args(["serve", "--cores", "1", "--listen-native", "off"])
-        .args(["--listen-kafka", &address, "--advertise-kafka", &address])
-        .args(["--listen-http", &free_address()])
+    let started = Serve::new(BINARY)
+        .kafka(&address)
+        .args(["--advertise-kafka", &address])
         .args(arguments)
-        .envs(variables.iter().cloned())
-        .arg("--data")
-        .arg(dir.path())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let ready = corelog_faults::is_started(&mut process);
-    process.kill().unwrap();
-    process.wait().unwrap();
-    assert!(ready, "{arguments:?} {variables:?}");
+        .data(dir.path())
+        .with(|command| command.envs(variables.iter().cloned()))
+        .start();
+    drop(started);
 }
 
 #[test]
@@ -157,15 +150,7 @@ fn data_in_a_folder_that_is_called_like_home_stays_in_use() {
         command
     };
     for data in ["./~/corelog", "~/corelog"] {
-        let mut process = corelog(&["serve", "--cores", "1", "--listen-native", "off"])
-            .args(["--listen-kafka", &free_address()])
-            .args(["--listen-http", &free_address(), "--data", data])
-            .spawn()
-            .unwrap();
-        let ready = corelog_faults::is_started(&mut process);
-        process.kill().unwrap();
-        process.wait().unwrap();
-        assert!(ready, "{data}");
+        drop(Serve::by(corelog(&[])).data(data).start());
     }
     assert!(!dir.path().join("home").exists(), "no second cluster");
     let checked = corelog(&["config", "check", "--data", "~/corelog"]).output();

@@ -66,8 +66,15 @@ fn move_controller<R: Runtime>(
     });
     if let Some(better) = better {
         let (group, node) = (GroupId::METADATA, better.node);
-        tracing::info!("asking node {node} to become the controller: it reaches nodes that this one can't");
-        here.run(|_, fx| fx.inputs.push(In::Transfer { group, to: better.id }));
+        tracing::info!(
+            "asking node {node} to become the controller: it reaches nodes that this one can't"
+        );
+        here.run(|_, fx| {
+            fx.inputs.push(In::Transfer {
+                group,
+                to: better.id,
+            })
+        });
     }
 }
 

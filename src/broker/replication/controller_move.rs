@@ -33,8 +33,12 @@ impl ControllerMove {
     ) -> Option<Member> {
         let up: BTreeSet<&NodeId> = answers.iter().flat_map(|(_, told)| &told.reached).collect();
         let reaches_all = |told: &Testimony| up.iter().all(|node| told.reached.contains(node));
-        let mut able = answers.iter().filter(|(_, told)| !up.is_empty() && reaches_all(told));
-        let Some(better) = able.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node)) else {
+        let mut able = answers
+            .iter()
+            .filter(|(_, told)| !up.is_empty() && reaches_all(told));
+        let Some(better) =
+            able.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node))
+        else {
             self.due.take_if(|due| *due <= now + CUT_FOR);
             return None;
         };

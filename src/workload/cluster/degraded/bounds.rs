@@ -26,8 +26,9 @@ const RETENTION_LATE_MAX: Duration = Duration::from_secs(10);
 const COMPACTION_LATE_MAX: Duration = Duration::from_secs(50);
 /// The largest journal that a core may choose: four files of 2 MiB.
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
-/// Per core: unsettled records (2 MiB), caches, buffers of the journal and of connections.
-const MEMORY_BYTES_MAX: u64 = 6 << 20;
+/// Per core: unsettled records (2 MiB), the window of followers that catch up (6 MiB), caches, and the buffers of the
+/// journal and of connections. A node of three gets 30 MiB of records.
+const MEMORY_BYTES_MAX: u64 = 12 << 20;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 

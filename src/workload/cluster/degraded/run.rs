@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Random;
+use corelog_broker::PartitionKey;
 use corelog_rt::{Runtime, Shared, timeout};
 use corelog_sim::Sim;
 
@@ -73,11 +74,7 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
 async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> isize) -> Endured {
     let (rt, nodes) = (cluster.rt.clone(), cluster.nodes.clone());
     let mut random = Random::new(cluster.random.next_u64());
-    for node in &nodes {
-        node.start(1 + random.below(2) as u16, &rt);
-    }
-    let keys = cluster.found().await;
-    cluster.all_ready().await;
+    let keys = form(&mut cluster, &mut random).await;
     let load = Load::new(cluster.cx(keys, false));
     let largest = Shared::new(0);
     rt.spawn(watch_disks(
@@ -150,4 +147,14 @@ fn heal(cluster: &Cluster, victim: &Victim) {
         node.kill();
         node.restart(&cluster.rt);
     }
+}
+
+/// Starts the nodes on one or two cores each, and creates the topics.
+async fn form(cluster: &mut Cluster, random: &mut Random) -> Vec<PartitionKey> {
+    for node in &cluster.nodes {
+        node.start(1 + random.below(2) as u16, &cluster.rt);
+    }
+    let keys = cluster.found().await;
+    cluster.all_ready().await;
+    keys
 }
