@@ -171,8 +171,11 @@ fn an_outcome_is_true_and_said_once() {
 
 #[test]
 fn a_deleted_topic_leaves_no_folder() {
-    let mut broker = broker();
-    // The stop writes the records to segments.
+    let mut broker = Broker::start();
+    broker.check("topic create t -c segment.bytes=1MiB", 0, "Created");
+    // A few records would stay in the journal. These are in segments after the stop.
+    let lines = format!("{}\n", "x".repeat(120)).repeat(20_000);
+    assert_eq!(broker.run(&["produce", "t", "-q"], &lines).0, 0);
     assert!(broker.stop());
     broker.process = serve(broker.dir.path(), &broker.address, &[]);
     let folders = || {
