@@ -155,6 +155,7 @@ impl Remains {
             term: Term(terms.max().unwrap_or(0).max(term_by_clock(now).0) + 1),
             epoch: image.members_epoch(),
         };
+        alone.set_unknown_aside(&image).await?;
         let mut sound = Vec::new();
         for topic in image.topics() {
             for partition in topic.partitions() {
@@ -217,6 +218,17 @@ impl<R: Runtime> Alone<'_, R> {
     fn log(&self, group: GroupId) -> &Log<R> {
         let cores = u16::try_from(self.logs.len()).expect("cores are counted so");
         &self.logs[usize::from(core_of(group, cores).0)]
+    }
+
+    /// The metadata here may end before a partition was created: it was being rebuilt, or its end was not flushed. That
+    /// group's id will be given out again. A new topic would then get the old log, or a start would delete it.
+    async fn set_unknown_aside(&self, image: &Image) -> Result<(), corelog_log::Error> {
+        for (group, found) in self.groups.range(image.next_group()..) {
+            let log = self.log(*group);
+            log.set_group_aside(*group, found.topic, found.partition, None)
+                .await?;
+        }
+        Ok(())
     }
 
     /// False if its log is corrupt: it is read only then.
@@ -450,6 +462,67 @@ mod tests {
             };
             let why = image(&log, Some(&begun)).await.unwrap_err();
             assert!(why.contains("lost or corrupt"), "{why}");
+        });
+        sim.shut_down();
+    }
+
+    #[test]
+    fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
+        let sim = Sim::new(7, SimOptions::default());
+        let host = sim.add_host();
+        let rt = host.runtime(CoreId(0));
+        sim.block_on(&host, async move {
+            let options = Options {
+                disk_reserve_bytes: 0,
+                ..Options::default()
+            };
+            rt.create_dir_all(&options.dir).await.unwrap();
+            let shares = async |before: &[JournalId], epoch| {
+                let scanned = corelog_log::scan(&rt, &options.dir, before).await.unwrap();
+                scanned.share_out(&[JournalId(1)], epoch, |_| CoreId(0))
+            };
+            let open = async |mut shares: Vec<Share>| {
+                let (groups, now) = (BTreeMap::new(), NOW);
+                let known = Box::new(Known { groups, now });
+                let log = Log::open(rt.clone(), options.clone(), shares.remove(0), known);
+                log.await.unwrap()
+            };
+            let log = open(shares(&[], 1).await).await;
+            let (topic, partition) = (found().topic, found().partition);
+            for (group, topic) in [(GroupId::METADATA, TopicId::METADATA), (GROUP, topic)] {
+                let made = log.create_group(group, topic, partition, GroupConfig::default());
+                made.unwrap();
+            }
+            let mut batch = BatchBuilder::new(Codec::None);
+            batch.push(NOW, None, None, &[]).unwrap();
+            let entries = vec![entry(1, batch.finish())];
+            log.append(GROUP, entries, Some(found().hard_state))
+                .unwrap();
+            assert!(log.flush().await);
+            let me = Member {
+                node: NodeId(1),
+                id: 1,
+            };
+            let remains = Remains {
+                node: me.node,
+                image: Image::default(),
+                groups: BTreeMap::from([(GROUP, found())]),
+                is_incomplete: false,
+                unsettled_bytes: 0,
+            };
+            let logs = [log];
+            let written = remains.write(&logs, (ClusterId([6; 16]), me), NOW).await;
+            written.unwrap();
+            logs[0].close().await.unwrap();
+
+            let shares = shares(&[JournalId(1)], 2).await;
+            assert!(shares[0].group(GROUP).is_none());
+            let log = open(shares).await;
+            let kept = log.kept_logs(Some(topic)).await.unwrap();
+            assert_eq!(kept.len(), 1);
+            let end = log.kept_end(&kept[0]).await.unwrap();
+            assert_eq!(end.map(|end| end.offset), Some(Offset(1)));
+            log.close().await.unwrap();
         });
         sim.shut_down();
     }
