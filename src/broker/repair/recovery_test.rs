@@ -1,0 +1,194 @@
+//! What a node that goes on alone makes of its logs.
+
+use bytes::{Bytes, BytesMut};
+use corelog_base::{CoreId, LeaderEpoch, ProducerEpoch, TopicId};
+use corelog_cluster::TopicCreated;
+use corelog_partition::{Epochs, Partition as Records, Producers};
+use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState};
+use corelog_sim::{Options as SimOptions, Sim};
+
+use super::*;
+use crate::api::PartitionKey;
+use crate::metadata::empty_log;
+
+const GROUP: GroupId = GroupId(1);
+const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
+
+fn found() -> RestoredGroup {
+    let key = PartitionKey {
+        topic: TopicId([1; 16]),
+        partition: PartitionIndex(0),
+    };
+    empty_log(GROUP, key, Term(1))
+}
+
+/// With one record.
+fn entry(index: u64, mut data: BytesMut) -> Entry {
+    let base_offset = Offset(index as i64 - 1);
+    corelog_record::stamp(&mut data, base_offset, LeaderEpoch(1));
+    Entry {
+        index: LogIndex(index),
+        term: Term(1),
+        kind: EntryKind::Batch,
+        base_offset,
+        next_offset: base_offset.plus(1),
+        data: data.freeze(),
+    }
+}
+
+/// The next start reads nothing that is settled, and nobody knows what was committed.
+#[test]
+fn what_is_settled_tells_of_aborted_transactions() {
+    let producer = ProducerState {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        base_sequence: 0,
+    };
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.producer(producer);
+    batch.transactional();
+    batch.push(NOW, None, None, &[]).unwrap();
+    let marker = EndMarker {
+        committed: false,
+        coordinator_epoch: 3,
+    };
+    let marker = marker.batch(producer.id, producer.epoch, NOW);
+    let mut found = found();
+    found.entries = vec![entry(1, batch.finish()), entry(2, marker)];
+    let known = Known {
+        groups: BTreeMap::from([(GROUP, whole(&found))]),
+        now: NOW,
+    };
+    let checkpoint = known.checkpoint(GROUP).unwrap();
+    assert_eq!(checkpoint.index, LogIndex(2));
+    let producers = Producers::restore(&checkpoint.data, NOW).unwrap();
+    let records = Records::restore(Offset(0), Offset(2), Epochs::default(), producers);
+    let aborted = records.aborted(Offset(0), Offset(2));
+    assert_eq!((aborted.len(), aborted[0].producer), (1, producer.id));
+}
+
+#[test]
+fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
+    let on = |group: i32, node| Partition {
+        index: PartitionIndex(group - 1),
+        group: GroupId(group.unsigned_abs().into()),
+        replicas: vec![Member {
+            node: NodeId(node),
+            id: 1,
+        }],
+        moving: None,
+    };
+    let mut image = Image::default();
+    let _ = image.apply(&Record::TopicCreated(TopicCreated {
+        id: TopicId([1; 16]),
+        name: "t".into(),
+        partitions: vec![on(1, 1), on(2, 2)],
+        configs: BTreeMap::new(),
+    }));
+    let mut remains = Remains {
+        node: NodeId(1),
+        image,
+        groups: BTreeMap::new(),
+        is_incomplete: false,
+        unsettled_bytes: 0,
+    };
+    let damaged = |remains: &Remains| {
+        let left = remains.list().into_iter().map(|left| left.is_damaged);
+        left.collect::<Vec<_>>()
+    };
+    assert_eq!(damaged(&remains), [false, false]);
+    remains.is_incomplete = true;
+    assert_eq!(damaged(&remains), [true, false]);
+}
+
+#[test]
+fn metadata_that_has_just_begun_anew_is_lost() {
+    let sim = Sim::new(7, SimOptions::default());
+    let host = sim.add_host();
+    let rt = host.runtime(CoreId(0));
+    sim.block_on(&host, async move {
+        let options = Options::default();
+        rt.create_dir_all(&options.dir).await.unwrap();
+        let (_, log, _) = Log::peek(rt, options, &[]).await.unwrap();
+        let begun = RestoredGroup {
+            group: GroupId::METADATA,
+            ..found()
+        };
+        let why = image(&log, Some(&begun)).await.unwrap_err();
+        assert!(why.contains("lost or corrupt"), "{why}");
+    });
+    sim.shut_down();
+}
+
+#[test]
+fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
+    let sim = Sim::new(7, SimOptions::default());
+    let host = sim.add_host();
+    let rt = host.runtime(CoreId(0));
+    sim.block_on(&host, async move {
+        let options = Options {
+            disk_reserve_bytes: 0,
+            ..Options::default()
+        };
+        rt.create_dir_all(&options.dir).await.unwrap();
+        let shares = async |before: &[JournalId], epoch| {
+            let scanned = corelog_log::scan(&rt, &options.dir, before).await.unwrap();
+            scanned.share_out(&[JournalId(1)], epoch, |_| CoreId(0))
+        };
+        let open = async |mut shares: Vec<Share>| {
+            let (groups, now) = (BTreeMap::new(), NOW);
+            let known = Box::new(Known { groups, now });
+            let log = Log::open(rt.clone(), options.clone(), shares.remove(0), known);
+            log.await.unwrap()
+        };
+        let log = open(shares(&[], 1).await).await;
+        let (topic, partition) = (found().topic, found().partition);
+        for (group, topic) in [(GroupId::METADATA, TopicId::METADATA), (GROUP, topic)] {
+            let made = log.create_group(group, topic, partition, GroupConfig::default());
+            made.unwrap();
+        }
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.push(NOW, None, None, &[]).unwrap();
+        let entries = vec![entry(1, batch.finish())];
+        log.append(GROUP, entries, Some(found().hard_state))
+            .unwrap();
+        assert!(log.flush().await);
+        let me = Member {
+            node: NodeId(1),
+            id: 1,
+        };
+        let remains = Remains {
+            node: me.node,
+            image: Image::default(),
+            groups: BTreeMap::from([(GROUP, found())]),
+            is_incomplete: false,
+            unsettled_bytes: 0,
+        };
+        let logs = [log];
+        let written = remains.write(&logs, (ClusterId([6; 16]), me), NOW).await;
+        written.unwrap();
+        logs[0].close().await.unwrap();
+
+        let shares = shares(&[JournalId(1)], 2).await;
+        assert!(shares[0].group(GROUP).is_none());
+        let log = open(shares).await;
+        let kept = log.kept_logs(Some(topic)).await.unwrap();
+        assert_eq!(kept.len(), 1);
+        let end = log.kept_end(&kept[0]).await.unwrap();
+        assert_eq!(end.map(|end| end.offset), Some(Offset(1)));
+        log.close().await.unwrap();
+    });
+    sim.shut_down();
+}
+
+#[test]
+fn members_that_a_damaged_log_knows_count_no_more() {
+    let mut found = found();
+    found.settled.index = LogIndex(100);
+    assert_eq!(behind_members(&found), LogIndex(101));
+    found.members = Some((LogIndex(70), Bytes::new()));
+    assert_eq!(behind_members(&found), LogIndex(101));
+    // The corruption has taken the entry itself.
+    found.members = Some((LogIndex(150), Bytes::new()));
+    assert_eq!(behind_members(&found), LogIndex(151));
+}
