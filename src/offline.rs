@@ -195,7 +195,7 @@ fn remains_text(remains: &Remains) -> String {
             Some(offsets) => format!("offsets {} to {} are here", offsets.start, offsets.end),
             None => "NO REPLICA IS HERE".to_owned(),
         };
-        text += match (left.is_damaged, &left.offsets) {
+        text += match (left.is_corrupt, &left.offsets) {
             (false, _) => "",
             (true, Some(_)) => ", SOME ARE CORRUPT",
             (true, None) => ", IT MAY BE LOST WITH A CORRUPT JOURNAL",
@@ -230,7 +230,7 @@ fn remains_json(remains: &Remains) -> serde_json::Value {
             "topic": left.topic,
             "partition": left.partition.0,
             "offsets": left.offsets.as_ref().map(|o| [o.start.0, o.end.0]),
-            "damaged": left.is_damaged,
+            "damaged": left.is_corrupt,
             "others": left.others.iter().map(|node| node.0).collect::<Vec<_>>(),
         })
     });

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigResource, FileReport, Keeper, NewPartitions, Node,
-    NodeState, Reassignment, Survivor, TopicSpec,
+    Admission, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica, NewPartitions,
+    Node, NodeState, Reassignment, Survivor, TopicSpec,
 };
 
 use crate::Result;
@@ -61,7 +61,7 @@ pub enum AdminRequest {
         epoch: u32,
     },
     /// A partition goes on with one replica, and all others are given up.
-    Survive(Survivor),
+    Force(Survivor),
     /// A node without a cluster wants to join this one. Asked again it gets the same answer. A refusal is
     /// [`AdminReply::Done`].
     Admit(Admission),
@@ -87,7 +87,7 @@ impl AdminRequest {
             | Self::SetNodeState { .. }
             | Self::Moved { .. }
             | Self::Admit(_) => 3,
-            Self::Survive(_) | Self::Finalize { .. } => 4,
+            Self::Force(_) | Self::Finalize { .. } => 4,
             Self::ReportFile(_) => 5,
         }
     }
@@ -106,7 +106,7 @@ pub enum AdminReply {
         replica: Member,
         cluster: ClusterId,
         /// All nodes with a replica of the metadata, also the new one.
-        members: Vec<Keeper>,
+        members: Vec<MetadataReplica>,
     },
 }
 

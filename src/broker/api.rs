@@ -9,7 +9,7 @@ use corelog_base::{
     LeaderEpoch, LogIndex, Member, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Term,
     TimestampMs, TopicId,
 };
-use corelog_consensus::Roster;
+use corelog_consensus::Configuration;
 use corelog_record::BatchHeader;
 
 use crate::{Error, Result};
@@ -220,7 +220,7 @@ pub struct Quorum {
 
 /// What a node has of a partition that nobody leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CopyLeft {
+pub struct RemainingReplica {
     pub replica: Member,
     /// The last entry of its log.
     pub(crate) last: (Term, LogIndex),
@@ -228,7 +228,7 @@ pub struct CopyLeft {
     /// It has all that it has acknowledged.
     pub(crate) is_whole: bool,
     /// Who decides in this partition, as far as this replica knows.
-    pub(crate) roster: Roster,
+    pub(crate) configuration: Configuration,
 }
 
 /// What a replica is asked before records are given up.

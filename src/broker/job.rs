@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, TimestampMs};
-use corelog_consensus::{Beginning, Forgot};
+use corelog_consensus::{LogSnapshot, StateLoss};
 use corelog_coordinator::shares::DeadLetters;
 use corelog_coordinator::transactions::Mark;
 use corelog_log::{LogEnd, Position, ReadPlan, SegmentFile};
@@ -71,8 +71,8 @@ pub(crate) struct InstallSnapshotJob {
     /// The leader whose log begins there.
     pub(crate) leader: NodeId,
     pub(crate) hard_state: HardState,
-    pub(crate) forgot: Forgot,
-    pub(crate) beginning: Beginning,
+    pub(crate) forgot: StateLoss,
+    pub(crate) beginning: LogSnapshot,
     /// Consensus has let go of the group, and the new log is about to take its place.
     pub(crate) is_detached: bool,
     /// The leader's compacted segments that are here already.
@@ -82,7 +82,7 @@ pub(crate) struct InstallSnapshotJob {
 impl InstallSnapshotJob {
     /// The end of what the new log's entries follow.
     pub(crate) fn settled(&self) -> Position {
-        let Beginning {
+        let LogSnapshot {
             start, next_offset, ..
         } = &self.beginning;
         Position {
@@ -257,7 +257,7 @@ pub(crate) struct MarkJob {
 pub(crate) struct RescueJob {
     pub(crate) group: GroupId,
     /// What the scan found to be lost; reads may find more.
-    pub(crate) damage: Vec<Range<Offset>>,
+    pub(crate) corruption: Vec<Range<Offset>>,
     /// None if no coordinator had loaded.
     pub(crate) known: Option<Known>,
 }

@@ -50,10 +50,10 @@ mod visits;
 
 pub use admin::{AdminReply, AdminRequest, CreatedTopic};
 pub use api::{
-    Aborted, Acks, CopyLeft, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest,
-    Fetched, Isolation, Leadership, MarkerEpoch, MarkerPart, OffsetFound, OffsetPart, OffsetQuery,
-    Outcomes, PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo,
-    Quorum, Route, Source, Standing, StandingPart, TrimPart, Verified,
+    Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
+    Isolation, Leadership, MarkerEpoch, MarkerPart, OffsetFound, OffsetPart, OffsetQuery, Outcomes,
+    PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo, Quorum,
+    RemainingReplica, Route, Source, Standing, StandingPart, TrimPart, Verified,
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};

@@ -16,8 +16,9 @@ use corelog_consensus::PeerMessage;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{
-    Acks, CopyLeft, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, OffsetFound,
-    OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum, Source, Standing, Verified,
+    Acks, EpochFound, Fetched, Inspected, Inspection, Isolation, Leadership, OffsetFound,
+    OffsetQuery, PartitionSize, Produced, ProducerInfo, Quorum, RemainingReplica, Source, Standing,
+    Verified,
 };
 use crate::items::{
     EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
@@ -233,7 +234,7 @@ pub(crate) enum Reply {
     /// A coordinator has taken the request; its answer comes to the slot named in the visit.
     Coordinating,
     Coordinated(corelog_coordinator::Result<corelog_coordinator::Reply>),
-    Remains(Result<Option<CopyLeft>>),
+    Remains(Result<Option<RemainingReplica>>),
     Inspected(Option<Inspected>),
     Testimony(Testimony),
     /// For another broker.

@@ -176,7 +176,7 @@ impl ClusterStatus {
     /// Replicas that the partition has lost, or has started without, have no vote yet. Where somebody has raised its
     /// replication factor, that only counts while the voters are no majority or below `min.insync.replicas`.
     fn has_few_votes(&self, topic: &Topic, partition: &Partition) -> bool {
-        let all = partition.wished();
+        let all = partition.target();
         let is_new = |behind: &&Behind| {
             all.iter().any(|member| member.node == behind.node)
                 && partition.replicas.iter().all(|r| r.node != behind.node)
@@ -184,7 +184,7 @@ impl ClusterStatus {
         let new = self.behind(partition.group).iter().filter(is_new).count();
         let least = topic.settings().min_insync_replicas as usize;
         let least = least.min(all.len()).max(all.len() / 2 + 1);
-        let are_missing = |moving: &Moving| moving.reason == MoveReason::Copies;
+        let are_missing = |moving: &Moving| moving.reason == MoveReason::Replicas;
         new > 0 && (partition.moving.as_deref().is_some_and(are_missing) || all.len() - new < least)
     }
 

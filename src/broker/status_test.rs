@@ -140,7 +140,7 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     let moving = Moving {
         target: replicas.clone(),
         others: Vec::new(),
-        reason: MoveReason::Copies,
+        reason: MoveReason::Replicas,
         epoch: 0,
     };
     let grows = Record::Moving {

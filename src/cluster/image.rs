@@ -84,7 +84,7 @@ impl Topic {
 
     /// How many replicas the first partition has, or gets if that is under way.
     pub fn replication(&self) -> usize {
-        self.partitions.first().map_or(0, |p| p.wished().len())
+        self.partitions.first().map_or(0, |p| p.target().len())
     }
 
     /// What was set on the topic itself.

@@ -46,12 +46,12 @@ pub use load::core_of;
 pub use names::{check_topic_name, is_internal};
 pub use observed::{DiskUsage, Observed, ReplicaSize};
 pub use plan::{
-    Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, NewPartitions,
-    PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment, Survivor,
-    TopicSpec, drains_without_space, plan_add_partitions, plan_admit, plan_bootstrap, plan_configs,
-    plan_copies, plan_create_topic, plan_delete_topic, plan_file, plan_finalize, plan_level,
-    plan_moved, plan_node_state, plan_producer_ids, plan_reassign, plan_register_node, plan_steps,
-    plan_survive, repeated,
+    Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, MetadataReplica,
+    NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment,
+    Survivor, TopicSpec, drains_without_space, plan_add_partitions, plan_admit, plan_bootstrap,
+    plan_configs, plan_create_topic, plan_delete_topic, plan_file, plan_finalize,
+    plan_force_reconfigure, plan_level, plan_moved, plan_node_state, plan_producer_ids,
+    plan_reassign, plan_register_node, plan_replication_factor, plan_steps, repeated,
 };
 pub use record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES,

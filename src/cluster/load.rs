@@ -82,7 +82,7 @@ impl Load {
     }
 
     fn change(&mut self, partition: &Partition, by: fn(&mut u32)) {
-        for replica in partition.wished() {
+        for replica in partition.target() {
             if let Some(tasks) = self.0.get_mut(&replica.node) {
                 count(tasks, replica.node, partition, by);
             }
@@ -92,7 +92,7 @@ impl Load {
 
 /// Takes a partition into account on one node, if it has a replica there once nothing moves any more.
 fn count(tasks: &mut [Tasks], node: NodeId, partition: &Partition, by: fn(&mut u32)) {
-    let place = partition.wished().iter().position(|r| r.node == node);
+    let place = partition.target().iter().position(|r| r.node == node);
     let core = tasks.get_mut(core_at(partition.group.0, tasks.len()));
     if let (Some(place), Some(core)) = (place, core) {
         by(&mut core.replicas);

@@ -58,7 +58,7 @@ impl<'a> Placer<'a> {
             let fill = space.fill_for_empty(node, load.of(node).replicas);
             let tasks = load.cores(node).to_vec();
             let mut own = vec![0; tasks.len()];
-            let led = |p: &&Partition| p.wished().first().is_some_and(|r| r.node == node);
+            let led = |p: &&Partition| p.target().first().is_some_and(|r| r.node == node);
             for partition in present.iter().filter(led) {
                 own[core_at(partition.group.0, tasks.len())] += 1;
             }

@@ -214,7 +214,7 @@ impl Admitted {
 
 impl Partition {
     /// The replicas that it shall have once nothing moves any more, the preferred leader first.
-    pub fn wished(&self) -> &[Member] {
+    pub fn target(&self) -> &[Member] {
         self.moving
             .as_ref()
             .map_or(&self.replicas, |moving| &moving.target)
@@ -227,7 +227,7 @@ impl Partition {
 
     /// The nodes that it is on once nothing moves any more, the preferred leader first.
     pub fn target_nodes(&self) -> Vec<NodeId> {
-        self.wished().iter().map(|member| member.node).collect()
+        self.target().iter().map(|member| member.node).collect()
     }
 
     /// Whether one of its present replicas is on a node.
@@ -277,7 +277,7 @@ pub enum MoveReason {
     /// A node gives its partitions away.
     Drain,
     /// The partition gets the replicas that it should have: it has lost them, or began without them.
-    Copies,
+    Replicas,
     /// The planner spreads replicas: over racks, disks or nodes.
     Balance,
 }

@@ -136,7 +136,7 @@ impl<'a> Space<'a> {
                 continue;
             };
             disk.peak_bytes = by(disk.peak_bytes, bytes);
-            if partition.wished().contains(member) {
+            if partition.target().contains(member) {
                 disk.target_bytes = by(disk.target_bytes, bytes);
             }
         }

@@ -61,7 +61,7 @@ impl MovingV1 {
             reason: match moving.reason {
                 MoveReason::Asked => 1,
                 MoveReason::Drain => 2,
-                MoveReason::Copies => 3,
+                MoveReason::Replicas => 3,
                 MoveReason::Balance => 4,
             },
             epoch: moving.epoch,
@@ -72,7 +72,7 @@ impl MovingV1 {
         let reason = match self.reason {
             1 => MoveReason::Asked,
             2 => MoveReason::Drain,
-            3 => MoveReason::Copies,
+            3 => MoveReason::Replicas,
             4 => MoveReason::Balance,
             other => return Err(malformed(format!("a move for an unknown reason {other}"))),
         };

@@ -11,7 +11,8 @@ use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 use crate::machine_test::{GROUP, batch};
 use crate::message::KINDS;
 use crate::{
-    Beginning, Consensus, Forgot, In, Out, PeerMessage, Restored, Role, Roster, Spec, Wish,
+    Configuration, Consensus, In, LogSnapshot, Out, PeerMessage, Restored, Role, Spec, StateLoss,
+    TargetConfiguration,
 };
 
 /// What has happened, so that a test that reaches nothing is noticed.
@@ -108,7 +109,7 @@ impl Bench {
             (entry.index, entry.term) = (before.0.wrapping_add(1), term.min(m.term));
             if self.random.chance(10) {
                 entry.set_entry_type(EntryType::EntryConfChangeV2);
-                entry.data = self.roster().encode();
+                entry.data = self.configuration().encode();
             } else if self.random.chance(990) {
                 entry.data = batch(offset, 1);
                 offset += 1;
@@ -193,7 +194,7 @@ impl Bench {
         })
     }
 
-    fn roster(&mut self) -> Roster {
+    fn configuration(&mut self) -> Configuration {
         let member = |id: u64| Member {
             node: NodeId(id as i32),
             id,
@@ -202,7 +203,7 @@ impl Bench {
             let ids = (1..6).filter(|_| random.below(2) == 0);
             ids.map(member).collect::<Vec<Member>>()
         };
-        Roster {
+        Configuration {
             voters: list(&mut self.random),
             before: list(&mut self.random),
             learners: Vec::new(),
@@ -217,20 +218,20 @@ impl Bench {
             id,
         };
         let from = self.random.below(3);
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters: (from..=from + self.random.below(3)).map(member).collect(),
             learners: (4..4 + self.random.below(2)).map(member).collect(),
             epoch: self.random.below(4) as u32,
         };
-        In::Wish { group: GROUP, wish }
+        In::TargetConfiguration { group: GROUP, wish }
     }
 
     fn offer(&mut self) -> In {
         let last = self.log.len() as u64;
-        In::Offer {
+        In::SendSnapshot {
             group: GROUP,
             to: 1 + self.random.below(5),
-            beginning: Beginning {
+            beginning: LogSnapshot {
                 start: LogStart {
                     index: LogIndex(self.number(last)),
                     ..LogStart::default()
@@ -261,10 +262,10 @@ impl Bench {
         self.applied = settled;
         self.next = self.log.last().map_or(Offset(0), |e| e.next_offset);
         let forgot = [
-            Forgot::Nothing,
-            Forgot::Records,
-            Forgot::Votes,
-            Forgot::Everything,
+            StateLoss::Nothing,
+            StateLoss::Records,
+            StateLoss::Votes,
+            StateLoss::Everything,
         ];
         let restored = Restored {
             hard_state: HardState {
@@ -313,14 +314,14 @@ impl Bench {
                     (self.term, self.next) = (term.0, log_end);
                     self.seen.leaders += u64::from(role == Role::Leader);
                 }
-                Out::Forgotten { .. } => self.seen.forgotten += 1,
-                Out::Recalled { .. } => self.seen.recalled += 1,
+                Out::StateLost { .. } => self.seen.forgotten += 1,
+                Out::Recovered { .. } => self.seen.recalled += 1,
                 Out::Members { .. } => self.seen.changed += 1,
                 Out::Quarantined { .. } => {
                     self.seen.quarantined += 1;
                     is_there = false;
                 }
-                Out::Begin {
+                Out::InstallSnapshot {
                     beginning,
                     hard_state,
                     ..
@@ -337,7 +338,7 @@ impl Bench {
                 | Out::Ready { .. }
                 | Out::Refused { .. }
                 | Out::Read { .. }
-                | Out::Lacks { .. }
+                | Out::SnapshotNeeded { .. }
                 | Out::Contradicted { .. }
                 | Out::Shortened { .. } => {}
             }

@@ -6,8 +6,8 @@ use corelog_base::{
     Term,
 };
 
-use crate::reconfiguration::Wish;
-use crate::{PeerMessage, Roster};
+use crate::reconfiguration::TargetConfiguration;
+use crate::{Configuration, PeerMessage};
 
 /// Who a replica is, and with whom it agrees unless its log says otherwise. It may be none of them yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,12 +36,12 @@ pub struct Restored {
     /// The last entry with members that is known to be committed: its index and its data. None if the
     /// members have never changed.
     pub members: Option<(LogIndex, Bytes)>,
-    pub forgot: Forgot,
+    pub forgot: StateLoss,
 }
 
 /// What a replica may have lost of what it has told the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Forgot {
+pub enum StateLoss {
     #[default]
     Nothing,
     /// Entries at the end of its log: it stopped uncleanly with a durability that does not flush
@@ -54,7 +54,7 @@ pub enum Forgot {
     Everything,
 }
 
-impl Forgot {
+impl StateLoss {
     /// The replica has lost its state: it never campaigns, and its vote doesn't count.
     pub fn is_state(self) -> bool {
         matches!(self, Self::Votes | Self::Everything)
@@ -63,7 +63,7 @@ impl Forgot {
 
 /// A snapshot: where a member's new log starts, and the state as of there.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Beginning {
+pub struct LogSnapshot {
     /// The offset in it is the first that may be read.
     pub start: LogStart,
     /// The offset before the first entry.
@@ -104,13 +104,13 @@ pub enum In {
         group: GroupId,
     },
     /// What the group's members shall be. Each replica is told, and the leader sees to it.
-    Wish {
+    TargetConfiguration {
         group: GroupId,
-        wish: Wish,
+        wish: TargetConfiguration,
     },
     /// All other members are lost for good: this replica goes on as this only member, in a term above this one.
     /// Ignored if it is that already, or has no usable log.
-    Survive {
+    Force {
         group: GroupId,
         me: Member,
         term: Term,
@@ -173,21 +173,21 @@ pub enum In {
     },
     /// Whether records are corrupt in the log of this replica. Its leader is told, and others lead rather than this
     /// one.
-    Damaged {
+    Corrupt {
         group: GroupId,
-        is_damaged: bool,
+        is_corrupt: bool,
     },
     /// This log cannot be repaired: it is to be rebuilt from the leader, if all other members hold what it has
     /// acknowledged. Else nothing comes of it. Ignored if this replica leads.
-    Forget {
+    DiscardLog {
         group: GroupId,
         why: String,
     },
-    /// What `Out::Lacks` asked for.
-    Offer {
+    /// What `Out::SnapshotNeeded` asked for.
+    SendSnapshot {
         group: GroupId,
         to: u64,
-        beginning: Beginning,
+        beginning: LogSnapshot,
     },
 }
 
@@ -218,10 +218,10 @@ pub enum Out {
         upto: LogIndex,
     },
     /// The group has other members from here on. Those who lose their vote, or are none any more, may go once
-    /// [`Roster::is_between`] is false.
+    /// [`Configuration::is_joint`] is false.
     Members {
         group: GroupId,
-        roster: Roster,
+        configuration: Configuration,
     },
     /// Said when any of it changes. `log_end` is the offset after the last entry.
     Leadership {
@@ -248,35 +248,35 @@ pub enum Out {
         from: LogIndex,
         bytes_max: u32,
     },
-    /// This member's log cannot go on with what this leader's has: answer with `In::Offer`. Said again
+    /// This member's log cannot go on with what this leader's has: answer with `In::SendSnapshot`. Said again
     /// after a while.
-    Lacks {
+    SnapshotNeeded {
         group: GroupId,
         member: Member,
     },
     /// The log of this replica is to hold nothing, and begin there. Once what lies before is at hand, end the group by
     /// [`Consensus::end`](crate::Consensus::end), and create it again once that is durable. If it comes to nothing, say
-    /// so by [`Consensus::begin_later`](crate::Consensus::begin_later).
-    Begin {
+    /// so by [`Consensus::retry_snapshot`](crate::Consensus::retry_snapshot).
+    InstallSnapshot {
         group: GroupId,
         /// Of this begin: no other one has it.
         number: u64,
         /// The leader whose log begins there.
         leader: NodeId,
         hard_state: HardState,
-        forgot: Forgot,
-        beginning: Beginning,
+        forgot: StateLoss,
+        beginning: LogSnapshot,
     },
     /// This replica has lost something that others rely on. It neither leads nor decides
-    /// anything until `Recalled`; the reason is for whoever asks about the cluster's health.
-    Forgotten {
+    /// anything until `Recovered`; the reason is for whoever asks about the cluster's health.
+    StateLost {
         group: GroupId,
-        forgot: Forgot,
+        forgot: StateLoss,
         why: String,
     },
     /// This replica holds again all that it had lost. Or it was elected, and what it has is all that there
     /// is.
-    Recalled {
+    Recovered {
         group: GroupId,
     },
     /// This replica is about to lead, and so many members have lost something that nobody may have the end of
@@ -312,7 +312,7 @@ pub struct Standing {
     /// It has lost records, and holds them not yet again.
     pub has_forgotten: bool,
     /// Some of its records are corrupt.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     /// Its disk takes nothing at present: it hangs, or is full.
     pub is_stuck: bool,
 }

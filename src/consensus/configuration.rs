@@ -12,7 +12,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{Member, NodeId};
 
-use crate::api::Forgot;
+use crate::api::StateLoss;
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 12;
@@ -22,7 +22,7 @@ pub(crate) const MEMBERS_MAX: usize = 255;
 
 /// A group's voters and learners.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Roster {
+pub struct Configuration {
     /// The preferred leader first.
     pub voters: Vec<Member>,
     /// While the voters change: those before. A majority of them must agree too. Some may be learners
@@ -37,7 +37,7 @@ pub struct Roster {
     pub is_final: bool,
 }
 
-impl Roster {
+impl Configuration {
     /// Each once, the voters first.
     pub fn members(&self) -> Vec<Member> {
         let mut all: Vec<Member> = Vec::with_capacity(self.voters.len() + self.learners.len());
@@ -55,7 +55,7 @@ impl Roster {
     }
 
     /// The voters are changing.
-    pub fn is_between(&self) -> bool {
+    pub fn is_joint(&self) -> bool {
         !self.before.is_empty()
     }
 
@@ -64,21 +64,21 @@ impl Roster {
         let agree = |voters: &[Member]| {
             2 * voters.iter().filter(|voter| is_one(voter)).count() > voters.len()
         };
-        agree(&self.voters) && (!self.is_between() || agree(&self.before))
+        agree(&self.voters) && (!self.is_joint() || agree(&self.before))
     }
 
     /// The election rule: whether the group gets a leader without an operator. `lost` says what each voter has lost, and
     /// gives None for one that doesn't answer.
     ///
     /// It takes a quorum of voters that have lost nothing, or else all voters; `lost_state.rs` says why.
-    pub fn can_elect(&self, lost: impl Fn(&Member) -> Option<Forgot>) -> bool {
-        self.has_quorum(|voter| lost(voter) == Some(Forgot::Nothing))
+    pub fn can_elect(&self, lost: impl Fn(&Member) -> Option<StateLoss>) -> bool {
+        self.has_quorum(|voter| lost(voter) == Some(StateLoss::Nothing))
             || self.elects_unanimously(lost)
     }
 
     /// Whether all voters answer, and those with their state hold every committed entry between them. Only then do the
     /// votes of replicas that have lost something count.
-    pub(crate) fn elects_unanimously(&self, lost: impl Fn(&Member) -> Option<Forgot>) -> bool {
+    pub(crate) fn elects_unanimously(&self, lost: impl Fn(&Member) -> Option<StateLoss>) -> bool {
         let voters = || self.voters.iter().chain(&self.before);
         let has_state = |id| {
             voters().any(|voter| voter.id == id && lost(voter).is_some_and(|lost| !lost.is_state()))
@@ -95,7 +95,7 @@ impl Roster {
         meets(&self.voters) && meets(&self.before)
     }
 
-    /// The reverse of [`Roster::read`].
+    /// The reverse of [`Configuration::read`].
     pub fn encode(&self) -> Bytes {
         let lists = [&self.voters, &self.before, &self.learners];
         let count: usize = lists.iter().map(|list| list.len()).sum();
@@ -135,15 +135,15 @@ impl Roster {
             };
             (0..count).map(member).collect()
         };
-        let roster = Self {
+        let configuration = Self {
             voters: take(counts[0]),
             before: take(counts[1]),
             learners: take(counts[2]),
             epoch: u32::from_le_bytes(epoch.try_into().map_err(|_| wrong())?),
             is_final: is_final == 1,
         };
-        roster.check()?;
-        Ok(roster)
+        configuration.check()?;
+        Ok(configuration)
     }
 
     /// # Errors
@@ -182,25 +182,25 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_and_anything_else_refused() {
-        let roster = Roster {
+        let configuration = Configuration {
             voters: members(&[3, 1, 4]),
             before: members(&[1, 2, 3]),
             learners: members(&[2, 9]),
             epoch: 7,
             is_final: true,
         };
-        let bytes = roster.encode();
+        let bytes = configuration.encode();
         assert_eq!(bytes[..12], [1, 3, 3, 2, 7, 0, 0, 0, 1, 0, 0, 0]);
         assert_eq!(bytes[12..24], [3, 0, 0, 0, 0, 0, 0, 0, 30, 0, 0, 0]);
-        assert_eq!(Roster::decode(&bytes), Ok(roster.clone()));
-        assert_eq!(roster.members(), members(&[3, 1, 4, 2, 9]));
+        assert_eq!(Configuration::decode(&bytes), Ok(configuration.clone()));
+        assert_eq!(configuration.members(), members(&[3, 1, 4, 2, 9]));
         for end in 0..bytes.len() {
-            assert!(Roster::decode(&bytes[..end]).is_err());
+            assert!(Configuration::decode(&bytes[..end]).is_err());
         }
-        let wrong = |voters: &[u64], learners: &[u64]| Roster {
+        let wrong = |voters: &[u64], learners: &[u64]| Configuration {
             voters: members(voters),
             learners: members(learners),
-            ..Roster::default()
+            ..Configuration::default()
         };
         for (voters, learners) in [
             (&[][..], &[1][..]),
@@ -208,8 +208,11 @@ mod tests {
             (&[1, 1], &[]),
             (&[1, 2], &[2]),
         ] {
-            let roster = wrong(voters, learners);
-            assert!(Roster::decode(&roster.encode()).is_err(), "{roster:?}");
+            let configuration = wrong(voters, learners);
+            assert!(
+                Configuration::decode(&configuration.encode()).is_err(),
+                "{configuration:?}"
+            );
         }
     }
 
@@ -217,18 +220,18 @@ mod tests {
     #[test]
     fn an_election_takes_a_sound_quorum_or_all_voters() {
         let check = |voters: &[u64], before: &[u64], states: &str, expected: bool| {
-            let roster = Roster {
+            let configuration = Configuration {
                 voters: members(voters),
                 before: members(before),
-                ..Roster::default()
+                ..Configuration::default()
             };
             let lost = |voter: &Member| match states.as_bytes()[voter.id as usize - 1] {
-                b's' => Some(Forgot::Nothing),
-                b'u' => Some(Forgot::Records),
-                b'l' => Some(Forgot::Votes),
+                b's' => Some(StateLoss::Nothing),
+                b'u' => Some(StateLoss::Records),
+                b'l' => Some(StateLoss::Votes),
                 _ => None,
             };
-            assert_eq!(roster.can_elect(lost), expected, "{states}");
+            assert_eq!(configuration.can_elect(lost), expected, "{states}");
         };
         let ids = [1, 2, 3, 4, 5];
         for states in ["s", "sl", "ul", "ss-", "ssl", "uuu", "uul", "ssll", "sssll"] {

@@ -10,7 +10,7 @@
 
 use corelog_base::Member;
 
-use crate::api::{Forgot, Out};
+use crate::api::{Out, StateLoss};
 use crate::engine::Engine;
 
 /// So many leaders are refused at a time. A group has fewer voters.
@@ -48,7 +48,7 @@ impl Engine {
         out: &mut Vec<Out>,
     ) {
         if !self.node.raft.promotable() {
-            return self.note_lost_state(Forgot::Everything, why, out);
+            return self.note_lost_state(StateLoss::Everything, why, out);
         }
         let known = &mut self.contradiction;
         if known.leaders.len() == REFUSED_MAX {

@@ -8,10 +8,10 @@ use corelog_base::{
 use raft::prelude::{ConfState, Config, Entry as RaftEntry, Message, MessageType};
 use raft::{RawNode, StateRole};
 
-use crate::api::{Forgot, Out, Restored, Spec};
+use crate::api::{Out, Restored, Spec, StateLoss};
 use crate::catch_up::Fetches;
 use crate::commit_notice::CommitNotice;
-use crate::configuration::Roster;
+use crate::configuration::Configuration;
 use crate::contradiction::Contradiction;
 use crate::durability::Durable;
 use crate::election::Election;
@@ -20,7 +20,7 @@ use crate::members::Members;
 use crate::message::PeerMessage;
 use crate::piggyback::{FromMember, Piggyback, Status};
 use crate::quiesce::Quiescence;
-use crate::reconfiguration::Wish;
+use crate::reconfiguration::TargetConfiguration;
 use crate::store::{Store, context};
 use crate::validation::Verdict;
 
@@ -42,7 +42,7 @@ pub(crate) struct Engine {
     /// The entry that says so: its index and its data. None if they have never changed.
     pub(crate) members_at: Option<(LogIndex, Bytes)>,
     /// What they shall be.
-    pub(crate) wish: Option<Wish>,
+    pub(crate) wish: Option<TargetConfiguration>,
     /// They are not that yet.
     pub(crate) wants_change: bool,
     /// The only member that this replica becomes, in this term at least: see `force.rs`.
@@ -90,17 +90,17 @@ impl Engine {
     /// `life` is a number that no earlier life of this replica had.
     pub(crate) fn new(spec: &Spec, restored: Restored, life: u64) -> Result<Self, String> {
         let members_at = restored.members.clone();
-        let roster = match &members_at {
-            Some((_, data)) => Roster::decode(data)?,
-            None => Roster {
+        let configuration = match &members_at {
+            Some((_, data)) => Configuration::decode(data)?,
+            None => Configuration {
                 voters: spec.voters.clone(),
                 learners: spec.learners.clone(),
                 is_final: true,
-                ..Roster::default()
+                ..Configuration::default()
             },
         };
-        let conf = state(&roster);
-        let members = Members::new(spec.me, roster)?;
+        let conf = state(&configuration);
+        let members = Members::new(spec.me, configuration)?;
         // What lies before the log's start was applied before the start moved there.
         let gone = LogIndex(restored.start.index.0.saturating_sub(1));
         let applied = restored.settled_index.max(gone);
@@ -260,7 +260,7 @@ impl Engine {
         match self.validate(&message.raft) {
             Verdict::Sound => {}
             Verdict::Senseless => return,
-            Verdict::LostState(why) => return self.note_lost_state(Forgot::Votes, why, out),
+            Verdict::LostState(why) => return self.note_lost_state(StateLoss::Votes, why, out),
             Verdict::Contradiction(why) => {
                 return self.contradict((from, message.raft.term), why, out);
             }
@@ -414,7 +414,7 @@ impl Engine {
                     }
                     message.log_term = known(message.index);
                     if self.lost_state.recovers(&message) {
-                        out.push(Out::Recalled { group: self.group });
+                        out.push(Out::Recovered { group: self.group });
                     }
                 }
                 _ => {}
@@ -454,8 +454,8 @@ impl Engine {
         Status {
             is_short: self.members.is_short,
             accepts_snapshot: self.lost_state.begins.is_none(),
-            needs_snapshot: self.lost_state.forgot == Forgot::Everything,
-            is_damaged: self.members.is_damaged,
+            needs_snapshot: self.lost_state.forgot == StateLoss::Everything,
+            is_corrupt: self.members.is_corrupt,
             is_quiesced: self.is_quiesced(),
             // A replica that has given up has a disk that has failed, or is about to stop.
             is_stuck: self.members.is_stuck || self.election.has_given_up(),
@@ -465,15 +465,15 @@ impl Engine {
 }
 
 /// The same for the engine.
-fn state(roster: &Roster) -> ConfState {
+fn state(configuration: &Configuration) -> ConfState {
     let ids = |members: &[Member]| members.iter().map(|member| member.id).collect();
-    let (later, learners): (Vec<Member>, Vec<Member>) = roster
+    let (later, learners): (Vec<Member>, Vec<Member>) = configuration
         .learners
         .iter()
-        .partition(|member| roster.before.contains(member));
+        .partition(|member| configuration.before.contains(member));
     ConfState {
-        voters: ids(&roster.voters),
-        voters_outgoing: ids(&roster.before),
+        voters: ids(&configuration.voters),
+        voters_outgoing: ids(&configuration.before),
         learners: ids(&learners),
         learners_next: ids(&later),
         ..ConfState::default()

@@ -10,8 +10,8 @@
 
 use corelog_base::{EntryKind, HardState, LogIndex, Member, Monotonic, Term};
 
-use crate::api::{Forgot, Out, Restored, Spec};
-use crate::configuration::Roster;
+use crate::api::{Out, Restored, Spec, StateLoss};
+use crate::configuration::Configuration;
 use crate::engine::Engine;
 
 impl Engine {
@@ -22,7 +22,9 @@ impl Engine {
         (me, term): (Member, Term),
         out: &mut Vec<Out>,
     ) {
-        if is_since(self.members.roster(), me) || self.lost_state.forgot == Forgot::Everything {
+        if is_since(self.members.configuration(), me)
+            || self.lost_state.forgot == StateLoss::Everything
+        {
             return;
         }
         self.unquiesce(now, out);
@@ -57,10 +59,10 @@ impl Engine {
             learners: Vec::new(),
         };
         // No entry says so yet: the target that comes next makes one.
-        let roster = Roster {
+        let configuration = Configuration {
             voters: spec.voters.clone(),
-            epoch: self.members.roster().epoch,
-            ..Roster::default()
+            epoch: self.members.configuration().epoch,
+            ..Configuration::default()
         };
         let raft = &self.node.raft;
         let restored = self.node.store().to_restored();
@@ -80,12 +82,12 @@ impl Engine {
                     vote: 0,
                     commit: self.applied,
                 };
-                (self.node.store().last().0, hard_state, Forgot::Nothing)
+                (self.node.store().last().0, hard_state, StateLoss::Nothing)
             }
         };
         let restored = Restored {
             hard_state,
-            members: Some((members_at, roster.encode())),
+            members: Some((members_at, configuration.encode())),
             forgot,
             ..restored
         };
@@ -94,8 +96,11 @@ impl Engine {
 }
 
 /// Whether a group has these members since `me` went on alone, or later: ids are given out in ascending order.
-fn is_since(roster: &Roster, me: Member) -> bool {
-    roster.members().iter().any(|member| member.id >= me.id)
+fn is_since(configuration: &Configuration, me: Member) -> bool {
+    configuration
+        .members()
+        .iter()
+        .any(|member| member.id >= me.id)
 }
 
 /// The entry before the first one with members that `me` has made. None if its log has no such entry yet.
@@ -103,7 +108,9 @@ fn forced_at(restored: &Restored, me: Member) -> Option<LogIndex> {
     let mut changes = restored.entries.iter();
     let first = changes.find(|entry| {
         let is_change = entry.kind == EntryKind::Members;
-        is_change && Roster::read(&entry.data).is_some_and(|roster| is_since(&roster, me))
+        is_change
+            && Configuration::read(&entry.data)
+                .is_some_and(|configuration| is_since(&configuration, me))
     })?;
     Some(LogIndex(first.index.0 - 1))
 }

@@ -34,7 +34,7 @@ impl Engine {
             rounds.get(voters.len() / 2).copied()
         };
         // Only a joint configuration has voters from before.
-        let voters = self.members.roster();
+        let voters = self.members.configuration();
         let round = [&voters.voters, &voters.before]
             .into_iter()
             .filter_map(|voters| by_quorum(voters))

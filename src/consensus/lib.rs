@@ -67,8 +67,8 @@ mod store;
 mod stuck_test;
 mod validation;
 
-pub use api::{Beginning, Forgot, In, Limits, Out, Restored, Role, Spec, Standing};
-pub use configuration::Roster;
+pub use api::{In, Limits, LogSnapshot, Out, Restored, Role, Spec, Standing, StateLoss};
+pub use configuration::Configuration;
 pub use machine::Consensus;
 pub use message::{MessageError, PeerMessage};
-pub use reconfiguration::Wish;
+pub use reconfiguration::TargetConfiguration;

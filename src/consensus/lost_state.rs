@@ -37,7 +37,7 @@ use corelog_base::{GroupId, LogIndex, Member};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{Forgot, Out};
+use crate::api::{Out, StateLoss};
 use crate::engine::Engine;
 use crate::members::Peer;
 use crate::message::PeerMessage;
@@ -46,7 +46,7 @@ use crate::snapshot::Discard;
 
 #[derive(Default)]
 pub(crate) struct LostState {
-    pub(crate) forgot: Forgot,
+    pub(crate) forgot: StateLoss,
     /// The number of this life; 0 while nothing is missing.
     life: u64,
     /// The term of the leader that gives the memory back, and the index up to which it does.
@@ -68,9 +68,9 @@ struct Ballot {
 
 impl LostState {
     /// `life` is a number that no earlier life of this replica had.
-    pub(crate) fn new(forgot: Forgot, life: u64) -> Self {
+    pub(crate) fn new(forgot: StateLoss, life: u64) -> Self {
         let life = match forgot {
-            Forgot::Nothing => 0,
+            StateLoss::Nothing => 0,
             _ => life.clamp(1, STATE_LOST - 1),
         };
         Self {
@@ -84,9 +84,9 @@ impl LostState {
     pub(crate) fn loss(&self) -> Loss {
         let life = self.life;
         match self.forgot {
-            Forgot::Nothing => Loss::Nothing,
-            Forgot::Records => Loss::Records { life },
-            Forgot::Votes | Forgot::Everything => Loss::State { life },
+            StateLoss::Nothing => Loss::Nothing,
+            StateLoss::Records => Loss::Records { life },
+            StateLoss::Votes | StateLoss::Everything => Loss::State { life },
         }
     }
 
@@ -96,11 +96,11 @@ impl LostState {
         let leader = message.of_leader();
         let raft = &mut message.raft;
         let kind = raft.get_msg_type();
-        let is_whole = self.forgot == Forgot::Nothing;
+        let is_whole = self.forgot == StateLoss::Nothing;
         if is_whole || !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
-        if leader.known_life == self.life && self.forgot != Forgot::Everything {
+        if leader.known_life == self.life && self.forgot != StateLoss::Everything {
             if self.goal.is_none_or(|(term, _)| term != raft.term) {
                 self.goal = Some((raft.term, leader.recover_upto));
             }
@@ -173,11 +173,11 @@ impl PeerLoss {
 
 impl Engine {
     /// Something has shown that more is lost than anybody knew.
-    pub(crate) fn note_lost_state(&mut self, forgot: Forgot, why: String, out: &mut Vec<Out>) {
+    pub(crate) fn note_lost_state(&mut self, forgot: StateLoss, why: String, out: &mut Vec<Out>) {
         let group = self.group;
         self.life = self.life.wrapping_add(1);
         self.lost_state = LostState::new(forgot, self.life);
-        out.push(Out::Forgotten { group, forgot, why });
+        out.push(Out::StateLost { group, forgot, why });
     }
 
     /// Whether entries may have been lost that a majority had acknowledged, to this newly elected leader.
@@ -189,16 +189,16 @@ impl Engine {
             .iter()
             .filter(|(_, loss)| *loss != Loss::Nothing);
         let others = if is_of_now { lost.count() } else { 0 };
-        let lost = others + usize::from(self.lost_state.forgot != Forgot::Nothing);
+        let lost = others + usize::from(self.lost_state.forgot != StateLoss::Nothing);
         let voters = self.members.others().filter(|peer| peer.is_voter).count() + 1;
         lost > voters / 2
     }
 
     /// It was elected: whatever it holds is what there is.
     pub(crate) fn recover_as_leader(&mut self, out: &mut Vec<Out>) {
-        if self.lost_state.forgot != Forgot::Nothing {
+        if self.lost_state.forgot != StateLoss::Nothing {
             self.lost_state = LostState::default();
-            out.push(Out::Recalled { group: self.group });
+            out.push(Out::Recovered { group: self.group });
         }
     }
 
@@ -315,7 +315,7 @@ impl Engine {
         }
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
-        let is_sound = self.lost_state.forgot == Forgot::Nothing && loss == Loss::Nothing;
+        let is_sound = self.lost_state.forgot == StateLoss::Nothing && loss == Loss::Nothing;
         let vote = message.raft;
         ballot
             .granted
@@ -330,12 +330,12 @@ impl Engine {
             }
             let (_, loss) = granted.iter().find(|(vote, _)| vote.from == voter.id)?;
             Some(match loss {
-                Loss::Nothing => Forgot::Nothing,
-                Loss::State { .. } => Forgot::Votes,
-                Loss::Records { .. } => Forgot::Records,
+                Loss::Nothing => StateLoss::Nothing,
+                Loss::State { .. } => StateLoss::Votes,
+                Loss::Records { .. } => StateLoss::Records,
             })
         };
-        if self.members.roster().elects_unanimously(lost) {
+        if self.members.configuration().elects_unanimously(lost) {
             return granted.iter().map(|(vote, _)| vote.clone()).collect();
         }
         match is_sound {
@@ -346,14 +346,14 @@ impl Engine {
 }
 
 /// What a replica has lost when it starts.
-pub(crate) fn report_lost_state(group: GroupId, forgot: Forgot, out: &mut Vec<Out>) {
+pub(crate) fn report_lost_state(group: GroupId, forgot: StateLoss, out: &mut Vec<Out>) {
     let why = match forgot {
-        Forgot::Nothing => return,
-        Forgot::Records => "it stopped before its last records were flushed",
-        Forgot::Votes | Forgot::Everything => "it has lost what it wrote",
+        StateLoss::Nothing => return,
+        StateLoss::Records => "it stopped before its last records were flushed",
+        StateLoss::Votes | StateLoss::Everything => "it has lost what it wrote",
     };
     let why = why.to_owned();
-    out.push(Out::Forgotten { group, forgot, why });
+    out.push(Out::StateLost { group, forgot, why });
 }
 
 fn round_of(context: &[u8]) -> Option<u64> {

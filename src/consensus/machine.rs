@@ -8,8 +8,8 @@ use corelog_base::{
     GroupId, HardState, Key, LogIndex, Member, Monotonic, NodeId, Random, Slot, Slots, Term,
 };
 
-use crate::api::{Forgot, In, Limits, Out, Restored, Spec, Standing};
-use crate::configuration::Roster;
+use crate::api::{In, Limits, Out, Restored, Spec, Standing, StateLoss};
+use crate::configuration::Configuration;
 use crate::engine::Engine;
 use crate::lost_state::report_lost_state;
 
@@ -87,10 +87,10 @@ impl Consensus {
             In::Campaign { group } => {
                 self.call(now, group, out, |engine, _| engine.campaign(now));
             }
-            In::Wish { group, wish } => {
+            In::TargetConfiguration { group, wish } => {
                 self.call(now, group, out, |engine, _| engine.set_target(now, wish));
             }
-            In::Survive { group, me, term } => self.call(now, group, out, |engine, out| {
+            In::Force { group, me, term } => self.call(now, group, out, |engine, out| {
                 engine.force_configuration(now, (me, term), out);
                 Ok(())
             }),
@@ -140,7 +140,7 @@ impl Consensus {
             In::Compact { group, start } => {
                 self.call(now, group, out, |engine, _| engine.compact(start));
             }
-            In::Damaged { .. } | In::Forget { .. } | In::Offer { .. } => {
+            In::Corrupt { .. } | In::DiscardLog { .. } | In::SendSnapshot { .. } => {
                 self.step_repair(now, input, out)
             }
         }
@@ -149,16 +149,16 @@ impl Consensus {
     /// Something of a log is lost, here or at another member.
     fn step_repair(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
         match input {
-            In::Damaged { group, is_damaged } => self.call(now, group, out, |engine, out| {
-                engine.members.is_damaged = is_damaged;
+            In::Corrupt { group, is_corrupt } => self.call(now, group, out, |engine, out| {
+                engine.members.is_corrupt = is_corrupt;
                 engine.unquiesce(now, out);
                 Ok(())
             }),
-            In::Forget { group, why } => self.call(now, group, out, |engine, out| {
+            In::DiscardLog { group, why } => self.call(now, group, out, |engine, out| {
                 engine.discard_log(now, why, out);
                 Ok(())
             }),
-            In::Offer {
+            In::SendSnapshot {
                 group,
                 to,
                 beginning,
@@ -228,7 +228,7 @@ impl Consensus {
         }
     }
 
-    /// The log that [`Out::Begin`] asked for is at hand, behind the entry at `index`, and is to take the old one's place:
+    /// The log that [`Out::InstallSnapshot`] asked for is at hand, behind the entry at `index`, and is to take the old one's place:
     /// the group leaves the machine until it is created again. Gives what it has voted for by now, and what is
     /// forgotten.
     ///
@@ -239,7 +239,7 @@ impl Consensus {
         group: GroupId,
         (term, index): (Term, LogIndex),
         term_before: Term,
-    ) -> Option<(HardState, Forgot)> {
+    ) -> Option<(HardState, StateLoss)> {
         let engine = self.groups.get_mut(&group)?;
         if !engine.still_needs_snapshot((term, index), term_before) {
             return None;
@@ -249,14 +249,14 @@ impl Consensus {
         Some(kept)
     }
 
-    /// The number of the [`Out::Begin`] whose log is awaited.
+    /// The number of the [`Out::InstallSnapshot`] whose log is awaited.
     pub fn begins(&self, group: GroupId) -> Option<u64> {
         let engine = self.groups.get(&group);
         engine.and_then(|engine| engine.lost_state.begins)
     }
 
-    /// Nobody can give the log that this [`Out::Begin`] asked for: another one may be offered.
-    pub fn begin_later(&mut self, group: GroupId, number: u64) {
+    /// Nobody can give the log that this [`Out::InstallSnapshot`] asked for: another one may be offered.
+    pub fn retry_snapshot(&mut self, group: GroupId, number: u64) {
         if let Some(engine) = self.groups.get_mut(&group) {
             engine.lost_state.begins.take_if(|begins| *begins == number);
         }
@@ -309,9 +309,9 @@ impl Consensus {
     }
 
     /// The group's members, as its log has said them here. None if there is no such group.
-    pub fn roster(&self, group: GroupId) -> Option<&Roster> {
+    pub fn configuration(&self, group: GroupId) -> Option<&Configuration> {
         let engine = self.groups.get(&group);
-        engine.map(|engine| engine.members.roster())
+        engine.map(|engine| engine.members.configuration())
     }
 
     /// The last index at which the group's log may start so that no member needs a snapshot.
@@ -329,7 +329,7 @@ impl Consensus {
     /// The last entry of a group's log here. None if there is no such group, or its log is of no use.
     pub fn last(&self, group: GroupId) -> Option<(Term, LogIndex)> {
         let engine = self.groups.get(&group);
-        let engine = engine.filter(|engine| engine.lost_state.forgot != Forgot::Everything)?;
+        let engine = engine.filter(|engine| engine.lost_state.forgot != StateLoss::Everything)?;
         let (index, term) = engine.node.store().last();
         Some((term, index))
     }

@@ -61,26 +61,28 @@ pub(crate) fn words(out: &Out) -> String {
         Out::Quarantined { reason, .. } => format!("quarantined: {reason}"),
         Out::Send { .. } => "send".into(),
         Out::Read { from, .. } => format!("read from {from}"),
-        Out::Forgotten { why, .. } => format!("forgotten: {why}"),
+        Out::StateLost { why, .. } => format!("forgotten: {why}"),
         Out::Contradicted { why, .. } => format!("contradicted: {why}"),
-        Out::Recalled { .. } => "recalled".into(),
+        Out::Recovered { .. } => "recalled".into(),
         Out::Shortened { .. } => "the end may be lost".into(),
-        Out::Members { roster, .. } => {
+        Out::Members { configuration, .. } => {
             let ids = |list: &[Member]| {
                 let ids = list.iter().map(|member| member.id.to_string());
                 ids.collect::<Vec<_>>().join(" ")
             };
-            let mut said = format!("members {}", ids(&roster.voters));
-            if roster.is_between() {
-                said += &format!(", with {}", ids(&roster.before));
+            let mut said = format!("members {}", ids(&configuration.voters));
+            if configuration.is_joint() {
+                said += &format!(", with {}", ids(&configuration.before));
             }
-            if !roster.learners.is_empty() {
-                said += &format!(", learning {}", ids(&roster.learners));
+            if !configuration.learners.is_empty() {
+                said += &format!(", learning {}", ids(&configuration.learners));
             }
             said
         }
-        Out::Lacks { member, .. } => format!("{} lacks the log's begin", member.id),
-        Out::Begin { beginning, .. } => format!("begins anew at {}", beginning.start.index),
+        Out::SnapshotNeeded { member, .. } => format!("{} lacks the log's begin", member.id),
+        Out::InstallSnapshot { beginning, .. } => {
+            format!("begins anew at {}", beginning.start.index)
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use corelog_base::{LogIndex, Member, Monotonic, NodeId};
 use raft::RawNode;
 
 use crate::api::Standing;
-use crate::configuration::Roster;
+use crate::configuration::Configuration;
 use crate::lost_state::PeerLoss;
 use crate::piggyback::Status;
 use crate::store::Store;
@@ -80,7 +80,7 @@ const STRANGERS_MAX: usize = 16;
 
 pub(crate) struct Members {
     me: u64,
-    roster: Roster,
+    configuration: Configuration,
     /// All of them, this one included: the voters first, in the order of their preference.
     pub(crate) all: Vec<Peer>,
     /// They have written, and this replica does not know that they are members: its log ends before they
@@ -97,7 +97,7 @@ pub(crate) struct Members {
     /// This replica's disk takes nothing at present: it hangs, or is full.
     pub(crate) is_stuck: bool,
     /// Some records of this replica are corrupt.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupt: bool,
     /// The number in heartbeats. It rises at each tick: see `lease.rs`.
     pub(crate) round: u64,
 }
@@ -107,14 +107,14 @@ impl Members {
     ///
     /// # Errors
     /// If these are no members that could agree: an id twice or 0.
-    pub(crate) fn new(me: u64, roster: Roster) -> Result<Self, String> {
-        roster.check()?;
+    pub(crate) fn new(me: u64, configuration: Configuration) -> Result<Self, String> {
+        configuration.check()?;
         if me == 0 {
             return Err("a replica without an id".to_owned());
         }
         let mut members = Self {
             me,
-            roster: Roster::default(),
+            configuration: Configuration::default(),
             all: Vec::new(),
             strangers: Vec::new(),
             led_since: Monotonic(0),
@@ -122,32 +122,32 @@ impl Members {
             held: LogIndex(0),
             is_short: false,
             is_stuck: false,
-            is_damaged: false,
+            is_corrupt: false,
             round: 0,
         };
-        members.change(Monotonic(0), roster);
+        members.change(Monotonic(0), configuration);
         Ok(members)
     }
 
-    pub(crate) fn roster(&self) -> &Roster {
-        &self.roster
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.configuration
     }
 
     /// These are the members now. What is known of those that stay is kept.
-    pub(crate) fn change(&mut self, now: Monotonic, roster: Roster) {
+    pub(crate) fn change(&mut self, now: Monotonic, configuration: Configuration) {
         let mut known = std::mem::take(&mut self.all);
-        for member in roster.members() {
+        for member in configuration.members() {
             let at = known.iter().position(|peer| peer.member == member);
             let mut peer = at.map_or_else(|| Peer::new(member, now), |at| known.swap_remove(at));
-            peer.stays = roster.voters.contains(&member);
-            peer.is_voter = peer.stays || roster.before.contains(&member);
+            peer.stays = configuration.voters.contains(&member);
+            peer.is_voter = peer.stays || configuration.before.contains(&member);
             self.all.push(peer);
         }
         // They may write until they have heard of it.
         for peer in known {
             self.meet(peer.member);
         }
-        self.roster = roster;
+        self.configuration = configuration;
     }
 
     /// Somebody has written.
@@ -258,7 +258,7 @@ impl Members {
     fn health(&self, id: u64) -> Status {
         match id == self.me {
             true => Status {
-                is_damaged: self.is_damaged,
+                is_corrupt: self.is_corrupt,
                 is_stuck: self.is_stuck,
                 ..Status::default()
             },
@@ -267,8 +267,8 @@ impl Members {
     }
 
     /// Whether some records of a member are corrupt.
-    pub(crate) fn is_damaged(&self, id: u64) -> bool {
-        self.health(id).is_damaged
+    pub(crate) fn is_corrupt(&self, id: u64) -> bool {
+        self.health(id).is_corrupt
     }
 
     /// Some other voter could take over now, and do what this replica's disk can't do at present.
@@ -295,7 +295,7 @@ impl Members {
         // Of equals, the last of the reversed: the preferred one.
         let worth = |peer: &&Peer| {
             let (says, is_close) = (peer.status, self.is_close(node, peer.member.id));
-            let is_sound = (!says.is_stuck, !says.is_damaged);
+            let is_sound = (!says.is_stuck, !says.is_corrupt);
             (is_close, is_sound, matched(node, peer))
         };
         let best = able.rev().max_by_key(worth);
@@ -349,7 +349,7 @@ impl Members {
                     .filter(|lost| peer.is_there() && caught_up.is_none_or(|at| at <= *lost)),
                 is_away: peer.member.id != self.me && !peer.is_there(),
                 has_forgotten: !peer.lost_state.is_intact(),
-                is_damaged: self.is_damaged(peer.member.id),
+                is_corrupt: self.is_corrupt(peer.member.id),
                 is_stuck: self.health(peer.member.id).is_stuck,
             }
         })

@@ -8,7 +8,10 @@ use raft::prelude::{Message, MessageType};
 use crate::machine_test::{
     GROUP, NOW, batch, entry, persisted, propose, said, state_persisted, words,
 };
-use crate::{Consensus, Forgot, In, Limits, Out, PeerMessage, Restored, Roster, Spec, Wish};
+use crate::{
+    Configuration, Consensus, In, Limits, Out, PeerMessage, Restored, Spec, StateLoss,
+    TargetConfiguration,
+};
 
 fn replica(id: u64) -> Member {
     Member {
@@ -163,9 +166,9 @@ pub(crate) fn leader_of_three() -> Consensus {
 #[test]
 fn a_new_leader_counts_on_nobody_that_has_not_answered_it() {
     let mut consensus = leader_of_three();
-    let wish = |other, epoch| In::Wish {
+    let wish = |other, epoch| In::TargetConfiguration {
         group: GROUP,
-        wish: Wish {
+        wish: TargetConfiguration {
             voters: vec![replica(11), replica(other)],
             learners: Vec::new(),
             epoch,
@@ -377,15 +380,15 @@ fn a_replica_that_has_forgotten_records_ends_nothing() {
 #[test]
 fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts() {
     let mut consensus = Consensus::new(1, NodeId(11));
-    let roster = Roster {
+    let configuration = Configuration {
         voters: vec![replica(11), replica(13)],
         before: vec![replica(11), replica(12)],
-        ..Roster::default()
+        ..Configuration::default()
     };
     let spec = Spec {
         group: GROUP,
         me: 11,
-        voters: roster.voters.clone(),
+        voters: configuration.voters.clone(),
         learners: Vec::new(),
     };
     let restored = Restored {
@@ -398,7 +401,7 @@ fn a_voter_that_lost_its_disk_between_two_rounds_of_asking_counts() {
         settled_term: Term(1),
         settled_offset: Offset(3),
         terms: vec![(LogIndex(1), Term(1))],
-        members: Some((LogIndex(3), roster.encode())),
+        members: Some((LogIndex(3), configuration.encode())),
         ..Restored::default()
     };
     said(&mut consensus, In::Create { spec, restored });
@@ -454,7 +457,7 @@ fn a_member_votes_until_its_new_log_is_there() {
     // The new leader's log may begin elsewhere.
     let number = consensus.begins(GROUP).expect("it is awaited");
     assert_eq!(consensus.end(GROUP, offered, Term(1)), None);
-    consensus.begin_later(GROUP, number);
+    consensus.retry_snapshot(GROUP, number);
     assert_eq!(consensus.begins(GROUP), None);
     said(
         &mut consensus,
@@ -466,11 +469,11 @@ fn a_member_votes_until_its_new_log_is_there() {
     });
     assert_eq!(said(&mut consensus, again), ["begins anew at 9"]);
     // Whoever was late with the first one has no say.
-    consensus.begin_later(GROUP, number);
+    consensus.retry_snapshot(GROUP, number);
     assert!(consensus.begins(GROUP).is_some_and(|next| next != number));
     let ended = consensus.end(GROUP, (Term(2), LogIndex(8)), Term(1));
     let (hard_state, forgot) = ended.expect("its leader is the same");
     assert_eq!((hard_state.term, hard_state.vote), (Term(2), 12));
-    assert_eq!(forgot, Forgot::Nothing);
-    assert_eq!(consensus.roster(GROUP), None);
+    assert_eq!(forgot, StateLoss::Nothing);
+    assert_eq!(consensus.configuration(GROUP), None);
 }

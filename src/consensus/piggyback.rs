@@ -64,7 +64,7 @@ pub(crate) struct Status {
     /// Bit 2: it has no log that could go on.
     pub(crate) needs_snapshot: bool,
     /// Bit 3: some of its records are corrupt.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupt: bool,
     /// Bit 4: it waits for no heartbeat.
     pub(crate) is_quiesced: bool,
     /// Bit 5: its disk takes nothing at present.
@@ -80,7 +80,7 @@ impl Status {
             is_short: has(0),
             accepts_snapshot: has(1),
             needs_snapshot: has(2),
-            is_damaged: has(3),
+            is_corrupt: has(3),
             is_quiesced: has(4),
             is_stuck: has(5),
             unknown: bits >> 6 << 6,
@@ -92,7 +92,7 @@ impl Status {
             self.is_short,
             self.accepts_snapshot,
             self.needs_snapshot,
-            self.is_damaged,
+            self.is_corrupt,
             self.is_quiesced,
             self.is_stuck,
         ];
@@ -216,7 +216,7 @@ mod tests {
             |s| s.is_short = true,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
-            |s| s.is_damaged = true,
+            |s| s.is_corrupt = true,
             |s| s.is_quiesced = true,
             |s| s.is_stuck = true,
             |s| s.unknown = 64,

@@ -13,7 +13,7 @@ use corelog_base::{GroupId, Monotonic};
 use raft::INVALID_ID;
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{Forgot, Out};
+use crate::api::{Out, StateLoss};
 use crate::engine::Engine;
 use crate::members::Peer;
 
@@ -197,7 +197,7 @@ impl Engine {
             && !self.wants_change
             && !self.election.is_pending()
             && !(self.leads() && self.members.is_outdone(&self.node))
-            && self.lost_state.forgot == Forgot::Nothing
+            && self.lost_state.forgot == StateLoss::Nothing
             && self.lost_state.discard.is_none()
             && (!self.leads() || self.is_idle_leader())
     }

@@ -22,7 +22,7 @@ use raft::prelude::{
 };
 
 use crate::api::{Out, Restored, Spec};
-use crate::configuration::{MEMBERS_MAX, Roster};
+use crate::configuration::{Configuration, MEMBERS_MAX};
 use crate::engine::Engine;
 
 /// A member that was silent for longer is not counted on: a few heartbeats.
@@ -30,7 +30,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(400);
 
 /// What a group's members shall be.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Wish {
+pub struct TargetConfiguration {
     /// The preferred leader first.
     pub voters: Vec<Member>,
     pub learners: Vec<Member>,
@@ -38,11 +38,11 @@ pub struct Wish {
     pub epoch: u32,
 }
 
-impl Wish {
+impl TargetConfiguration {
     /// What comes next, for a group that has these members. None if they are what is wished.
-    fn next(&self, now: &Roster, is_ready: impl Fn(&Member) -> bool) -> Option<Next> {
-        if now.is_between() {
-            return Some(Next::Change(Roster {
+    fn next(&self, now: &Configuration, is_ready: impl Fn(&Member) -> bool) -> Option<Next> {
+        if now.is_joint() {
+            return Some(Next::Change(Configuration {
                 before: Vec::new(),
                 ..now.clone()
             }));
@@ -54,7 +54,7 @@ impl Wish {
         if is_final && now.is_final && now.epoch == self.epoch {
             return None;
         }
-        let mut next = Roster {
+        let mut next = Configuration {
             voters: self.voters.clone(),
             before: Vec::new(),
             learners: self.learners.clone(),
@@ -82,7 +82,11 @@ impl Wish {
     }
 
     /// As much of it as can be had now, if nobody is to go and some new voters have caught up: the others learn.
-    fn without_late(&self, now: &Roster, is_ready: impl Fn(&Member) -> bool) -> Option<Self> {
+    fn without_late(
+        &self,
+        now: &Configuration,
+        is_ready: impl Fn(&Member) -> bool,
+    ) -> Option<Self> {
         let has_caught_up = |m: &Member| now.learners.contains(m) && is_ready(m);
         let votes = |m: &&Member| now.voters.contains(m) || has_caught_up(m);
         let (voters, late): (Vec<Member>, Vec<Member>) = self.voters.iter().partition(votes);
@@ -100,18 +104,18 @@ impl Wish {
         if self.voters.len().max(self.learners.len()) >= MEMBERS_MAX / 2 {
             return Err("a group has at most 126 members".to_owned());
         }
-        let roster = Roster {
+        let configuration = Configuration {
             voters: self.voters.clone(),
             learners: self.learners.clone(),
-            ..Roster::default()
+            ..Configuration::default()
         };
-        roster.check()
+        configuration.check()
     }
 }
 
 #[derive(PartialEq, Eq, Debug)]
 enum Next {
-    Change(Roster),
+    Change(Configuration),
     /// Somebody has to catch up.
     Wait,
 }
@@ -119,7 +123,11 @@ enum Next {
 impl Engine {
     /// # Errors
     /// No group could have these members.
-    pub(crate) fn set_target(&mut self, now: Monotonic, wish: Wish) -> Result<(), String> {
+    pub(crate) fn set_target(
+        &mut self,
+        now: Monotonic,
+        wish: TargetConfiguration,
+    ) -> Result<(), String> {
         wish.check()?;
         self.members.prefer(&wish.voters);
         self.wish = Some(wish);
@@ -136,10 +144,10 @@ impl Engine {
 
     /// The members, or what they shall be, are others.
     fn compare(&mut self) {
-        let roster = self.members.roster();
+        let configuration = self.members.configuration();
         self.wants_change = self.wish.as_ref().is_some_and(|wish| {
-            let next = wish.next(roster, |_| true);
-            wish.epoch >= roster.epoch && next.is_some()
+            let next = wish.next(configuration, |_| true);
+            wish.epoch >= configuration.epoch && next.is_some()
         });
         self.turn.is_changed = true;
     }
@@ -158,32 +166,32 @@ impl Engine {
         let Some(wish) = self.wish.as_ref().filter(|_| !self.is_leaving()) else {
             return;
         };
-        let roster = self.members.roster();
-        if wish.epoch < roster.epoch && !roster.is_between() {
+        let configuration = self.members.configuration();
+        if wish.epoch < configuration.epoch && !configuration.is_joint() {
             return;
         }
         let silence_max = (SILENCE_MAX, self.patience(now));
         let is_heard = |id| self.members.is_heard(id, now, silence_max);
         let is_ready = |m: &Member| is_heard(m.id) && self.members.is_close(&self.node, m.id);
-        let early = wish.without_late(roster, is_ready);
+        let early = wish.without_late(configuration, is_ready);
         let early = early.filter(|_| self.group != GroupId::METADATA);
         let wish = early.as_ref().unwrap_or(wish);
-        let Some(Next::Change(next)) = wish.next(roster, is_ready) else {
+        let Some(Next::Change(next)) = wish.next(configuration, is_ready) else {
             return;
         };
         // What only those have who are to go would be lost.
-        let is_damaged = |m: &Member| self.members.is_damaged(m.id);
+        let is_corrupt = |m: &Member| self.members.is_corrupt(m.id);
         let loses_records =
-            next.voters.iter().all(is_damaged) && !next.before.iter().all(is_damaged);
+            next.voters.iter().all(is_corrupt) && !next.before.iter().all(is_corrupt);
         // Those that are left must be able to commit at once. A voter that is still catching up would hold producers up
         // until it has, so the voters that are to go keep their votes for so long.
         let ready = next.voters.iter().filter(|m| is_ready(m)).count();
-        if ready * 2 > next.voters.len() && !loses_records || !next.is_between() {
+        if ready * 2 > next.voters.len() && !loses_records || !next.is_joint() {
             self.propose_members(&next);
         }
     }
 
-    fn propose_members(&mut self, next: &Roster) {
+    fn propose_members(&mut self, next: &Configuration) {
         let mut entry = RaftEntry {
             data: next.encode(),
             ..RaftEntry::default()
@@ -218,14 +226,14 @@ impl Engine {
             {
                 continue;
             }
-            let roster = Roster::decode(&entry.data)?;
-            self.leave_if_out(now, &roster);
-            for step in steps(self.members.roster(), &roster) {
+            let configuration = Configuration::decode(&entry.data)?;
+            self.leave_if_out(now, &configuration);
+            for step in steps(self.members.configuration(), &configuration) {
                 let done = self.node.apply_conf_change(&step);
                 done.map_err(|error| error.to_string())?;
             }
-            self.members.change(now, roster.clone());
-            self.contradiction.keep_only(&roster.members());
+            self.members.change(now, configuration.clone());
+            self.contradiction.keep_only(&configuration.members());
             if let Some(wish) = &self.wish {
                 self.members.prefer(&wish.voters);
             }
@@ -233,7 +241,7 @@ impl Engine {
             self.compare();
             out.push(Out::Members {
                 group: self.group,
-                roster,
+                configuration,
             });
         }
         Ok(())
@@ -242,16 +250,22 @@ impl Engine {
     /// This leader will have no vote once the members have changed: one that stays leads the group there. It must
     /// have heard of the change by then.
     pub(crate) fn is_leaving(&self) -> bool {
-        let (roster, me) = (self.members.roster(), self.node.raft.id);
-        let stays = roster.voters.iter().any(|member| member.id == me);
-        roster.is_between() && !stays && !self.node.raft.has_pending_conf()
+        let (configuration, me) = (self.members.configuration(), self.node.raft.id);
+        let stays = configuration.voters.iter().any(|member| member.id == me);
+        configuration.is_joint() && !stays && !self.node.raft.has_pending_conf()
     }
 
     /// An earlier leader had proposed that this one goes: somebody who stays takes over now.
-    fn leave_if_out(&mut self, now: Monotonic, roster: &Roster) {
+    fn leave_if_out(&mut self, now: Monotonic, configuration: &Configuration) {
         let me = self.node.raft.id;
         let is_out = |m: &Member| m.id != me;
-        if !self.leads() || !roster.voters.iter().chain(&roster.before).all(is_out) {
+        if !self.leads()
+            || !configuration
+                .voters
+                .iter()
+                .chain(&configuration.before)
+                .all(is_out)
+        {
             return;
         }
         let silence_max = (SILENCE_MAX, self.patience(now));
@@ -288,12 +302,12 @@ impl Engine {
 
     fn as_it_is(&self) -> (Spec, Restored) {
         let raft = &self.node.raft;
-        let roster = self.members.roster();
+        let configuration = self.members.configuration();
         let spec = Spec {
             group: self.group,
             me: raft.id,
-            voters: roster.voters.clone(),
-            learners: roster.learners.clone(),
+            voters: configuration.voters.clone(),
+            learners: configuration.learners.clone(),
         };
         let restored = Restored {
             hard_state: HardState {
@@ -309,10 +323,10 @@ impl Engine {
 }
 
 /// The engine's own steps from some members to others.
-fn steps(old: &Roster, new: &Roster) -> Vec<ConfChangeV2> {
+fn steps(old: &Configuration, new: &Configuration) -> Vec<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     let mut steps = Vec::new();
-    if old.is_between() {
+    if old.is_joint() {
         steps.push(ConfChangeV2::default());
     }
     let single = |id: u64, kind| {
@@ -329,7 +343,7 @@ fn steps(old: &Roster, new: &Roster) -> Vec<ConfChangeV2> {
         step
     };
     // Who votes before the voters change, one by one. In the steps of one group there is nothing to do.
-    let first = match new.is_between() {
+    let first = match new.is_joint() {
         true => &new.before,
         false => &new.voters,
     };
@@ -337,7 +351,7 @@ fn steps(old: &Roster, new: &Roster) -> Vec<ConfChangeV2> {
     steps.extend(missing.map(|m| step(vec![single(m.id, AddNode)])));
     let gone = old.voters.iter().filter(|m| !first.contains(m));
     steps.extend(gone.map(|m| step(vec![single(m.id, RemoveNode)])));
-    if new.is_between() {
+    if new.is_joint() {
         let mut changes = Vec::new();
         let gone = new.before.iter().filter(|m| !new.voters.contains(m));
         changes.extend(gone.map(|m| single(m.id, RemoveNode)));
@@ -391,14 +405,14 @@ mod tests {
                 .flat_map(|input| said(&mut consensus, input));
             all.filter(|said| said.contains("append Members")).count()
         };
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters: members(&[11, 13]),
             learners: Vec::new(),
             epoch: 1,
         };
         // Replica 13 answers, and holds nothing.
         let lags = from_13(MessageType::MsgHeartbeatResponse, 0);
-        let shrinks = In::Wish { group: GROUP, wish };
+        let shrinks = In::TargetConfiguration { group: GROUP, wish };
         assert_eq!(changes(vec![In::Tick, lags, shrinks, In::Tick]), 0);
         let holds_all = from_13(MessageType::MsgAppendResponse, 4);
         assert_eq!(changes(vec![holds_all, In::Tick]), 1);
@@ -407,12 +421,12 @@ mod tests {
     /// It may have died before it had caught up, and somebody else has come in its place.
     #[test]
     fn a_voter_that_never_gets_ready_keeps_no_learner_out() {
-        let mut now = Roster {
+        let mut now = Configuration {
             voters: members(&[1]),
             learners: members(&[2, 3]),
-            ..Roster::default()
+            ..Configuration::default()
         };
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters: members(&[1, 2, 3]),
             learners: members(&[4]),
             epoch: 1,

@@ -6,7 +6,7 @@ use corelog_base::Member;
 
 use crate::simulated_node_test::{GROUP, Node, member};
 use crate::simulation_test::{Bug, Sim, run, seeds};
-use crate::{Forgot, In, Wish};
+use crate::{In, StateLoss, TargetConfiguration};
 
 pub(crate) struct Metadata {
     pub(crate) changes: bool,
@@ -14,7 +14,7 @@ pub(crate) struct Metadata {
     pub(crate) replicas: Vec<Member>,
     learners: Vec<Member>,
     /// What they shall be, and others that may be members until the group says otherwise.
-    moving: Option<(Wish, Vec<Member>)>,
+    moving: Option<(TargetConfiguration, Vec<Member>)>,
     pub(crate) moves: u32,
     epoch: u32,
     /// Replicas that there were, for ids that are fresh.
@@ -68,7 +68,7 @@ impl Sim {
         let is_whole = self
             .nodes
             .iter()
-            .all(|node| node.disk.forgot == Forgot::Nothing);
+            .all(|node| node.disk.forgot == StateLoss::Nothing);
         // Now and then in the middle of a move.
         let often = if self.metadata.moving.is_some() {
             2
@@ -105,7 +105,7 @@ impl Sim {
         let others = placed.into_iter();
         let others = others.filter(|m| !voters.contains(m) && !learners.contains(m));
         let others = others.collect();
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters,
             learners,
             epoch: self.metadata.epoch,
@@ -124,7 +124,7 @@ impl Sim {
     /// A node hears what the metadata says.
     fn hear(&mut self) {
         let at = self.random.below(self.nodes.len() as u64) as usize;
-        let present = Wish {
+        let present = TargetConfiguration {
             voters: self.metadata.replicas.clone(),
             learners: self.metadata.learners.clone(),
             epoch: self.metadata.epoch,
@@ -133,7 +133,7 @@ impl Sim {
         let wish = moving.map_or(present, |(wish, _)| wish.clone());
         self.nodes[at].wish = Some(wish.clone());
         if self.nodes[at].up {
-            self.step(at, vec![In::Wish { group: GROUP, wish }]);
+            self.step(at, vec![In::TargetConfiguration { group: GROUP, wish }]);
         }
     }
 
@@ -144,17 +144,17 @@ impl Sim {
         };
         let is_hasty = self.bug == Bug::GoEarly;
         let is_done = |node: &Node| {
-            let roster = node.roster.as_ref();
+            let configuration = node.configuration.as_ref();
             node.up
                 && node.ready
-                && roster.is_some_and(|roster| {
+                && configuration.is_some_and(|configuration| {
                     let has = |wished: &[Member], list: &[Member]| {
                         wished.len() == list.len() && wished.iter().all(|m| list.contains(m))
                     };
-                    (roster.is_final || is_hasty && !roster.is_between())
-                        && roster.epoch == wish.epoch
-                        && has(&wish.voters, &roster.voters)
-                        && has(&wish.learners, &roster.learners)
+                    (configuration.is_final || is_hasty && !configuration.is_joint())
+                        && configuration.epoch == wish.epoch
+                        && has(&wish.voters, &configuration.voters)
+                        && has(&wish.learners, &configuration.learners)
                 })
         };
         if !self.nodes.iter().any(is_done) {

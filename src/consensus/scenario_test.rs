@@ -13,7 +13,7 @@ use raft::prelude::MessageType;
 
 use crate::machine_test::{batch, words};
 use crate::simulated_node_test::{GROUP, Node, member, place_of};
-use crate::{Forgot, In, Limits, Out, PeerMessage, Wish};
+use crate::{In, Limits, Out, PeerMessage, StateLoss, TargetConfiguration};
 
 const TICK: Duration = Duration::from_millis(50);
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -259,12 +259,12 @@ impl World {
             // Its disk is another one.
             "replace" => self.replace(at),
             // Its next start finds a sound log, and knows that its state is lost.
-            "lost" => self.nodes[at].disk.forgot = Forgot::Votes,
+            "lost" => self.nodes[at].disk.forgot = StateLoss::Votes,
             // It has lost its disk, and nobody knows.
             "wipe" => self.nodes[at].disk = Default::default(),
             "forgets" => {
                 self.nodes[at].disk.lose(count);
-                self.nodes[at].disk.forgot = Forgot::Records;
+                self.nodes[at].disk.forgot = StateLoss::Records;
             }
             "loses" => self.nodes[at].disk.lose(count),
             other => panic!("no harm: {other}"),
@@ -296,7 +296,7 @@ impl World {
 
     fn forget(&mut self, at: usize) {
         let (group, why) = (GROUP, "its log is damaged".to_owned());
-        self.step(at, vec![In::Forget { group, why }]);
+        self.step(at, vec![In::DiscardLog { group, why }]);
     }
 
     fn found(&mut self, count: u64) {
@@ -314,7 +314,7 @@ impl World {
     fn wish(&mut self, ids: &[&str]) {
         let ids = ids.iter().map(|id| id.parse().expect("a number"));
         self.wishes += 1;
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters: ids.map(member).collect(),
             learners: Vec::new(),
             epoch: self.wishes,
@@ -322,7 +322,7 @@ impl World {
         for at in 0..self.nodes.len() {
             self.nodes[at].wish = Some(wish.clone());
             let (group, wish) = (GROUP, wish.clone());
-            self.step(at, vec![In::Wish { group, wish }]);
+            self.step(at, vec![In::TargetConfiguration { group, wish }]);
         }
     }
 

@@ -8,7 +8,10 @@ use corelog_base::{
     Random, Term,
 };
 
-use crate::{Beginning, Consensus, Forgot, In, Limits, Out, Restored, Role, Roster, Spec, Wish};
+use crate::{
+    Configuration, Consensus, In, Limits, LogSnapshot, Out, Restored, Role, Spec, StateLoss,
+    TargetConfiguration,
+};
 
 pub(crate) const GROUP: GroupId = GroupId(1);
 
@@ -23,7 +26,7 @@ pub(crate) struct Disk {
     /// The last settled entry with members.
     pub(crate) members: Option<(LogIndex, Bytes)>,
     /// What a start may not know any more, as the log notes it.
-    pub(crate) forgot: Forgot,
+    pub(crate) forgot: StateLoss,
 }
 
 impl Disk {
@@ -55,7 +58,7 @@ impl Disk {
     /// Another disk is in its place.
     pub(crate) fn replace(&mut self) {
         *self = Self {
-            forgot: Forgot::Everything,
+            forgot: StateLoss::Everything,
             ..Self::default()
         };
     }
@@ -130,11 +133,11 @@ pub(crate) struct Node {
     new_disk: Option<Disk>,
     /// Who agrees, as far as the metadata says.
     pub(crate) voters: Vec<Member>,
-    pub(crate) wish: Option<Wish>,
+    pub(crate) wish: Option<TargetConfiguration>,
     /// It is to go on alone: said at each start until the metadata know that this has happened.
     pub(crate) forced: Option<(Member, Term)>,
     /// The members, as consensus has said them last.
-    pub(crate) roster: Option<Roster>,
+    pub(crate) configuration: Option<Configuration>,
     /// Reads for followers, under way.
     pub(crate) reads: Vec<LogIndex>,
     pub(crate) role: Role,
@@ -156,7 +159,7 @@ impl Node {
             voters: Vec::new(),
             wish: None,
             forced: None,
-            roster: None,
+            configuration: None,
             reads: Vec::new(),
             role: Role::Follower,
             ready: false,
@@ -179,15 +182,14 @@ impl Node {
         self.reads.clear();
         let mut inputs = vec![self.create()];
         let wish = self.wish.clone();
-        inputs.extend(wish.map(|wish| In::Wish { group: GROUP, wish }));
+        inputs.extend(wish.map(|wish| In::TargetConfiguration { group: GROUP, wish }));
         inputs.extend(self.survive());
         self.step(Monotonic(0), inputs)
     }
 
     pub(crate) fn survive(&self) -> Option<In> {
         let group = GROUP;
-        self.forced
-            .map(|(me, term)| In::Survive { group, me, term })
+        self.forced.map(|(me, term)| In::Force { group, me, term })
     }
 
     /// The group, as the disk has it.
@@ -223,23 +225,23 @@ impl Node {
                     hard_state,
                 }),
                 Out::Read { from, .. } => self.reads.push(from),
-                Out::Lacks { group, member } => {
+                Out::SnapshotNeeded { group, member } => {
                     let start = self.disk.start;
-                    let beginning = Beginning {
+                    let beginning = LogSnapshot {
                         start,
                         next_offset: start.offset,
                         state: state_at(start),
                         members: None,
                     };
                     let to = member.id;
-                    let offer = In::Offer {
+                    let offer = In::SendSnapshot {
                         group,
                         to,
                         beginning,
                     };
                     left.extend(self.step(now, vec![offer]));
                 }
-                Out::Begin {
+                Out::InstallSnapshot {
                     hard_state,
                     forgot,
                     beginning,
@@ -295,7 +297,7 @@ impl Node {
             ..disk
         };
         let wish = self.wish.clone();
-        let wish = wish.map(|wish| In::Wish { group: GROUP, wish });
+        let wish = wish.map(|wish| In::TargetConfiguration { group: GROUP, wish });
         std::iter::once(self.create()).chain(wish).collect()
     }
 

@@ -18,7 +18,7 @@ use corelog_base::{Crc32c, Entry, EntryKind, LogIndex, Monotonic, NodeId, Random
 
 use crate::reconfiguration_test::Metadata;
 use crate::simulated_node_test::{Disk, GROUP, Node, member, node_of, place_of};
-use crate::{Forgot, In, Out, PeerMessage, Role};
+use crate::{In, Out, PeerMessage, Role, StateLoss};
 
 const TURNS: u64 = 3_000;
 /// Turns within which everything agrees after healing.
@@ -107,7 +107,10 @@ impl Sim {
     fn take(&mut self, at: usize, out: Vec<Out>) {
         for out in out {
             match out {
-                Out::Append { .. } | Out::Read { .. } | Out::Lacks { .. } | Out::Begin { .. } => {
+                Out::Append { .. }
+                | Out::Read { .. }
+                | Out::SnapshotNeeded { .. }
+                | Out::InstallSnapshot { .. } => {
                     unreachable!("kept by the node")
                 }
                 Out::Send { message, .. } => self.send(&message),
@@ -126,20 +129,22 @@ impl Sim {
                         self.expect(leader == id, || format!("two leaders of term {term}"));
                     }
                 }
-                Out::Members { roster, .. } => self.nodes[at].roster = Some(roster),
+                Out::Members { configuration, .. } => {
+                    self.nodes[at].configuration = Some(configuration)
+                }
                 Out::Ready { .. } => self.nodes[at].ready = true,
                 Out::Refused { .. } => self.nodes[at].ready = false,
                 Out::Quarantined { reason, .. } => {
                     self.expect(false, || format!("quarantined: {reason}"));
                 }
                 Out::Contradicted { why, .. } => self.expect(false, || why),
-                Out::Forgotten { why, .. } => {
-                    let is_known = self.nodes[at].disk.forgot != Forgot::Nothing;
+                Out::StateLost { why, .. } => {
+                    let is_known = self.nodes[at].disk.forgot != StateLoss::Nothing;
                     self.expect(is_known, || format!("forgotten: {why}"));
                 }
                 Out::Durable { .. } | Out::Shortened { .. } => {}
-                Out::Recalled { .. } => {
-                    self.nodes[at].disk.forgot = Forgot::Nothing;
+                Out::Recovered { .. } => {
+                    self.nodes[at].disk.forgot = StateLoss::Nothing;
                     self.recalled += 1;
                 }
             }
@@ -241,7 +246,7 @@ impl Sim {
     fn crash(&mut self, at: usize) {
         self.nodes[at].up = false;
         let mut others = (0..self.nodes.len()).filter(|other| *other != at);
-        let are_whole = others.all(|other| self.nodes[other].disk.forgot == Forgot::Nothing)
+        let are_whole = others.all(|other| self.nodes[other].disk.forgot == StateLoss::Nothing)
             && self.metadata.may_lose_a_disk();
         if are_whole && self.bug == Bug::None && self.random.chance(200) {
             self.nodes[at].disk.replace();
@@ -250,7 +255,7 @@ impl Sim {
             let count = self.random.below(6);
             self.nodes[at].disk.lose(count);
             if self.bug != Bug::ForgetSilently {
-                self.nodes[at].disk.forgot = Forgot::Records;
+                self.nodes[at].disk.forgot = StateLoss::Records;
             }
         }
     }

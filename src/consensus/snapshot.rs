@@ -1,7 +1,7 @@
 //! Snapshots: a member is rebuilt from the leader if its log is gone, is corrupt, or ends before the leader's starts.
 //!
 //! A snapshot holds the leader's log start and the state as of there. The engine does not look into that state. It
-//! says [`Out::Begin`], and goes on. The new log may take hours to get there, and meanwhile this
+//! says [`Out::InstallSnapshot`], and goes on. The new log may take hours to get there, and meanwhile this
 //! member votes and answers as before. Then [`Consensus::end`] ends the engine, and the member keeps its term
 //! and its vote, and nothing else. It is created again once the new log is durable, and is sent all entries
 //! from there on, like any other member that is behind. Its leader keeps them until then.
@@ -12,8 +12,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{HardState, LogIndex, LogStart, Monotonic, Offset, Term};
 use raft::prelude::{Message, MessageType};
 
-use crate::api::{Beginning, Forgot, Out};
-use crate::configuration::Roster;
+use crate::api::{LogSnapshot, Out, StateLoss};
+use crate::configuration::Configuration;
 use crate::engine::Engine;
 use crate::message::PeerMessage;
 
@@ -42,7 +42,7 @@ impl Discard {
 impl Engine {
     /// This log cannot be repaired. It is discarded once all other members hold what it has acknowledged.
     pub(crate) fn discard_log(&mut self, now: Monotonic, why: String, out: &mut Vec<Out>) {
-        if self.leads() || self.lost_state.forgot != Forgot::Nothing {
+        if self.leads() || self.lost_state.forgot != StateLoss::Nothing {
             return;
         }
         self.unquiesce(now, out);
@@ -59,7 +59,7 @@ impl Engine {
         let held = self.members.held.0;
         let discard = &mut self.lost_state.discard;
         if let Some(discard) = discard.take_if(|discard| discard.last <= held) {
-            self.note_lost_state(Forgot::Everything, discard.why, out);
+            self.note_lost_state(StateLoss::Everything, discard.why, out);
         }
     }
 
@@ -94,7 +94,7 @@ impl Engine {
         let may_offer = peer.offered.is_none_or(|at| now.since(at) >= PATIENCE);
         if peer.status.accepts_snapshot && may_offer {
             peer.offered = Some(now);
-            out.push(Out::Lacks {
+            out.push(Out::SnapshotNeeded {
                 group: self.group,
                 member: peer.member,
             });
@@ -102,7 +102,7 @@ impl Engine {
     }
 
     /// Sends a member the snapshot at which its new log starts.
-    pub(crate) fn send_snapshot(&mut self, to: u64, beginning: &Beginning, out: &mut Vec<Out>) {
+    pub(crate) fn send_snapshot(&mut self, to: u64, beginning: &LogSnapshot, out: &mut Vec<Out>) {
         let (Some(member), true) = (self.members.member(to), self.leads()) else {
             return;
         };
@@ -151,7 +151,7 @@ impl Engine {
         // Neither of the two ever falls, and no other engine had this life.
         let number = self.life.wrapping_add(self.begun);
         self.lost_state.begins = Some(number);
-        out.push(Out::Begin {
+        out.push(Out::InstallSnapshot {
             group: self.group,
             number,
             leader: leader.node,
@@ -175,11 +175,11 @@ impl Engine {
     fn needs_snapshot(&self, index: u64, term: u64) -> bool {
         let log = &self.node.raft.raft_log;
         let is_known = index <= log.committed || log.term(index) == Ok(term);
-        self.lost_state.forgot == Forgot::Everything || !is_known
+        self.lost_state.forgot == StateLoss::Everything || !is_known
     }
 
     /// What a log that begins behind this entry has of this one, and what its replica may have lost.
-    pub(crate) fn keeps(&self, index: u64) -> (HardState, Forgot) {
+    pub(crate) fn keeps(&self, index: u64) -> (HardState, StateLoss) {
         let raft = &self.node.raft;
         let hard_state = HardState {
             term: Term(raft.term),
@@ -187,14 +187,14 @@ impl Engine {
             commit: LogIndex(index),
         };
         let forgot = match self.lost_state.forgot {
-            Forgot::Everything => Forgot::Votes,
+            StateLoss::Everything => StateLoss::Votes,
             less => less,
         };
         (hard_state, forgot)
     }
 }
 
-fn read(message: &Message) -> Option<Beginning> {
+fn read(message: &Message) -> Option<LogSnapshot> {
     let mut state: Bytes = message.context.clone();
     if state.len() < 16 {
         return None;
@@ -210,7 +210,7 @@ fn read(message: &Message) -> Option<Beginning> {
         offset,
     };
     let is_sound = offset.min(next_offset) >= Offset(0) && message.log_term <= message.term;
-    is_sound.then_some(Beginning {
+    is_sound.then_some(LogSnapshot {
         start,
         next_offset,
         state,
@@ -227,5 +227,7 @@ fn members(state: &mut Bytes) -> Option<(LogIndex, Bytes)> {
         .ok()
         .filter(|bytes| *bytes <= state.len())?;
     let members = state.split_to(bytes);
-    Roster::decode(&members).is_ok().then_some((index, members))
+    Configuration::decode(&members)
+        .is_ok()
+        .then_some((index, members))
 }

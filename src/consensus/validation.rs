@@ -7,7 +7,7 @@
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-use crate::api::Forgot;
+use crate::api::StateLoss;
 use crate::engine::Engine;
 
 /// Terms are Kafka's leader epochs.
@@ -50,7 +50,7 @@ impl Engine {
             }
             MsgTimeoutNow => {
                 let is_leader = m.term == raft.term && m.from == raft.leader_id;
-                is_leader && self.lost_state.forgot == Forgot::Nothing && self.may_campaign()
+                is_leader && self.lost_state.forgot == StateLoss::Nothing && self.may_campaign()
             }
             _ => true,
         };

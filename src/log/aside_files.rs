@@ -92,7 +92,7 @@ impl<R: Runtime> Log<R> {
     /// The names of all that was put aside, ascending: [`Log::read_aside`] reads it.
     ///
     /// # Errors
-    /// `Damaged` if a file is missing that the owner names; `NoSuchGroup` or `Io`.
+    /// `Corrupt` if a file is missing that the owner names; `NoSuchGroup` or `Io`.
     pub async fn aside(&self, group: GroupId) -> Result<Vec<Offset>, Error> {
         let files = list(&self.rt, &self.folder_of(group)?).await?;
         let mut names: Vec<Offset> = numbers(&files, SUFFIX).map(|(name, _)| name).collect();
@@ -120,7 +120,7 @@ impl<R: Runtime> Log<R> {
     /// compacted segment: no record is left that it told of.
     ///
     /// # Errors
-    /// `Damaged` if the file is missing or corrupt: the broker is told. `OutOfRange` in its place if the owner names no
+    /// `Corrupt` if the file is missing or corrupt: the broker is told. `OutOfRange` in its place if the owner names no
     /// such file. `NoSuchGroup`, `Io`.
     pub async fn read_aside(&self, group: GroupId, name: Offset) -> Result<Option<Bytes>, Error> {
         let path = aside_path(&self.folder_of(group)?, name);
@@ -177,7 +177,7 @@ impl<R: Runtime> Log<R> {
     /// Reads the files that tell of these offsets. The broker is told of each that is missing or corrupt.
     ///
     /// # Errors
-    /// `Damaged` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
+    /// `Corrupt` for the first such file; `NoSuchGroup`, `Closed`, `Io`.
     pub async fn check_aside(&self, group: GroupId, offsets: Range<Offset>) -> Result<(), Error> {
         let mut outcome = Ok(());
         for file in self.named_aside(group, offsets) {
@@ -185,7 +185,7 @@ impl<R: Runtime> Log<R> {
                 return Err(Error::new(Kind::Closed, "check files").group(group));
             }
             match self.read_aside(group, file.last).await {
-                Err(error) if error.kind == Kind::Damaged => outcome = outcome.and(Err(error)),
+                Err(error) if error.kind == Kind::Corrupt => outcome = outcome.and(Err(error)),
                 Err(error) if error.kind != Kind::OutOfRange => return Err(error),
                 // It is sound, or of a log that was replaced meanwhile.
                 _ => {}

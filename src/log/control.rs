@@ -6,7 +6,7 @@ use corelog_rt::Runtime;
 
 use crate::codec::count_u32;
 use crate::state::group::Group;
-use crate::{DamagedRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
+use crate::{CorruptRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
 
 impl<R: Runtime> Log<R> {
     /// Adds an empty group; synchronous, because nothing is promised before its first append is
@@ -39,7 +39,7 @@ impl<R: Runtime> Log<R> {
 
     /// For a group that metadata knows, that the scan did not find, when
     /// [`crate::Scan::is_incomplete`]: everything in it counts as corrupt.
-    pub fn create_damaged_group(
+    pub fn create_corrupt_group(
         &self,
         group: GroupId,
         topic: TopicId,
@@ -48,7 +48,7 @@ impl<R: Runtime> Log<R> {
         self.create_group(group, topic, partition, GroupConfig::default())?;
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.damage.push(DamagedRange {
+                state.corruption.push(CorruptRange {
                     first: LogIndex(1),
                     last: LogIndex(u64::MAX),
                     base_offset: Offset(0),
@@ -64,13 +64,13 @@ impl<R: Runtime> Log<R> {
 
     /// Whether this replica may have voted and acknowledged what its log does not say, because an earlier
     /// log was lost. Flushed before what is appended next. Unknown groups are ignored.
-    pub fn set_forgetful(&self, group: GroupId, is_forgetful: bool) {
+    pub fn set_lost_state(&self, group: GroupId, has_lost_state: bool) {
         let is_new = self.with(|c| {
             let Some(state) = c.groups.get_mut(&group) else {
                 return false;
             };
-            let is_new = state.is_forgetful != is_forgetful;
-            state.is_forgetful = is_forgetful;
+            let is_new = state.has_lost_state != has_lost_state;
+            state.has_lost_state = has_lost_state;
             if is_new {
                 c.queue_record(group);
                 c.fill();
@@ -80,7 +80,7 @@ impl<R: Runtime> Log<R> {
         if is_new {
             self.wake.write.notify();
         }
-        if !is_forgetful && self.with(|c| c.forget_former(group)) {
+        if !has_lost_state && self.with(|c| c.forget_former(group)) {
             self.drop_former(group);
         }
     }

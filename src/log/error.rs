@@ -17,7 +17,7 @@ pub enum Kind {
     /// The offset, index or time lies outside of what the log holds.
     OutOfRange,
     /// Bytes on disk are not what was written. `Error::range` names the offsets.
-    Damaged,
+    Corrupt,
     /// A write or a flush of this core's log failed: nothing is appended until a restart.
     Fenced,
     /// The disk is full or nearly so: refused before anything was written; try again later.
@@ -39,7 +39,7 @@ pub struct Error {
     /// A verb phrase, lower case: "read segment map".
     pub context: &'static str,
     pub group: Option<GroupId>,
-    /// With `Kind::Damaged`: the offsets that cannot be read.
+    /// With `Kind::Corrupt`: the offsets that cannot be read.
     pub range: Option<Range<Offset>>,
     pub path: Option<PathBuf>,
     source: Option<io::Error>,
@@ -99,7 +99,7 @@ impl Error {
     pub(crate) fn corrupt(context: &'static str, group: GroupId, range: Range<Offset>) -> Self {
         Self {
             range: Some(range),
-            ..Self::new(Kind::Damaged, context).group(group)
+            ..Self::new(Kind::Corrupt, context).group(group)
         }
     }
 }
@@ -129,7 +129,7 @@ impl fmt::Display for Kind {
             Self::NoSuchGroup => "no such group on this core",
             Self::GroupExists => "the group exists already",
             Self::OutOfRange => "out of the log's range",
-            Self::Damaged => "corrupt data",
+            Self::Corrupt => "corrupt data",
             Self::Fenced => "the log is fenced after a failed write",
             Self::DiskFull => "the disk is full",
             Self::Overloaded => "too many records wait for the disk",

@@ -1,6 +1,6 @@
 //! One core's log: the journal, the segments, and what is read from them.
 //!
-//! Owns every byte under `DIR/journal` and `DIR/topics` (see `docs/formats.md`, *Disk*). Each core
+//! Owns every byte under `DIR/journal` and `DIR/topics` (see `docs/internals/formats.md`, *Disk*). Each core
 //! has one [`Log`], generic over the runtime; nothing in it crosses a thread but [`Share`], which
 //! a [`scan`] hands out at boot. `append` is synchronous and fills the pending journal frame; the
 //! log's own task writes frames, and [`Log::events`] says what became durable.
@@ -57,7 +57,7 @@ pub use state::handle::Log;
 pub use tools::salvage::{Salvaged, salvage};
 pub use tools::verify::{Finding, dump, verify, verify_with};
 pub use types::{
-    AbortedRange, AsideFile, Checkpoint, Checkpoints, CompactionStats, CoreStats, DamagedRange,
+    AbortedRange, AsideFile, Checkpoint, Checkpoints, CompactionStats, CoreStats, CorruptRange,
     Event, GroupStats, JournalId, LastOf, NoCheckpoints, Position, RestoredGroup, ScrubStats,
     TermStart,
 };

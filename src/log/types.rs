@@ -34,7 +34,7 @@ pub enum Event {
     /// Every entry up to `index` is in segments. Compaction of the Raft log may follow.
     Settled { group: GroupId, index: LogIndex },
     /// Bytes of this group on disk are not what was written; found by a read.
-    Damaged {
+    Corrupt {
         group: GroupId,
         range: Range<Offset>,
     },
@@ -144,7 +144,7 @@ impl Checkpoints for NoCheckpoints {
 
 /// Entries that were lost to corruption: a lone replica answers 56 for their offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DamagedRange {
+pub struct CorruptRange {
     /// The first index that is lost.
     pub first: LogIndex,
     /// The last one, inclusive; `u64::MAX` if unknown: anything from `first` on may be.
@@ -166,15 +166,15 @@ pub struct RestoredGroup {
     pub start: LogStart,
     /// Everything up to here is in segments.
     pub settled: Position,
-    /// Entries after `settled`, contiguous unless `damage` says otherwise.
+    /// Entries after `settled`, contiguous unless `corruption` says otherwise.
     pub entries: Vec<Entry>,
     /// Every term since the log start, ascending.
     pub terms: Vec<TermStart>,
     pub checkpoint: Option<Checkpoint>,
-    /// Not empty: appends are refused, the offsets in it are answered with `Kind::Damaged`.
-    pub damage: Vec<DamagedRange>,
-    /// An earlier log of this replica was lost, and with it votes: see [`crate::Log::set_forgetful`].
-    pub is_forgetful: bool,
+    /// Not empty: appends are refused, the offsets in it are answered with `Kind::Corrupt`.
+    pub corruption: Vec<CorruptRange>,
+    /// An earlier log of this replica was lost, and with it votes: see [`crate::Log::set_lost_state`].
+    pub has_lost_state: bool,
     /// The id of the replica whose log this is; 0 if version 0.1.0 made it before any partition had moved.
     pub replica: u64,
     /// The last entry with members that is known to be committed: its index and its data. None if they have
@@ -227,9 +227,9 @@ pub struct ScrubStats {
     pub passes: u64,
     pub read_bytes: u64,
     /// Chunks of segments, maps, and journals that were found corrupt. One that stays corrupt counts in each pass.
-    pub damaged: u64,
+    pub corrupt: u64,
     /// Of these and of those that readers have found: pieces that were repaired.
-    pub mended: u64,
+    pub repaired: u64,
 }
 
 /// Figures of one core's log, for metrics. Counters grow from the start of the process.

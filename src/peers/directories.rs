@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use corelog_base::{NodeId, succeeds};
 
 use crate::age::Age;
-use crate::question::{Founded, Introduced, Introduction};
+use crate::question::{ClusterView, Introduction, MemberInfo};
 
 /// Clones are the same.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ impl Directories {
     }
 
     /// The answers name these members from now on.
-    pub fn found(&self, founded: Founded) {
+    pub fn found(&self, founded: ClusterView) {
         self.with(|state| {
             if let Some(age) = &mut state.age {
                 age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
@@ -56,7 +56,7 @@ impl Directories {
     }
 
     /// The members that the answers name.
-    pub fn members(&self) -> Vec<Introduced> {
+    pub fn members(&self) -> Vec<MemberInfo> {
         self.with(|state| {
             let founded = state.about.as_ref()?.founded.as_ref()?;
             Some(founded.members.clone())

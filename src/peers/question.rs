@@ -70,7 +70,7 @@ pub struct Introduction {
     pub agreed: Option<[u8; 16]>,
     /// The cluster that it belongs to; none before it is founded.
     #[serde(default)]
-    pub founded: Option<Founded>,
+    pub founded: Option<ClusterView>,
     /// The ids of the other members with which it has a connection. None before it is founded, and from
     /// versions that don't let a member come back with an empty data directory.
     #[serde(default)]
@@ -83,9 +83,9 @@ pub struct Introduction {
 
 /// A cluster, as one of its nodes knows it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Founded {
+pub struct ClusterView {
     pub cluster: [u8; 16],
-    pub members: Vec<Introduced>,
+    pub members: Vec<MemberInfo>,
     /// Every replica's id below was given out. So a node with a replica below it that is not among the members
     /// was removed. 0 from nodes that can't tell.
     #[serde(default)]
@@ -94,7 +94,7 @@ pub struct Founded {
 
 /// A member of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Introduced {
+pub struct MemberInfo {
     pub node: i32,
     pub name: String,
     pub incarnation: u64,
@@ -110,7 +110,7 @@ pub struct Introduced {
     pub is_new: bool,
 }
 
-impl Founded {
+impl ClusterView {
     /// The node id that the cluster has given to a data directory.
     pub fn node_of(&self, incarnation: u64) -> Option<NodeId> {
         let mut members = self.members.iter();

@@ -1,7 +1,7 @@
 use super::*;
 
 fn about() -> Introduction {
-    let member = |node, name: &str, incarnation| Introduced {
+    let member = |node, name: &str, incarnation| MemberInfo {
         node,
         name: name.into(),
         incarnation,
@@ -17,7 +17,7 @@ fn about() -> Introduction {
         cores: 4,
         versions: 1..=2,
         agreed: Some([9; 16]),
-        founded: Some(Founded {
+        founded: Some(ClusterView {
             cluster: [9; 16],
             members: vec![member(1, "a:9292", u64::MAX), member(2, "b:9292", 7)],
             next_replica: 3,

@@ -167,7 +167,7 @@ fn damage_ahead_is_met_where_it_lies() {
                 Err(error) => break error,
             }
         };
-        assert_eq!(error.kind, Kind::Damaged);
+        assert_eq!(error.kind, Kind::Corrupt);
         let range = error.range.unwrap();
         assert!(range.contains(&next), "{next} {range:?}");
         // The batches of one chunk, and the one that begins before it.

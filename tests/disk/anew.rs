@@ -33,7 +33,7 @@ fn check(index: u64, offset: i64) {
             commit: LogIndex(index - 1),
         };
         let checkpoint = Bytes::from_static(b"producers");
-        let begun = log.begin_at(
+        let begun = log.install_snapshot(
             GROUP,
             start,
             Offset(offset),
@@ -50,7 +50,7 @@ fn check(index: u64, offset: i64) {
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         let group = &found.groups()[0];
         assert_eq!((group.start, group.hard_state), (start, state));
-        assert_eq!((group.entries.len(), group.damage.len()), (0, 0));
+        assert_eq!((group.entries.len(), group.corruption.len()), (0, 0));
         assert_eq!(group.terms[0].term, Term(1));
         let kept = group.checkpoint.as_ref().unwrap();
         assert_eq!((kept.index, &kept.data), (LogIndex(index - 1), &checkpoint));
@@ -89,12 +89,12 @@ fn a_damaged_group_is_sound_again() {
     in_folder(|rt, path| async move {
         let found = scan(&rt, &path, &[]).await.unwrap();
         let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
-        log.create_damaged_group(GROUP, TOPIC, PARTITION).unwrap();
+        log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
         let entry = |index| entry_from((1, 0), index);
         let refused = log.append(GROUP, vec![entry(1)], None);
-        assert_eq!(refused.unwrap_err().kind, Kind::Damaged);
+        assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
         let start = LogStart::default();
-        let begun = log.begin_at(GROUP, start, Offset(0), HardState::default(), None);
+        let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
         log.append(GROUP, vec![entry(1), entry(2)], None).unwrap();
         commit_through(&log, LogIndex(2)).await;

@@ -86,7 +86,7 @@ async fn findings(rt: &RingRuntime, path: &Path) -> Vec<(PathBuf, String)> {
 async fn is_named(log: &Log<RingRuntime>) {
     let range = FILE.first..FILE.last.plus(1);
     let group = GROUP;
-    let told = Event::Damaged { group, range };
+    let told = Event::Corrupt { group, range };
     while !log.events().await.contains(&told) {}
 }
 
@@ -115,10 +115,10 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             log.close().await.unwrap();
             // A start finds it, though the scrubber is off.
             let log = reopen(&rt, &path, 0).await;
-            log.look_for_damage();
+            log.start_scrubber();
             is_named(&log).await;
             let read = log.read_aside(GROUP, FILE.last).await;
-            assert_eq!(read.unwrap_err().kind, Kind::Damaged);
+            assert_eq!(read.unwrap_err().kind, Kind::Corrupt);
             // Another replica that is being rebuilt gets an error for the names, or for the contents.
             assert_eq!(log.aside(GROUP).await.is_err(), bytes.is_none());
             log.close().await.unwrap();
@@ -131,11 +131,11 @@ fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
     in_folder(|rt, path| async move {
         let file = write(&rt, &path).await;
         let log = reopen(&rt, &path, 1 << 30).await;
-        log.look_for_damage();
+        log.start_scrubber();
         while log.core_stats().scrub.passes == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(log.core_stats().scrub.damaged, 0);
+        assert_eq!(log.core_stats().scrub.corrupt, 0);
         let sound = fs::read(&file).unwrap();
         fs::remove_file(&file).unwrap();
         is_named(&log).await;

@@ -48,7 +48,7 @@ async fn copy(from: &Log<RingRuntime>, to: &Log<RingRuntime>, file: SegmentFile)
         let mut flipped = bytes.to_vec();
         flipped[bytes.len() / 2] ^= 1;
         let refused = copy.write(&flipped).await;
-        assert_eq!(refused.unwrap_err().kind, Kind::Damaged);
+        assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
         copy.write(&bytes).await.unwrap();
     }
 }
@@ -68,7 +68,9 @@ async fn begin(from: &Log<RingRuntime>, to: &Log<RingRuntime>, gap: i64) -> Resu
         commit: LogIndex(0),
     };
     let next_offset = next_offset.plus(gap);
-    let begun = to.begin_at(GROUP, start, next_offset, state, None).await;
+    let begun = to
+        .install_snapshot(GROUP, start, next_offset, state, None)
+        .await;
     begun.map(|()| start).map_err(|error| error.kind)
 }
 

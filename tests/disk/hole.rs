@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use corelog_base::{GroupId, PartitionIndex};
-use corelog_log::DamagedRange;
+use corelog_log::CorruptRange;
 
 use super::*;
 
@@ -95,7 +95,12 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
         let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
         let group = found.groups().iter().find(|g| g.group == OTHER).unwrap();
         assert!(group.last().index < LogIndex(30), "the entry is gone");
-        assert!(group.damage.iter().any(|lost| lost.last >= LogIndex(30)));
+        assert!(
+            group
+                .corruption
+                .iter()
+                .any(|lost| lost.last >= LogIndex(30))
+        );
     });
 }
 
@@ -124,7 +129,7 @@ fn a_lost_block_of_128_kib_is_missed() {
             for index in (1..=last).map(LogIndex) {
                 let is_there = group.entries.iter().any(|entry| entry.index == index);
                 let is_missed = group
-                    .damage
+                    .corruption
                     .iter()
                     .any(|d| (d.first..=d.last).contains(&index));
                 assert!(is_there || is_missed, "{index} of {:?}", group.group);
@@ -138,16 +143,16 @@ async fn lost_by(rt: &RingRuntime, path: &Path) -> Vec<(GroupId, u64)> {
     let found = scan(rt, path, &[JournalId(1)]).await.unwrap();
     let mut lost = Vec::new();
     for group in found.groups() {
-        for damage in &group.damage {
-            let known = entry(damage.first.0, SIZE);
-            let expected = DamagedRange {
+        for corruption in &group.corruption {
+            let known = entry(corruption.first.0, SIZE);
+            let expected = CorruptRange {
                 first: known.index,
                 last: known.index,
                 base_offset: known.base_offset,
                 next_offset: known.next_offset,
             };
-            assert_eq!(*damage, expected);
-            lost.push((group.group, damage.first.0));
+            assert_eq!(*corruption, expected);
+            lost.push((group.group, corruption.first.0));
         }
     }
     lost

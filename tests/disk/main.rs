@@ -146,7 +146,7 @@ async fn first(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
 async fn again(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
     let found = scan(rt, dir, &[JournalId(1)]).await.unwrap();
     assert!(!found.is_incomplete());
-    assert_eq!(found.groups()[0].damage, vec![]);
+    assert_eq!(found.groups()[0].corruption, vec![]);
     open(rt, dir.to_path_buf(), found, &[JournalId(1)]).await
 }
 
@@ -372,7 +372,7 @@ fn every_flipped_byte_of_a_segment_is_found_by_read_and_by_verify() {
                     Read::Disk(plan) => match plan.run(&log).await {
                         Ok(parts) => assert_eq!(parts[0], batch(next.0, 1500)),
                         Err(error) => {
-                            assert_eq!(error.kind, Kind::Damaged);
+                            assert_eq!(error.kind, Kind::Corrupt);
                             assert!(error.range.unwrap().contains(&next));
                             damaged += 1;
                         }

@@ -51,7 +51,7 @@ async fn holes(log: &Log<RingRuntime>, path: &Path) -> Vec<Hole> {
 }
 
 /// A bit flips in the first segment; the second one has nothing of what it had; half of the third is gone.
-fn damage(path: &Path) {
+fn corruption(path: &Path) {
     let segments = segments(path);
     let change = |at: usize, change: fn(&mut Vec<u8>)| {
         let path = &segments[at].1;
@@ -72,17 +72,17 @@ fn what_another_log_has_fills_the_holes() {
         let path = path.join("damaged");
         let damaged = log(&rt, &path).await;
         assert_eq!(holes(&damaged, &path).await, []);
-        damage(&path);
+        corruption(&path);
         let found = holes(&damaged, &path).await;
         assert!(found.len() >= 3, "{found:?}");
         for hole in found {
-            let read = other.read_to_mend(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+            let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
             let bytes = read.await.unwrap();
             let mut flipped = bytes.to_vec();
             flipped[bytes.len() / 2] ^= 1;
-            let refused = damaged.mend(hole.clone(), flipped.into()).await;
-            assert_eq!(refused.unwrap_err().kind, Kind::Damaged);
-            damaged.mend(hole, bytes).await.unwrap();
+            let refused = damaged.repair_hole(hole.clone(), flipped.into()).await;
+            assert_eq!(refused.unwrap_err().kind, Kind::Corrupt);
+            damaged.repair_hole(hole, bytes).await.unwrap();
         }
         assert_eq!(holes(&damaged, &path).await, []);
         assert!(read_all(&damaged).await == expected);
@@ -100,7 +100,7 @@ fn what_cannot_be_read_is_named() {
         let segments = segments(&path);
         fs::remove_file(&segments[0].1).unwrap();
         fs::write(segments[1].1.with_extension("map"), []).unwrap();
-        for ((from, _), kind) in segments.into_iter().zip([Kind::Io, Kind::Damaged]) {
+        for ((from, _), kind) in segments.into_iter().zip([Kind::Io, Kind::Corrupt]) {
             let Read::Disk(plan) = log.read(GROUP, from, END, 1, true).unwrap() else {
                 panic!("it is in no memory");
             };
@@ -138,8 +138,11 @@ fn what_clients_have_deleted_is_mended_too() {
         assert_eq!(is_needed, [false, true]);
         for hole in found {
             assert!(hole.offsets.start < start.offset);
-            let read = other.read_to_mend(GROUP, hole.offsets.start, hole.skip, hole.bytes);
-            damaged.mend(hole, read.await.unwrap()).await.unwrap();
+            let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+            damaged
+                .repair_hole(hole, read.await.unwrap())
+                .await
+                .unwrap();
         }
         assert_eq!(holes(&damaged, &path).await, []);
         damaged.close().await.unwrap();
@@ -154,7 +157,7 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
         let (path, others) = (path.join("damaged"), path.join("other"));
         let damaged = log(&rt, &path).await;
         let expected = read_all(&damaged).await;
-        damage(&path);
+        corruption(&path);
         let found = holes(&damaged, &path).await;
         log(&rt, &others).await.close().await.unwrap();
         fs::write(segments(&others)[1].1.with_extension("map"), []).unwrap();
@@ -164,9 +167,10 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
         let old = folder.with_extension("old");
         for has_begun in [false, true, true] {
             if has_begun {
-                other.set_forgetful(GROUP, true);
+                other.set_lost_state(GROUP, true);
                 let start = LogStart::default();
-                let begun = other.begin_at(GROUP, start, Offset(0), HardState::default(), None);
+                let begun =
+                    other.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
                 begun.await.unwrap();
                 other.close().await.unwrap();
                 other = open(&rt, &others, false).await;
@@ -174,13 +178,13 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
             }
             assert_eq!(old.exists(), has_begun);
             for hole in &found {
-                let read = other.read_to_mend(GROUP, hole.offsets.start, hole.skip, hole.bytes);
-                let mended = damaged.mend(hole.clone(), read.await.unwrap());
+                let read = other.read_for_repair(GROUP, hole.offsets.start, hole.skip, hole.bytes);
+                let mended = damaged.repair_hole(hole.clone(), read.await.unwrap());
                 mended.await.unwrap();
             }
             assert!(read_all(&damaged).await == expected);
         }
-        other.set_forgetful(GROUP, false);
+        other.set_lost_state(GROUP, false);
         while old.exists() {
             rt.yield_now().await;
         }
@@ -201,7 +205,7 @@ fn nobody_walks_twice_through_a_segment_without_a_map() {
         let log = open(&rt, &path, false).await;
         fs::write(file.with_extension("map"), []).unwrap();
         let late = crate::entry(58, 1).base_offset;
-        let read = async || log.read_to_mend(GROUP, late, 0, 1000).await;
+        let read = async || log.read_for_repair(GROUP, late, 0, 1000).await;
         let found = read().await.unwrap();
         let mut bytes = fs::read(&file).unwrap();
         bytes[8] ^= 1;
@@ -221,9 +225,9 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             let folder = segments(&path)[0].1.parent().unwrap().to_path_buf();
             let (old, kept) = (folder.with_extension("old"), folder.with_extension("kept"));
             log.commit(GROUP, LogIndex(ENTRIES));
-            log.set_forgetful(GROUP, true);
+            log.set_lost_state(GROUP, true);
             let start = LogStart::default();
-            let begun = log.begin_at(GROUP, start, Offset(0), HardState::default(), None);
+            let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
             begun.await.unwrap();
             let count = if is_whole { ENTRIES } else { ENTRIES / 2 };
             write_from(&log, 1, count).await;
@@ -237,7 +241,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
                     }
                 }
             }
-            log.set_forgetful(GROUP, false);
+            log.set_lost_state(GROUP, false);
             while old.exists() {
                 rt.yield_now().await;
             }
@@ -291,9 +295,9 @@ fn a_confirmed_end_says_nothing_of_the_former_log() {
         let log = log(&rt, &path).await;
         log.commit(GROUP, LogIndex(ENTRIES));
         let before = log.end(GROUP);
-        log.set_forgetful(GROUP, true);
+        log.set_lost_state(GROUP, true);
         let start = LogStart::default();
-        let begun = log.begin_at(GROUP, start, Offset(0), HardState::default(), None);
+        let begun = log.install_snapshot(GROUP, start, Offset(0), HardState::default(), None);
         begun.await.unwrap();
         let end = log.end(GROUP);
         assert_eq!(end.unwrap().offset, Offset(0));
@@ -303,7 +307,7 @@ fn a_confirmed_end_says_nothing_of_the_former_log() {
         assert_eq!(kept.len(), 1);
         assert_eq!(log.kept_end(&kept[0]).await.unwrap(), before);
         // Nobody can confirm a log whose end is unknown.
-        log.create_damaged_group(GROUP, TOPIC, PARTITION).unwrap();
+        log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
         assert_eq!(log.end(GROUP), None);
         log.close().await.unwrap();
     });
@@ -322,7 +326,7 @@ fn nothing_is_added_to_a_damaged_chunk() {
         fs::write(file, bytes).unwrap();
         let log = open(&rt, &path, false).await;
         let damaged = Offset(0)..Offset(1);
-        log.close_damaged(GROUP, &damaged);
+        log.roll_corrupt(GROUP, &damaged);
         write_from(&log, 31, 30).await;
         log.close().await.unwrap();
         let log = open(&rt, &path, false).await;
@@ -346,9 +350,9 @@ fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
         while segments(&path)[0].0 == Offset(0) {
             rt.yield_now().await;
         }
-        let gone = log.read_to_mend(GROUP, Offset(0), 0, 100).await;
+        let gone = log.read_for_repair(GROUP, Offset(0), 0, 100).await;
         assert!(gone.unwrap().is_empty());
-        let early = log.read_to_mend(GROUP, END, 0, 100).await;
+        let early = log.read_for_repair(GROUP, END, 0, 100).await;
         assert_eq!(early.unwrap_err().kind, Kind::OutOfRange);
         log.close().await.unwrap();
     });
@@ -364,7 +368,7 @@ fn a_segment_that_is_gone_is_not_whole() {
         fs::remove_file(found[1].1.with_extension("map")).unwrap();
         let log = open(&rt, &path, false).await;
         let error = log.holes(GROUP, lost..END).await.unwrap_err();
-        assert_eq!((error.kind, error.range), (Kind::Damaged, Some(lost..next)));
+        assert_eq!((error.kind, error.range), (Kind::Corrupt, Some(lost..next)));
         assert_eq!(log.holes(GROUP, Offset(0)..END).await.unwrap(), []);
         log.close().await.unwrap();
     });

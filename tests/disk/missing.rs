@@ -100,7 +100,7 @@ async fn missed(log: &Log<RingRuntime>, upto: Offset) -> Vec<Range<Offset>> {
     let mut found: Vec<Range<Offset>> = Vec::new();
     while found.iter().all(|range| range.start < upto) {
         for event in log.events().await {
-            if let Event::Unreadable { range, .. } | Event::Damaged { range, .. } = event {
+            if let Event::Unreadable { range, .. } | Event::Corrupt { range, .. } = event {
                 found.push(range);
             }
         }
@@ -116,7 +116,7 @@ fn a_deleted_segment_is_not_served_once_it_is_missed() {
         let (first, file) = segments(&path)[0].clone();
         assert_eq!(refused(&log, first).await, None);
         fs::remove_file(file).unwrap();
-        log.look_for_damage();
+        log.start_scrubber();
         assert_eq!(missed(&log, first).await[0].start, first);
         assert_eq!(refused(&log, first).await, Some(Kind::Io));
         let holes = log.holes(GROUP, first..first.plus(1)).await;
@@ -145,11 +145,11 @@ fn a_start_names_what_is_gone_of_segments() {
         let offsets: Vec<Range<Offset>> = offsets.filter_map(|found| found.offsets).collect();
         assert!(offsets.contains(&(Offset(0)..third)), "{offsets:?}");
         let log = open(&rt, &path, false).await;
-        log.look_for_damage();
+        log.start_scrubber();
         let missed = missed(&log, *newest).await;
         assert_eq!(missed[..2], [Offset(0)..third, third..fourth]);
         // Not behind the end: a consumer would go on somewhere else.
-        assert_eq!(refused(&log, Offset(0)).await, Some(Kind::Damaged));
+        assert_eq!(refused(&log, Offset(0)).await, Some(Kind::Corrupt));
         assert!(log.holes(GROUP, Offset(0)..third).await.is_err());
         log.close().await.unwrap();
     });
@@ -170,7 +170,7 @@ async fn start(rt: &RingRuntime, path: &std::path::Path) -> Log<RingRuntime> {
         false,
     )
     .await;
-    log.look_for_damage();
+    log.start_scrubber();
     log
 }
 
@@ -194,7 +194,7 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
                 assert_eq!(log.compact(GROUP, now, end), None);
                 let listed = log.segments_below_start(GROUP).await;
                 assert_eq!(listed.unwrap_err().range, Some(gap.clone()));
-                assert_eq!(refused(&log, gap.start).await, Some(Kind::Damaged));
+                assert_eq!(refused(&log, gap.start).await, Some(Kind::Corrupt));
                 log.close().await.unwrap();
             }
             assert_eq!(file.exists(), lost == ["map"]);

@@ -69,7 +69,7 @@ fn all_that_is_committed_is_settled_on_demand() {
 fn a_damaged_log_hears_of_its_members() {
     in_folder(|rt, path| async move {
         let log = first(&rt, &path).await;
-        log.create_damaged_group(DAMAGED, TOPIC, PartitionIndex(3))
+        log.create_corrupt_group(DAMAGED, TOPIC, PartitionIndex(3))
             .unwrap();
         let members = (LogIndex(1), Bytes::from_static(b"me"));
         log.amend(DAMAGED, Term(70), members.clone());
@@ -77,7 +77,7 @@ fn a_damaged_log_hears_of_its_members() {
         log.close().await.unwrap();
         let (groups, _) = peek(&rt, &path).await;
         let found = &groups[0];
-        assert!(!found.damage.is_empty());
+        assert!(!found.corruption.is_empty());
         assert_eq!(
             (found.hard_state.term, &found.members),
             (Term(70), &Some(members))

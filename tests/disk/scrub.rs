@@ -29,7 +29,7 @@ async fn open_at(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<Ri
         ..options(path)
     };
     let log = open_with(rt, options, false).await;
-    log.look_for_damage();
+    log.start_scrubber();
     log
 }
 
@@ -56,14 +56,14 @@ fn damage_is_told_before_anybody_reads() {
         log(&rt, &path).await.close().await.unwrap();
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
-        assert_eq!(log.core_stats().scrub.damaged, 0);
+        assert_eq!(log.core_stats().scrub.corrupt, 0);
         let found = segments(&path);
         flip(&found[0].1, &[100_000]);
         flip(&found[1].1, &[5, 140_000]);
         let mut told = BTreeSet::new();
         while told.len() < 3 {
             for event in log.events().await {
-                if let Event::Damaged { group, range } = event {
+                if let Event::Corrupt { group, range } = event {
                     assert_eq!(group, GROUP);
                     told.insert(range.start);
                 }
@@ -124,7 +124,7 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
         log.set_start(GROUP, start);
         pass(&rt, &log).await;
         assert!(!first.exists());
-        assert_eq!(log.core_stats().scrub.damaged, 0);
+        assert_eq!(log.core_stats().scrub.corrupt, 0);
         log.close().await.unwrap();
     });
 }
@@ -146,13 +146,13 @@ fn what_a_damaged_journal_holds_is_written_again() {
         let journal = path.join("journal/0000000000000001/00000000.journal");
         // In the first frame, which nothing settles.
         flip(&journal, &[700]);
-        log.look_for_damage();
-        while log.core_stats().scrub.mended == 0 {
+        log.start_scrubber();
+        while log.core_stats().scrub.repaired == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
-        let damaged = log.core_stats().scrub.damaged;
+        let damaged = log.core_stats().scrub.corrupt;
         pass(&rt, &log).await;
-        assert_eq!(log.core_stats().scrub.damaged, damaged, "it is whole");
+        assert_eq!(log.core_stats().scrub.corrupt, damaged, "it is whole");
         crate::compact::write_from(&log, 21, 20).await;
         log.close().await.unwrap();
         drop(log);
@@ -172,7 +172,7 @@ fn what_the_disk_does_not_give_counts_as_damage() {
         fs::write(found[1].1.with_extension("map"), []).unwrap();
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
-        assert!(log.core_stats().scrub.damaged >= 2);
+        assert!(log.core_stats().scrub.corrupt >= 2);
         log.close().await.unwrap();
     });
 }
@@ -191,7 +191,7 @@ fn a_map_with_one_sound_copy_is_written_anew() {
         let log = open(&rt, &path).await;
         pass(&rt, &log).await;
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
-        assert!(log.core_stats().scrub.mended >= 3);
+        assert!(log.core_stats().scrub.repaired >= 3);
         log.close().await.unwrap();
     });
 }

@@ -75,7 +75,12 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
             fs::remove_dir_all(path.join("journal")).unwrap();
             let found = look().await;
             assert!(found.is_incomplete());
-            assert!(found.groups().iter().all(|group| !group.damage.is_empty()));
+            assert!(
+                found
+                    .groups()
+                    .iter()
+                    .all(|group| !group.corruption.is_empty())
+            );
             let log = open(&rt, path.clone(), found, &ids).await;
             // Before its first frame, if it has nothing to say.
             assert!(look().await.is_incomplete());

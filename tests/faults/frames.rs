@@ -1,5 +1,5 @@
 //! Frames of journals, found by a reader that shares nothing with the broker's. See
-//! `docs/formats.md`.
+//! `docs/internals/formats.md`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //!
 //! A scenario starts the binary, drives it over sockets with producers and consumers that write a
 //! history, injects one kind of fault, heals it, reads everything, and has the history checked by
-//! the names of `docs/reliability.md`. It owns its data directory, its ports and the processes that
+//! the names of `docs/internals/testing.md`. It owns its data directory, its ports and the processes that
 //! it started. It never looks into the broker's memory and shares no code with what it tests but
 //! the client and the record format.
 

@@ -10,7 +10,7 @@ use corelog_base::{
     ProducerEpoch, ProducerId, Term, TimestampMs,
 };
 use corelog_cluster::{Image, LEVELS, Node, Record};
-use corelog_consensus::{Beginning, Consensus, Forgot, In, Restored, Spec};
+use corelog_consensus::{Consensus, In, LogSnapshot, Restored, Spec, StateLoss};
 use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
 use corelog_coordinator::{Error as Refusal, Kind, Request as Asked, groups, shares};
 use corelog_partition::{Producers, Verified};
@@ -288,14 +288,14 @@ fn copies_that_fall_silent_are_soon_behind_if_one_is_damaged() {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             here.rt.sleep(SHORT).await;
         }
-        for is_damaged in [false, true] {
-            here.run(|_, fx| fx.inputs.push(In::Damaged { group, is_damaged }));
+        for is_corrupt in [false, true] {
+            here.run(|_, fx| fx.inputs.push(In::Corrupt { group, is_corrupt }));
             for _ in 0..3_000 {
                 bench.answer_as(&mut second);
                 here.rt.sleep(SHORT).await;
             }
             let is_behind = behind().iter().any(|behind| behind.node == NodeId(3));
-            assert_eq!(is_behind, is_damaged);
+            assert_eq!(is_behind, is_corrupt);
         }
     });
 }
@@ -351,9 +351,10 @@ async fn write_in_sync(bench: &Bench, key: PartitionKey) {
 
 /// How many members the group has, by its log.
 fn copies(bench: &Bench, group: GroupId) -> usize {
-    let roster = |shard: &mut Shard<SimRuntime>| shard.view().consensus.roster(group).cloned();
-    let roster = bench.here.shard.with(roster);
-    roster.map_or(0, |roster| roster.members().len())
+    let configuration =
+        |shard: &mut Shard<SimRuntime>| shard.view().consensus.configuration(group).cloned();
+    let configuration = bench.here.shard.with(configuration);
+    configuration.map_or(0, |configuration| configuration.members().len())
 }
 
 #[test]
@@ -382,7 +383,7 @@ fn a_copy_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapshot(
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        install_snapshot(here, group, 0, Forgot::Nothing);
+        install_snapshot(here, group, 0, StateLoss::Nothing);
         here.rt.sleep(Duration::from_millis(500)).await;
         for members in [[4, 2, 3], [11, 2, 3]] {
             bench.hear([Fresh::Records(vec![moved(members)])]);
@@ -419,7 +420,7 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
 }
 
 /// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
-fn install_snapshot(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: Forgot) {
+fn install_snapshot(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: StateLoss) {
     let job = InstallSnapshotJob {
         group,
         number: 1,
@@ -430,7 +431,7 @@ fn install_snapshot(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, fo
             commit: LogIndex(8),
         },
         forgot,
-        beginning: Beginning {
+        beginning: LogSnapshot {
             start: LogStart {
                 index: LogIndex(9),
                 term_before: Term(2),
@@ -453,7 +454,7 @@ fn a_copy_that_begins_anew_still_lacks_what_it_has_forgotten() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        install_snapshot(here, group, 50, Forgot::Records);
+        install_snapshot(here, group, 50, StateLoss::Records);
         here.rt.sleep(Duration::from_secs(1)).await;
         assert!(here.view(|view| view.conditions.of(group).is_recovering()));
     });
@@ -465,7 +466,7 @@ fn a_copy_begins_nowhere_if_its_leader_has_changed_meanwhile() {
     check(3, |bench| async move {
         let (_, Spec { group, .. }) = bench.create_replicated("t");
         let here = &bench.here;
-        install_snapshot(here, group, 0, Forgot::Nothing);
+        install_snapshot(here, group, 0, StateLoss::Nothing);
         here.rt.sleep(Duration::from_millis(500)).await;
         assert_eq!(bench.asked(), [NodeId(2)]);
         assert_eq!(

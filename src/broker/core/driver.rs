@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, HardState, NodeId, TopicId};
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 use corelog_log::Log;
 use corelog_rt::{Gate, Runtime};
 
@@ -72,7 +72,7 @@ impl<R: Runtime> repair::Driver for Rc<Core<R>> {
         inspect::ask(self, node, group, inspection).await
     }
 
-    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, Forgot)> {
+    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)> {
         self.shard.with(|shard| shard::detach(shard, job))
     }
 

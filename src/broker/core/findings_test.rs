@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term};
 use corelog_cluster::{MoveReason, Moving, Record};
-use corelog_log::{DamagedRange, Event};
+use corelog_log::{CorruptRange, Event};
 use corelog_rt::Runtime;
 
 use super::testing::{Bench, TOPIC, check, grows, lone_topic, member};
@@ -66,7 +66,7 @@ const CANCEL: Option<&str> = Some("corelog cluster moves --cancel t:0");
 fn start_corrupt(bench: &Bench, last: LogIndex) {
     let mut found = empty_log(GROUP, KEY, Term(1));
     (found.settled.index, found.settled.next_offset) = (LogIndex(5), Offset(4));
-    found.damage.push(DamagedRange {
+    found.corruption.push(CorruptRange {
         first: LogIndex(2),
         last,
         base_offset: Offset(0),
@@ -74,7 +74,7 @@ fn start_corrupt(bench: &Bench, last: LogIndex) {
     });
     let here = &bench.here;
     here.log
-        .create_damaged_group(GROUP, TOPIC, KEY.partition)
+        .create_corrupt_group(GROUP, TOPIC, KEY.partition)
         .unwrap();
     here.shard.with(|shard| shard.boot_mut().stash(vec![found]));
     bench.hear([

@@ -104,7 +104,7 @@ async fn scrub_and_sweep<R: Runtime>(here: Rc<Core<R>>) {
     while !here.view(|view| view.boot.is_complete()) {
         here.rt.sleep(UPKEEP).await;
     }
-    here.log.look_for_damage();
+    here.log.start_scrubber();
     kept::sweep(&here).await;
 }
 

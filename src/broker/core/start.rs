@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use corelog_base::{GroupId, LogIndex, NodeId, Offset};
 use corelog_cluster::{Image, Local};
-use corelog_log::{DamagedRange, Entries, EntriesPlan, Log, Options, RestoredGroup, Share};
+use corelog_log::{CorruptRange, Entries, EntriesPlan, Log, Options, RestoredGroup, Share};
 use corelog_rt::mesh::MeshEnd;
 use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
 
@@ -163,7 +163,9 @@ impl<R: Runtime> Opened<R> {
             }
             Some(match found {
                 // The other nodes have it.
-                Some(found) if has_peers && !found.damage.is_empty() => Replay::nothing_of(found),
+                Some(found) if has_peers && !found.corruption.is_empty() => {
+                    Replay::nothing_of(found)
+                }
                 _ => match (replay(&here, found).await, found) {
                     (Err(Unread::Corrupt(why)), Some(found)) if has_peers => {
                         tracing::error!("the metadata is rebuilt from the other nodes: {why}");
@@ -199,14 +201,14 @@ enum Unread {
 
 /// Nobody looks at the segments of a log before they are read.
 fn all_corrupt(found: &RestoredGroup) -> RestoredGroup {
-    let all = DamagedRange {
+    let all = CorruptRange {
         first: found.start.index,
         last: LogIndex(u64::MAX),
         base_offset: found.start.offset,
         next_offset: Offset(i64::MAX),
     };
     RestoredGroup {
-        damage: vec![all],
+        corruption: vec![all],
         ..found.clone()
     }
 }
@@ -226,10 +228,10 @@ async fn replay<R: Runtime>(
             restored: None,
         });
     };
-    if let Some(damage) = group.damage.first() {
+    if let Some(corruption) = group.corruption.first() {
         return Err(Unread::Refused(format!(
             "the metadata is corrupt from index {} on: restore the data directory from a backup",
-            damage.first
+            corruption.first
         )));
     }
     let end = group.settled.index.next();

@@ -7,7 +7,7 @@ use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Survivor, core_of};
 use corelog_rt::Runtime;
 
 use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{CopyLeft, Inspected, Inspection, PartitionKey};
+use crate::api::{Inspected, Inspection, PartitionKey, RemainingReplica};
 use crate::core::{inspect, peers};
 use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
@@ -64,7 +64,7 @@ impl<R: Runtime> Broker<R> {
     pub(super) async fn inspect(
         &self,
         group: GroupId,
-        copy: &CopyLeft,
+        copy: &RemainingReplica,
         what: Inspection,
     ) -> Option<Inspected> {
         let node = copy.replica.node;
@@ -75,7 +75,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Has a replica read all of its segments. True once it has: [`Broker::leaderless`] then knows what it has found.
-    pub async fn has_read(&self, key: PartitionKey, copy: &CopyLeft) -> bool {
+    pub async fn has_read(&self, key: PartitionKey, copy: &RemainingReplica) -> bool {
         let Ok(group) = self.0.view(|view| view.group_of(key)) else {
             return false;
         };
@@ -90,14 +90,14 @@ impl<R: Runtime> Broker<R> {
     pub async fn survive<'c>(
         &self,
         key: PartitionKey,
-        copy: impl Into<Option<&'c CopyLeft>>,
+        copy: impl Into<Option<&'c RemainingReplica>>,
         limit: Duration,
     ) -> Result<()> {
         let empty = Member {
             node: self.node(),
             id: Survivor::EMPTY,
         };
-        let request = AdminRequest::Survive(Survivor {
+        let request = AdminRequest::Force(Survivor {
             topic: key.topic,
             partition: key.partition,
             replica: copy.into().map_or(empty, |copy| copy.replica),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Member, NodeId};
-use corelog_consensus::{Forgot, Roster};
+use corelog_consensus::{Configuration, StateLoss};
 use corelog_rt::Runtime;
 
 use crate::Broker;
@@ -29,11 +29,11 @@ impl<R: Runtime> Broker<R> {
             for voter in &voters {
                 lost.insert(voter.id, self.lost_at(voter.node, group).await);
             }
-            let roster = Roster {
+            let configuration = Configuration {
                 voters,
-                ..Roster::default()
+                ..Configuration::default()
             };
-            if roster.can_elect(|voter| lost.get(&voter.id).copied()) {
+            if configuration.can_elect(|voter| lost.get(&voter.id).copied()) {
                 return true;
             }
         }
@@ -62,21 +62,21 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// What a node's replica has lost. A node that is silent counts as having lost nothing.
-    async fn lost_at(&self, node: NodeId, group: GroupId) -> Forgot {
+    async fn lost_at(&self, node: NodeId, group: GroupId) -> StateLoss {
         if node == self.node() {
             return match self.0.view(|view| view.conditions.of(group)) {
                 Condition::Recovering(lost) => lost,
-                _ => Forgot::Everything,
+                _ => StateLoss::Everything,
             };
         }
         let core = peers::core_there(&self.0, node, group);
         match peers::ask_node(&self.0, node, core, Question::Remains(group), ANSWER_MAX).await {
-            Ok(Answer::Remains(Ok(None))) => Forgot::Everything,
+            Ok(Answer::Remains(Ok(None))) => StateLoss::Everything,
             Ok(Answer::Remains(Ok(Some(copy)))) if !copy.is_whole => {
                 let told = self.inspect(group, &copy, Inspection::State).await;
                 lost_by(&copy, told.is_some_and(|told| told.has_state))
             }
-            _ => Forgot::Nothing,
+            _ => StateLoss::Nothing,
         }
     }
 }
@@ -88,21 +88,21 @@ mod tests {
     use corelog_rt::Shared;
 
     use super::*;
-    use crate::api::{CopyLeft, Inspected};
+    use crate::api::{Inspected, RemainingReplica};
     use crate::core::testing::{check, member};
     use crate::metadata::Fresh;
     use crate::replica::condition::Event;
 
     /// What another node says to both questions. None is silent.
-    fn answer(node: NodeId, lost: Option<Forgot>, is_second: bool) -> Option<Answer> {
-        let copy = CopyLeft {
+    fn answer(node: NodeId, lost: Option<StateLoss>, is_second: bool) -> Option<Answer> {
+        let copy = RemainingReplica {
             replica: member(node.0),
             last: (Term(1), LogIndex(1)),
             offsets: Offset(0)..Offset(0),
-            is_whole: lost? == Forgot::Nothing,
-            roster: Roster {
+            is_whole: lost? == StateLoss::Nothing,
+            configuration: Configuration {
                 voters: (1..=3).map(member).collect(),
-                ..Roster::default()
+                ..Configuration::default()
             },
         };
         Some(match is_second {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     /// The replica on node 1 has lost its state, and those on nodes 2 and 3 have lost this.
-    fn check_awaits(others: [Option<Forgot>; 2], expected: bool) {
+    fn check_awaits(others: [Option<StateLoss>; 2], expected: bool) {
         check(3, move |bench| async move {
             let (group, here) = (bench.create_replicated("t").1.group, &bench.here);
             let node = |id| Node {
@@ -132,7 +132,7 @@ mod tests {
             here.shard.with(|shard| {
                 shard
                     .conditions_mut()
-                    .note(group, Event::Lost(Forgot::Votes))
+                    .note(group, Event::Lost(StateLoss::Votes))
             });
             let (broker, awaits) = (Broker(here.clone()), Shared::new(None));
             let outcome = awaits.clone();
@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn a_replica_awaits_repair_if_the_others_can_elect_a_leader() {
-        let [sound, unflushed, lost] = [Forgot::Nothing, Forgot::Records, Forgot::Votes].map(Some);
+        let [sound, unflushed, lost] =
+            [StateLoss::Nothing, StateLoss::Records, StateLoss::Votes].map(Some);
         check_awaits([sound, sound], true);
         check_awaits([sound, None], true);
         check_awaits([unflushed, unflushed], true);

@@ -124,7 +124,7 @@ fn two_replicas(image: &Image, found: &mut Findings) {
         _ => Finding::new(why).with_command("corelog topic alter {topic} --replicas 3"),
     };
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
-        if partition.wished().len() == 2 {
+        if partition.target().len() == 2 {
             let subject = Subject::Group(partition.group);
             found.set(TWO_REPLICAS, subject, finding.clone());
         }

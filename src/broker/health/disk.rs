@@ -66,8 +66,8 @@ pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &
 fn corrupt_segment(view: &View<'_>, group: GroupId, replica: &Replica) -> Option<Finding> {
     let log_start = replica.partition().log_start();
     let Range { start, end } = replica.upkeep.corrupt_above(log_start)?;
-    let roster = view.consensus.roster(group);
-    if roster.is_some_and(|roster| roster.voters.len() > 1) {
+    let configuration = view.consensus.configuration(group);
+    if configuration.is_some_and(|configuration| configuration.voters.len() > 1) {
         return None;
     }
     let end: Offset = end.min(replica.partition().high_watermark());

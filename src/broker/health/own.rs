@@ -25,7 +25,7 @@ pub(crate) fn led(view: &View<'_>) -> Vec<Led> {
         let is_named = |all: &[Member]| {
             all.len() == voters.len() && all.iter().all(|voter| voters.contains(voter))
         };
-        let present = view.consensus.roster(group);
+        let present = view.consensus.configuration(group);
         Led {
             group,
             epoch: view.leadership(group).epoch,

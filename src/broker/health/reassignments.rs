@@ -15,10 +15,13 @@ pub(super) fn find(view: &View<'_>, found: &mut Findings) {
         let Some(replica) = view.replicas.get(&group) else {
             continue;
         };
-        let is_only_voter = view.consensus.roster(group).is_some_and(|roster| {
-            let mut voters = roster.voters.iter().chain(&roster.before);
-            voters.all(|voter| voter.node == view.node)
-        });
+        let is_only_voter = view
+            .consensus
+            .configuration(group)
+            .is_some_and(|configuration| {
+                let mut voters = configuration.voters.iter().chain(&configuration.before);
+                voters.all(|voter| voter.node == view.node)
+            });
         let corrupt = replica
             .upkeep
             .corrupt_above(replica.partition().log_start());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use corelog_base::{EntryKind, GroupId, Member, Monotonic, NodeId, TimestampMs, TopicId};
 use corelog_cluster::{Durability, Image};
-use corelog_consensus::Roster;
+use corelog_consensus::Configuration;
 use corelog_log::{Checkpoint, RestoredGroup};
 use corelog_rt::Notify;
 
@@ -153,8 +153,8 @@ impl Boot {
         let facts = Facts {
             found: match found {
                 None => Found::Nothing,
-                Some(found) if !found.damage.is_empty() => Found::Corrupt,
-                Some(found) if found.is_forgetful => Found::Recovering,
+                Some(found) if !found.corruption.is_empty() => Found::Corrupt,
+                Some(found) if found.has_lost_state => Found::Recovering,
                 Some(_) => Found::Sound,
             },
             directory: self.directory(replica, topic),
@@ -240,7 +240,7 @@ pub(crate) fn replica_count_in_log(found: &RestoredGroup) -> Option<usize> {
 /// How many replicas on other nodes may have a vote; 0 if the log doesn't say it.
 pub(crate) fn voters_elsewhere(found: &RestoredGroup, node: NodeId) -> usize {
     let is_other = |member: &&Member| member.node != node;
-    let voters = |said: &Roster| {
+    let voters = |said: &Configuration| {
         said.voters
             .iter()
             .chain(&said.before)
@@ -250,8 +250,8 @@ pub(crate) fn voters_elsewhere(found: &RestoredGroup, node: NodeId) -> usize {
     most_said(found, voters).unwrap_or(0)
 }
 
-fn most_said(found: &RestoredGroup, count: impl Fn(&Roster) -> usize) -> Option<usize> {
-    let size = |members: &Bytes| Roster::read(members).map(|said| count(&said));
+fn most_said(found: &RestoredGroup, count: impl Fn(&Configuration) -> usize) -> Option<usize> {
+    let size = |members: &Bytes| Configuration::read(members).map(|said| count(&said));
     let mut most = found.members.as_ref().and_then(|(_, all)| size(all));
     let changes = found.entries.iter();
     for change in changes.filter(|entry| entry.kind == EntryKind::Members) {
@@ -297,9 +297,9 @@ mod tests {
         let change = |index, count| Entry {
             index: LogIndex(index),
             kind: EntryKind::Members,
-            data: Roster {
+            data: Configuration {
                 voters: (1..=count).map(member).collect(),
-                ..Roster::default()
+                ..Configuration::default()
             }
             .encode(),
             term: Term(1),

@@ -49,7 +49,7 @@ pub(crate) struct Controller {
     start: LogIndex,
     snapshot_proposed: bool,
     /// Corruption was found in the log since its latest snapshot.
-    is_damaged: bool,
+    is_corrupt: bool,
     /// What consensus was told of that.
     damage_said: bool,
     /// The log starts there once no member needs what lies before.
@@ -103,7 +103,7 @@ impl Controller {
             applied: replay.applied,
             start: start.unwrap_or(LogIndex(1)),
             snapshot_proposed: false,
-            is_damaged: false,
+            is_corrupt: false,
             damage_said: false,
             start_due: None,
             start_waits: Patience::default(),
@@ -330,7 +330,7 @@ impl Controller {
             if snapshot && let Some(term_before) = term_at(LogIndex(entry.index.0 - 1)) {
                 self.start = entry.index;
                 self.snapshot_proposed = false;
-                self.is_damaged = false;
+                self.is_corrupt = false;
                 self.start_due = Some(LogStart {
                     index: entry.index,
                     term_before,
@@ -432,7 +432,7 @@ impl Controller {
     /// The next start would read what is corrupt on disk. The image in memory is whole.
     pub(crate) fn report_corruption(&mut self, range: &Range<Offset>) {
         // Each member that is behind finds it again.
-        if !std::mem::replace(&mut self.is_damaged, true) {
+        if !std::mem::replace(&mut self.is_corrupt, true) {
             let Range { start, end } = range;
             tracing::error!("offsets {start} to {end} of the metadata are corrupt on disk");
         }
@@ -441,9 +441,9 @@ impl Controller {
     /// Only a leader writes a snapshot, and that is what repairs any replica's log. So a follower tells its leader of
     /// corruption. Called by the clock.
     pub(crate) fn share_corruption(&mut self, is_corrupt_elsewhere: bool, fx: &mut Effects) {
-        let (group, is_damaged) = (GroupId::METADATA, self.is_damaged);
-        if std::mem::replace(&mut self.damage_said, is_damaged) != is_damaged {
-            fx.inputs.push(In::Damaged { group, is_damaged });
+        let (group, is_corrupt) = (GroupId::METADATA, self.is_corrupt);
+        if std::mem::replace(&mut self.damage_said, is_corrupt) != is_corrupt {
+            fx.inputs.push(In::Corrupt { group, is_corrupt });
         }
         if is_corrupt_elsewhere {
             self.write_snapshot(fx);
@@ -453,7 +453,7 @@ impl Controller {
     /// Writes the image as one record when the log of changes has grown long, or is corrupt.
     pub(crate) fn shorten_log(&mut self, fx: &mut Effects) {
         let long = self.applied.0.saturating_sub(self.start.0) > ENTRIES_MAX;
-        if long || self.is_damaged {
+        if long || self.is_corrupt {
             self.write_snapshot(fx);
         }
     }

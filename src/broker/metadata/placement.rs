@@ -4,7 +4,9 @@ use corelog_base::{
     GroupId, HardState, Key, LogStart, Member, Offset, ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_cluster::{Cleanup, Durability, Image, Partition, TopicSettings};
-use corelog_consensus::{Forgot, In, Restored as RestoredMember, Roster, Spec, Wish};
+use corelog_consensus::{
+    Configuration, In, Restored as RestoredMember, Spec, StateLoss, TargetConfiguration,
+};
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
 use corelog_rt::Runtime;
 
@@ -22,7 +24,7 @@ pub(crate) struct Placed {
     /// The preferred leader first. This replica may not be one of them yet, or no more.
     pub(crate) replicas: Vec<Member>,
     /// What its members shall be, while they change.
-    pub(crate) wish: Option<Wish>,
+    pub(crate) wish: Option<TargetConfiguration>,
     /// All on other nodes that may be members now.
     pub(crate) others: Vec<Member>,
     /// The id that this replica had before it went on alone: see [`Partition::heir`].
@@ -39,7 +41,7 @@ impl Placed {
         let me = partition
             .members()
             .find(|member| member.node == site.node)?;
-        let wish = partition.moving.as_ref().map(|moving| Wish {
+        let wish = partition.moving.as_ref().map(|moving| TargetConfiguration {
             voters: moving.target.clone(),
             learners: Vec::new(),
             epoch: moving.epoch,
@@ -74,7 +76,7 @@ impl Placed {
 
     /// What the members shall be, for the replica that is here. None if the metadata has another one in its place: the
     /// group has given it up, and it would send its log to those that have gone on without it.
-    pub(crate) fn wish_for(&self, replica: u64) -> Option<Wish> {
+    pub(crate) fn wish_for(&self, replica: u64) -> Option<TargetConfiguration> {
         self.wish.clone().filter(|_| replica == self.me.id)
     }
 
@@ -99,13 +101,13 @@ impl Placed {
 
     /// Whether what the log has of this replica is corrupt, and no other one has a vote beside it.
     fn is_corrupt_voter(&self, found: &RestoredGroup) -> bool {
-        if found.damage.is_empty() || !self.is_first_alone() {
+        if found.corruption.is_empty() || !self.is_first_alone() {
             return false;
         }
         // What is lost behind the settled end may have given others a vote. They have every record then, and need this
         // replica's vote to lead.
         let is_settled = found
-            .damage
+            .corruption
             .iter()
             .all(|lost| lost.last <= found.settled.index);
         // The log may end before a change of members that is over by now.
@@ -130,7 +132,7 @@ pub(crate) fn placed<R: Runtime>(image: &Image, topic: TopicId, site: &Site<R>) 
 pub(crate) fn open_replica<R: Runtime>(
     placed: &Placed,
     found: Option<&RestoredGroup>,
-    forgot: Forgot,
+    forgot: StateLoss,
     image: &Image,
     deleted: &Deleted,
     site: &Site<R>,
@@ -156,15 +158,16 @@ pub(crate) fn open_replica<R: Runtime>(
             Restored::of(found, kept, site.rt.wall())
         }
         None => {
-            let lost = forgot == Forgot::Everything;
+            let lost = forgot == StateLoss::Everything;
             let made = match lost {
-                true => log.create_damaged_group(*group, key.topic, key.partition),
+                true => log.create_corrupt_group(*group, key.topic, key.partition),
                 false => log.create_group(*group, key.topic, key.partition, config),
             };
-            let damage = lost.then(|| "its journal is corrupt and no longer names it".to_owned());
+            let corruption =
+                lost.then(|| "its journal is corrupt and no longer names it".to_owned());
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
             let failure = made.err().map(|error| error.to_string());
-            Restored::begun(deleted.partition(name), failure.or(damage))
+            Restored::begun(deleted.partition(name), failure.or(corruption))
         }
     };
     // A log without an id passes for any replica's: also for that of a later one, which a recovery has given another
@@ -172,8 +175,8 @@ pub(crate) fn open_replica<R: Runtime>(
     if found.is_none() || !placed.survives() {
         log.set_replica(*group, me.id);
     }
-    if forgot == Forgot::Votes {
-        log.set_forgetful(*group, true);
+    if forgot == StateLoss::Votes {
+        log.set_lost_state(*group, true);
     }
     let log = log.slot(*group).map_or(Key::Id(*group), Key::Slot);
     let mut replica = Replica::new(assigned, known, log);
@@ -213,8 +216,8 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
         entries: Vec::new(),
         terms: Vec::new(),
         checkpoint: None,
-        damage: Vec::new(),
-        is_forgetful: false,
+        corruption: Vec::new(),
+        has_lost_state: false,
         replica: 0,
         members: None,
         start_said: Offset(0),
@@ -226,14 +229,14 @@ pub(crate) fn empty_log(group: GroupId, key: PartitionKey, term: Term) -> Restor
 /// prefers. A group that was here before waits for a leader that may be there already.
 pub(crate) fn join(
     spec: Spec,
-    wish: Option<Wish>,
-    (found, forgot): (Option<&RestoredGroup>, Forgot),
+    wish: Option<TargetConfiguration>,
+    (found, forgot): (Option<&RestoredGroup>, StateLoss),
     fx: &mut Effects,
 ) {
     let (group, me) = (spec.group, spec.me);
     let restored = found.map(|found| match forgot {
         // What its log has is of no use.
-        Forgot::Everything => RestoredMember {
+        StateLoss::Everything => RestoredMember {
             hard_state: found.hard_state,
             members: found.members.clone(),
             ..RestoredMember::default()
@@ -246,14 +249,15 @@ pub(crate) fn join(
     };
     let is_preferred = spec.voters.first().is_some_and(|first| first.id == me);
     let said = restored.members.as_ref();
-    let said = said.and_then(|(_, members)| Roster::read(members));
+    let said = said.and_then(|(_, members)| Configuration::read(members));
     let members = said.map_or_else(|| spec.voters.clone(), |said| said.members());
     let is_lone = members.len() == 1 && members[0].id == me;
     fx.inputs.push(In::Create { spec, restored });
-    if is_lone || is_preferred && found.is_none() && forgot == Forgot::Nothing {
+    if is_lone || is_preferred && found.is_none() && forgot == StateLoss::Nothing {
         fx.inputs.push(In::Campaign { group });
     }
-    fx.inputs.extend(wish.map(|wish| In::Wish { group, wish }));
+    fx.inputs
+        .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
 }
 
 fn member(found: &RestoredGroup) -> RestoredMember {
@@ -328,7 +332,7 @@ mod tests {
     use super::*;
     use corelog_base::{LogIndex, NodeId, PartitionIndex};
     use corelog_cluster::Image;
-    use corelog_log::DamagedRange;
+    use corelog_log::CorruptRange;
 
     #[test]
     fn a_replica_that_was_given_up_takes_no_wish() {
@@ -336,9 +340,9 @@ mod tests {
             node: NodeId(1),
             id,
         };
-        let wish = Wish {
+        let wish = TargetConfiguration {
             voters: vec![member(101)],
-            ..Wish::default()
+            ..TargetConfiguration::default()
         };
         let placed = Placed {
             group: GroupId(7),
@@ -380,17 +384,17 @@ mod tests {
         found.settled.index = LogIndex(2);
         let say = |found: &mut RestoredGroup, voters: &[i32], before: &[i32]| {
             let members = |nodes: &[i32]| nodes.iter().copied().map(member).collect();
-            let roster = Roster {
+            let configuration = Configuration {
                 voters: members(voters),
                 before: members(before),
                 learners: vec![member(3)],
-                ..Roster::default()
+                ..Configuration::default()
             };
-            found.members = Some((LogIndex(1), roster.encode()));
+            found.members = Some((LogIndex(1), configuration.encode()));
         };
         say(&mut found, &[1], &[]);
         assert_eq!(placed.replica_count(Some(&found)), 3);
-        found.damage.push(DamagedRange {
+        found.corruption.push(CorruptRange {
             first: LogIndex(2),
             last: LogIndex(2),
             base_offset: Offset(0),
@@ -413,13 +417,13 @@ mod tests {
         }
         // The entry that gave others their vote may be lost.
         say(&mut found, &[1], &[]);
-        found.damage[0].last = LogIndex(u64::MAX);
+        found.corruption[0].last = LogIndex(u64::MAX);
         assert_eq!(placed.replica_count(Some(&found)), 3);
         let others = std::mem::take(&mut placed.others);
         assert_eq!(placed.replica_count(Some(&found)), 1);
         placed.replicas = (1..=3).map(member).collect();
         placed.others = others;
-        found.damage[0].last = LogIndex(2);
+        found.corruption[0].last = LogIndex(2);
         assert_eq!(placed.replica_count(Some(&found)), 3);
     }
 

@@ -3,9 +3,9 @@
 use corelog_base::{Member, PartitionIndex, TopicId};
 use corelog_cluster::{
     Admission, Error as PlanError, Image, Kind, Observed, Record, TopicSpec, plan_add_partitions,
-    plan_admit, plan_bootstrap, plan_configs, plan_copies, plan_create_topic, plan_delete_topic,
-    plan_file, plan_finalize, plan_level, plan_moved, plan_node_state, plan_producer_ids,
-    plan_reassign, plan_register_node, plan_survive,
+    plan_admit, plan_bootstrap, plan_configs, plan_create_topic, plan_delete_topic, plan_file,
+    plan_finalize, plan_force_reconfigure, plan_level, plan_moved, plan_node_state,
+    plan_producer_ids, plan_reassign, plan_register_node, plan_replication_factor,
 };
 
 use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
@@ -31,7 +31,7 @@ pub(crate) struct Planner<'a> {
 
 /// What a node is told that may join.
 fn admitted(image: &Image, incarnation: u64) -> AdminReply {
-    let members = image.keepers();
+    let members = image.metadata_replicas();
     let mut known = members
         .iter()
         .filter(|member| member.incarnation == incarnation);
@@ -91,7 +91,7 @@ impl<'a> Planner<'a> {
                 plan_reassign(i, observed, asked, keeps_count)
             }),
             AdminRequest::SetCopies(topics) => planner.each(&topics, |i, (topic, copies)| {
-                plan_copies(i, observed, topic, *copies)
+                plan_replication_factor(i, observed, topic, *copies)
             }),
             AdminRequest::SetNodeState { node, state } => planner.each(&[node], |i, node| {
                 plan_node_state(i, observed, *node, state)
@@ -104,9 +104,9 @@ impl<'a> Planner<'a> {
             } => planner.each(&[partition], |i, partition| {
                 Ok(plan_moved(i, topic, *partition, &replicas, epoch))
             }),
-            AdminRequest::Survive(asked) => {
-                planner.each(&[asked], |i, asked| plan_survive(i, observed, asked))
-            }
+            AdminRequest::Force(asked) => planner.each(&[asked], |i, asked| {
+                plan_force_reconfigure(i, observed, asked)
+            }),
             AdminRequest::Admit(asked) => planner.admit(&asked),
             AdminRequest::Finalize { level, .. } => {
                 planner.each(&[level], |i, level| plan_finalize(i, observed, *level))

@@ -25,7 +25,7 @@ pub(crate) fn open_parts(request: &AdminRequest, image: &Image) -> Vec<bool> {
         }
         AdminRequest::Reassign { partitions, .. } => vec![true; partitions.len()],
         AdminRequest::SetNodeState { node, .. } => vec![image.node(*node).is_some()],
-        AdminRequest::Survive(asked) => vec![!goes_on(image, asked)],
+        AdminRequest::Force(asked) => vec![!goes_on(image, asked)],
         _ => Vec::new(),
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn judge(
                     node,
                     state: NodeState::Leaving,
                 } => image.node(*node).is_none(),
-                AdminRequest::Survive(asked) => goes_on(image, asked),
+                AdminRequest::Force(asked) => goes_on(image, asked),
                 _ => false,
             };
             let each = outcomes.into_iter().enumerate();

@@ -1,6 +1,6 @@
 //! One table from the facts at a replica's start to its case.
 
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 
 /// What the scan has found of the replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,12 +108,12 @@ impl Facts {
 }
 
 impl Case {
-    pub(crate) fn forgot(self) -> Forgot {
+    pub(crate) fn forgot(self) -> StateLoss {
         match self {
-            Self::New | Self::Intact => Forgot::Nothing,
-            Self::Unflushed => Forgot::Records,
-            Self::LostState => Forgot::Votes,
-            Self::Corrupt => Forgot::Everything,
+            Self::New | Self::Intact => StateLoss::Nothing,
+            Self::Unflushed => StateLoss::Records,
+            Self::LostState => StateLoss::Votes,
+            Self::Corrupt => StateLoss::Everything,
         }
     }
 }

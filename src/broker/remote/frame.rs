@@ -29,7 +29,7 @@ use super::v3::{AnswerV3, QuestionV3};
 use super::witness::{TestimonyV1, WitnessV1};
 use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{CopyLeft, Inspected, Inspection, Leadership, Produced, Quorum};
+use crate::api::{Inspected, Inspection, Leadership, Produced, Quorum, RemainingReplica};
 use crate::items::MarkerItem;
 use crate::report::{DiskReport, Report};
 use crate::status::IsrNews;
@@ -130,7 +130,7 @@ pub(crate) enum Answer {
     Share(shares::Reply),
     End(Result<Offset>),
     /// None if there is no replica that is of use; an error if the node can't say that yet.
-    Remains(Result<Option<CopyLeft>>),
+    Remains(Result<Option<RemainingReplica>>),
     /// None if the node can't say that yet.
     Inspected(Option<Inspected>),
     /// Whole batches, back to back.

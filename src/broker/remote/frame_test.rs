@@ -5,11 +5,11 @@ use corelog_base::{
     TimestampMs, TopicId,
 };
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, FileReport, Keeper, Kind,
-    NewPartitions, Node, NodeState, Reassignment, Survivor, TopicSpec,
+    Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, FileReport, Kind,
+    MetadataReplica, NewPartitions, Node, NodeState, Reassignment, Survivor, TopicSpec,
 };
 
-use corelog_consensus::Roster;
+use corelog_consensus::Configuration;
 use corelog_coordinator::transactions::{Add, Protocol, Reply, Request, Verify};
 use corelog_log::{Position, SegmentFile};
 
@@ -146,7 +146,7 @@ fn changes_of_members() -> Vec<AdminRequest> {
             incarnation: u64::MAX,
             node: Some(NodeId(4)),
         }),
-        AdminRequest::Survive(Survivor {
+        AdminRequest::Force(Survivor {
             topic: TopicId([7; 16]),
             partition: PartitionIndex(3),
             replica: MEMBER,
@@ -413,7 +413,7 @@ fn a_node_is_told_that_it_may_join() {
         reply: Ok(AdminReply::Admitted {
             replica: MEMBER,
             cluster: ClusterId([5; 16]),
-            members: vec![Keeper {
+            members: vec![MetadataReplica {
                 replica: MEMBER,
                 name: "d:9292".into(),
                 incarnation: 7,
@@ -425,15 +425,15 @@ fn a_node_is_told_that_it_may_join() {
 #[test]
 fn a_node_says_what_it_has_of_a_partition() {
     check_question(Question::Remains(GroupId(8)));
-    let copy = CopyLeft {
+    let copy = RemainingReplica {
         replica: MEMBER,
         last: (Term(3), LogIndex(1 << 40)),
         offsets: Offset(5)..Offset(9),
         is_whole: true,
-        roster: Roster {
+        configuration: Configuration {
             voters: vec![MEMBER],
             epoch: 7,
-            ..Roster::default()
+            ..Configuration::default()
         },
     };
     check_answer(Answer::Remains(Ok(None)));

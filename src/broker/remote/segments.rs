@@ -15,7 +15,7 @@ pub(crate) enum SegmentPart {
     Bytes(SegmentFile, u64),
     /// What was put aside under this name.
     Aside(Offset),
-    /// Bytes of batches, to fill a hole: see [`corelog_log::Log::read_to_mend`].
+    /// Bytes of batches, to fill a hole: see [`corelog_log::Log::read_for_repair`].
     Records { from: Offset, skip: u64, bytes: u32 },
 }
 

@@ -4,7 +4,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{LogIndex, Member, NodeId, PartitionIndex, TopicId};
-use corelog_cluster::{Admission, ClusterId, Keeper, NodeState, Reassignment};
+use corelog_cluster::{Admission, ClusterId, MetadataReplica, NodeState, Reassignment};
 
 use super::frame::FrameError;
 use super::v1::{nodes_in, nodes_out};
@@ -169,7 +169,7 @@ impl AdmittedV2 {
         else {
             return None;
         };
-        let keeper = |keeper: &Keeper| KeeperV2 {
+        let keeper = |keeper: &MetadataReplica| KeeperV2 {
             replica: MemberV2::from(&keeper.replica),
             name: keeper.name.clone(),
             incarnation: keeper.incarnation,
@@ -185,7 +185,7 @@ impl AdmittedV2 {
 
 impl From<AdmittedV2> for Answer {
     fn from(admitted: AdmittedV2) -> Self {
-        let keeper = |keeper: KeeperV2| Keeper {
+        let keeper = |keeper: KeeperV2| MetadataReplica {
             replica: keeper.replica.into(),
             name: keeper.name,
             incarnation: keeper.incarnation,

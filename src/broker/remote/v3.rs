@@ -5,7 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, LogIndex, Member, NodeId, Offset, PartitionIndex, Term, TopicId};
 use corelog_cluster::Survivor;
-use corelog_consensus::Roster;
+use corelog_consensus::Configuration;
 use corelog_coordinator::shares::{
     Acknowledge, Acquire, Acquired, Batch, ConnectionId, Key, Mode, Next, Position, Reply, Request,
     Verdicts,
@@ -16,7 +16,7 @@ use super::v1::ErrorV1;
 use super::{Answer, Question};
 use crate::Error;
 use crate::admin::AdminRequest;
-use crate::api::CopyLeft;
+use crate::api::RemainingReplica;
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) enum QuestionV3 {
@@ -27,7 +27,7 @@ pub(super) enum QuestionV3 {
     Share(ShareV3),
     End(u64),
     Remains(u64),
-    Survive {
+    Force {
         topic: [u8; 16],
         partition: i32,
         node: i32,
@@ -53,7 +53,7 @@ pub(super) struct RemainsV3 {
     end: i64,
     is_whole: bool,
     /// As an entry of the log has it.
-    roster: Vec<u8>,
+    configuration: Vec<u8>,
 }
 
 /// For the coordinator of a share group's place in a partition.
@@ -125,7 +125,7 @@ impl QuestionV3 {
                 validate_only: *validate_only,
             }),
             Question::Share(group, request) => Some(Self::Share(ShareV3::new(*group, request))),
-            Question::Admin(AdminRequest::Survive(asked)) => Some(Self::Survive {
+            Question::Admin(AdminRequest::Force(asked)) => Some(Self::Force {
                 topic: asked.topic.0,
                 partition: asked.partition.0,
                 node: asked.replica.node.0,
@@ -151,12 +151,12 @@ impl From<QuestionV3> for Question {
             QuestionV3::Share(share) => Self::Share(GroupId(share.coordinator), share.into()),
             QuestionV3::End(group) => Self::End(GroupId(group)),
             QuestionV3::Remains(group) => Self::Remains(GroupId(group)),
-            QuestionV3::Survive {
+            QuestionV3::Force {
                 topic,
                 partition,
                 node,
                 replica,
-            } => Self::Admin(AdminRequest::Survive(Survivor {
+            } => Self::Admin(AdminRequest::Force(Survivor {
                 topic: TopicId(topic),
                 partition: PartitionIndex(partition),
                 replica: Member {
@@ -195,15 +195,15 @@ impl TryFrom<AnswerV3> for Answer {
             AnswerV3::End(Ok(end)) => Self::End(Ok(Offset(end))),
             AnswerV3::End(Err(error)) => Self::End(Err(Error::try_from(error)?)),
             AnswerV3::Remains(Ok(copy)) => {
-                Self::Remains(Ok(copy.map(CopyLeft::try_from).transpose()?))
+                Self::Remains(Ok(copy.map(RemainingReplica::try_from).transpose()?))
             }
             AnswerV3::Remains(Err(error)) => Self::Remains(Err(Error::try_from(error)?)),
         })
     }
 }
 
-impl From<&CopyLeft> for RemainsV3 {
-    fn from(copy: &CopyLeft) -> Self {
+impl From<&RemainingReplica> for RemainsV3 {
+    fn from(copy: &RemainingReplica) -> Self {
         Self {
             node: copy.replica.node.0,
             replica: copy.replica.id,
@@ -212,12 +212,12 @@ impl From<&CopyLeft> for RemainsV3 {
             start: copy.offsets.start.0,
             end: copy.offsets.end.0,
             is_whole: copy.is_whole,
-            roster: copy.roster.encode().to_vec(),
+            configuration: copy.configuration.encode().to_vec(),
         }
     }
 }
 
-impl TryFrom<RemainsV3> for CopyLeft {
+impl TryFrom<RemainsV3> for RemainingReplica {
     type Error = FrameError;
 
     fn try_from(copy: RemainsV3) -> Result<Self, FrameError> {
@@ -229,7 +229,7 @@ impl TryFrom<RemainsV3> for CopyLeft {
             last: (Term(copy.term), LogIndex(copy.index)),
             offsets: Offset(copy.start)..Offset(copy.end),
             is_whole: copy.is_whole,
-            roster: Roster::read(&copy.roster).ok_or(FrameError)?,
+            configuration: Configuration::read(&copy.configuration).ok_or(FrameError)?,
         })
     }
 }

@@ -40,7 +40,7 @@ impl From<corelog_log::Error> for Unrepaired {
         Self {
             why: error.to_string(),
             // The segment, its map, its file or a list of aborted transactions is lost.
-            is_final: error.kind == Kind::Damaged || error.is_missing(),
+            is_final: error.kind == Kind::Corrupt || error.is_missing(),
         }
     }
 }
@@ -51,10 +51,13 @@ pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
     let is_replicated = replica.is_some_and(|replica| !replica.assigned.is_lone());
     let is_elsewhere = |voter: &Member| voter.node != view.node;
     is_replicated
-        && view.consensus.roster(group).is_none_or(|roster| {
-            let mut voters = roster.voters.iter().chain(&roster.before);
-            voters.any(is_elsewhere)
-        })
+        && view
+            .consensus
+            .configuration(group)
+            .is_none_or(|configuration| {
+                let mut voters = configuration.voters.iter().chain(&configuration.before);
+                voters.any(is_elsewhere)
+            })
 }
 
 /// Corruption was found in a partition that others have too.
@@ -131,8 +134,8 @@ fn next<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId) -> Option<Range<Offset>>
         cx.state.corrupt.remove(&group);
     }
     // Said each time: the group may have another engine since.
-    let is_damaged = range.is_some();
-    cx.fx.inputs.push(In::Damaged { group, is_damaged });
+    let is_corrupt = range.is_some();
+    cx.fx.inputs.push(In::Corrupt { group, is_corrupt });
     range
 }
 
@@ -182,9 +185,9 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
                 continue;
             }
         };
-        match core.log().mend(hole.clone(), bytes).await {
+        match core.log().repair_hole(hole.clone(), bytes).await {
             Ok(()) => return Ok(()),
-            Err(error) if error.kind == Kind::Damaged => {
+            Err(error) if error.kind == Kind::Corrupt => {
                 unrepaired.why = format!("node {node} has other bytes there");
                 differ += 1;
             }
@@ -197,7 +200,10 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
 
 /// The other nodes with a replica. The leader's comes first, because it has everything.
 fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
-    let members = view.consensus.roster(group).map(|roster| roster.members());
+    let members = view
+        .consensus
+        .configuration(group)
+        .map(|configuration| configuration.members());
     let nodes = members.into_iter().flatten().map(|member| member.node);
     let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != view.node).collect();
     let leader = view.leadership(group).leader;
@@ -227,7 +233,10 @@ async fn ask(
 
 /// The voters on other nodes that are reachable and in sync.
 fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<Member> {
-    let voters = view.consensus.roster(group).map(|roster| &roster.voters);
+    let voters = view
+        .consensus
+        .configuration(group)
+        .map(|configuration| &configuration.voters);
     let voters = voters.into_iter().flatten().copied();
     let mut voters: Vec<Member> = voters.collect();
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
@@ -246,14 +255,14 @@ fn transfer(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
 
 /// No other replica has the same bytes. This one gives up its log and is rebuilt, if the quorum does without it.
 fn rebuild(view: &View<'_>, sound: &[Member], group: GroupId) -> Option<In> {
-    let roster = view.consensus.roster(group)?;
+    let configuration = view.consensus.configuration(group)?;
     let leader = view.leadership(group).leader?;
     let is_safe = leader != view.node
-        && roster.has_quorum(|voter| sound.contains(voter))
-        && !roster.is_between()
+        && configuration.has_quorum(|voter| sound.contains(voter))
+        && !configuration.is_joint()
         && !view.conditions.of(group).is_recovering();
     let why = "its log is corrupt, and is rebuilt from the leader".to_owned();
-    is_safe.then_some(In::Forget { group, why })
+    is_safe.then_some(In::DiscardLog { group, why })
 }
 
 #[cfg(test)]

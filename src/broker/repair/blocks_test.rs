@@ -154,10 +154,10 @@ fn a_place_that_keeps_nothing_does_not_stop_the_core() {
         let holes = log.holes(group, Offset(0)..Offset(ENTRIES as i64)).await;
         let [hole] = <[Hole; 1]>::try_from(holes.unwrap()).unwrap();
         set(&bench.here.rt, 1_000_000);
-        let mended = log.mend(hole.clone(), sound.clone()).await;
+        let mended = log.repair_hole(hole.clone(), sound.clone()).await;
         set(&bench.here.rt, 0);
         assert_eq!(mended.unwrap_err().kind, Kind::Io);
-        log.mend(hole, sound).await.unwrap();
+        log.repair_hole(hole, sound).await.unwrap();
         log.append(group, vec![entry(ENTRIES + 1)], None).unwrap();
     });
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, HardState, NodeId, TopicId};
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 use corelog_log::{Log, RestoredGroup};
 use corelog_rt::{Gate, Runtime};
 
@@ -32,13 +32,13 @@ pub(crate) enum News {
     /// The log starts inside a batch. The leader commits the start again, so that the rebuilt follower learns it.
     StartInsideBatch(GroupId),
     /// A snapshot is about to replace the replica's log: the replica takes nothing until then.
-    Suspended(GroupId, Forgot),
+    Suspended(GroupId, StateLoss),
     /// The snapshot with this number is outdated. The replica goes on with its old log, and waits for another one.
     Postponed(GroupId, u64),
     /// The same, but the old log is given up already.
     Abandoned(Box<RestoredGroup>),
     /// The snapshot is installed: the replica starts with this log.
-    Installed(Box<RestoredGroup>, Forgot),
+    Installed(Box<RestoredGroup>, StateLoss),
     /// The files of a replica that has left are out of the way, so its partition may come back.
     Removed(GroupId, PartitionKey),
 }
@@ -64,7 +64,7 @@ pub(crate) trait Driver: replication::Driver {
 
     /// Takes a group out of consensus, so that a snapshot can replace its log. Gives the hard state and the lost state
     /// that the new log must record. None if the snapshot is of no use any more.
-    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, Forgot)>;
+    fn detach(&self, job: &InstallSnapshotJob) -> Option<(HardState, StateLoss)>;
 
     /// Asks another node's replica for a part of its files. None if no answer comes within `limit`.
     async fn fetch_part(

@@ -5,7 +5,7 @@ use corelog_consensus::In;
 use corelog_log::Log;
 use corelog_rt::Runtime;
 
-use crate::api::CopyLeft;
+use crate::api::RemainingReplica;
 use crate::metadata::{Placed, term_by_clock};
 use crate::replica::Replica;
 use crate::site::Site;
@@ -29,7 +29,7 @@ pub(crate) fn reconfigure<R: Runtime>(
     site.log.set_replica(group, me.id);
     let known = Term(u64::try_from(known.0).unwrap_or(0));
     let term = term_by_clock(site.rt.wall()).max(known);
-    Some(In::Survive { group, me, term })
+    Some(In::Force { group, me, term })
 }
 
 /// What this core's replica of a partition holds. None while it is rebuilt, and if its log is corrupt.
@@ -43,7 +43,7 @@ pub(crate) fn remains<R: Runtime>(
     view: &View<'_>,
     log: &Log<R>,
     id: GroupId,
-) -> Result<Option<CopyLeft>> {
+) -> Result<Option<RemainingReplica>> {
     let is_read_only = view.replicas.get(&id).is_some_and(|replica| {
         let leads = replica.partition().leading().is_some();
         leads && replica.assigned.is_lone() && replica.check_health().is_err()
@@ -54,11 +54,15 @@ pub(crate) fn remains<R: Runtime>(
     }
 }
 
-fn replica_left<R: Runtime>(view: &View<'_>, log: &Log<R>, id: GroupId) -> Option<CopyLeft> {
+fn replica_left<R: Runtime>(
+    view: &View<'_>,
+    log: &Log<R>,
+    id: GroupId,
+) -> Option<RemainingReplica> {
     let replica = view.replicas.get(&id)?;
     replica.check_health().ok()?;
     let log = log.stats(id)?;
-    Some(CopyLeft {
+    Some(RemainingReplica {
         replica: Member {
             node: view.node,
             id: replica.assigned.me,
@@ -66,6 +70,6 @@ fn replica_left<R: Runtime>(view: &View<'_>, log: &Log<R>, id: GroupId) -> Optio
         last: view.consensus.last(id)?,
         offsets: log.start..log.end,
         is_whole: !view.conditions.of(id).is_recovering() && view.consensus.refused(id).is_none(),
-        roster: view.consensus.roster(id)?.clone(),
+        configuration: view.consensus.configuration(id)?.clone(),
     })
 }

@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 
 use corelog_base::{Member, NodeId};
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 
-use crate::api::{CopyLeft, Inspected};
+use crate::api::{Inspected, RemainingReplica};
 
 /// What is left of a partition that nobody leads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Leaderless {
     /// Those of nodes that answer: first the sound ones, and of them the one with most. Empty ones come last.
-    pub copies: Vec<CopyLeft>,
+    pub copies: Vec<RemainingReplica>,
     /// The nodes whose records are given up if the partition goes on with the first replica: they can't be reached, or
     /// their replicas are corrupt or have lost their state.
     pub lost: Vec<NodeId>,
@@ -23,7 +23,7 @@ pub struct Leaderless {
 
 impl Leaderless {
     /// The replica that the partition can go on with, if the majority is lost for good.
-    pub fn survivor(&self) -> Option<&CopyLeft> {
+    pub fn survivor(&self) -> Option<&RemainingReplica> {
         let is_lost = self.silent.is_empty() && !self.can_elect();
         self.copies.first().filter(|_| is_lost)
     }
@@ -35,7 +35,7 @@ impl Leaderless {
 
     /// It gets a leader by itself, with the members that the most recent log names.
     pub fn can_elect(&self) -> bool {
-        let has_state = |copy: &CopyLeft| self.with_state.contains(&copy.replica.id);
+        let has_state = |copy: &RemainingReplica| self.with_state.contains(&copy.replica.id);
         let lost = |voter: &Member| {
             let copy = self.copies.iter().find(|copy| copy.replica == *voter)?;
             Some(lost_by(copy, has_state(copy)))
@@ -43,11 +43,11 @@ impl Leaderless {
         let known = self.copies.iter().filter(|copy| has_state(copy));
         known
             .max_by_key(|copy| copy.last)
-            .is_some_and(|known| known.roster.can_elect(lost))
+            .is_some_and(|known| known.configuration.can_elect(lost))
     }
 
     /// Takes the replicas that have answered.
-    pub(crate) fn weigh(&mut self, mut found: Vec<(CopyLeft, Inspected)>) {
+    pub(crate) fn weigh(&mut self, mut found: Vec<(RemainingReplica, Inspected)>) {
         found.sort_by_key(|(copy, told)| {
             // A new disk is sound only because it has nothing.
             let is_empty = copy.last.1.0 == 0;
@@ -67,16 +67,16 @@ impl Leaderless {
 }
 
 /// What a replica has lost, as the election rule asks for it.
-pub(crate) fn lost_by(copy: &CopyLeft, has_state: bool) -> Forgot {
+pub(crate) fn lost_by(copy: &RemainingReplica, has_state: bool) -> StateLoss {
     match (copy.is_whole, has_state) {
-        (true, _) => Forgot::Nothing,
-        (false, true) => Forgot::Records,
-        (false, false) => Forgot::Votes,
+        (true, _) => StateLoss::Nothing,
+        (false, true) => StateLoss::Records,
+        (false, false) => StateLoss::Votes,
     }
 }
 
 /// Version 0.1.0 says no more of a replica than this, and can't be asked to read it.
-pub(crate) fn as_told_by_level_4(copy: &CopyLeft) -> Inspected {
+pub(crate) fn as_told_by_level_4(copy: &RemainingReplica) -> Inspected {
     Inspected {
         has_state: copy.is_whole,
         is_corrupt: false,
@@ -88,7 +88,7 @@ pub(crate) fn as_told_by_level_4(copy: &CopyLeft) -> Inspected {
 #[cfg(test)]
 mod tests {
     use corelog_base::{LogIndex, Offset, Term};
-    use corelog_consensus::Roster;
+    use corelog_consensus::Configuration;
 
     use super::*;
 
@@ -100,15 +100,15 @@ mod tests {
     }
 
     /// A replica of a partition that has three.
-    fn copy(id: u64) -> CopyLeft {
-        CopyLeft {
+    fn copy(id: u64) -> RemainingReplica {
+        RemainingReplica {
             replica: member(id),
             last: (Term(1), LogIndex(9)),
             offsets: Offset(0)..Offset(9),
             is_whole: true,
-            roster: Roster {
+            configuration: Configuration {
                 voters: (1..=3).map(member).collect(),
-                ..Roster::default()
+                ..Configuration::default()
             },
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     #[track_caller]
     fn check_choice(copies: &[(u64, u64, char)], chosen: Option<u64>, lost: &[i32]) {
         let told = |&(id, last, state): &(u64, u64, char)| {
-            let copy = CopyLeft {
+            let copy = RemainingReplica {
                 last: (Term(1), LogIndex(last)),
                 is_whole: "wc".contains(state),
                 ..copy(id)

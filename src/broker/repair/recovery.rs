@@ -13,7 +13,7 @@ use corelog_base::{
     ProducerId, Term, TimestampMs,
 };
 use corelog_cluster::{ClusterId, Image, Partition, Record, core_of};
-use corelog_consensus::Roster;
+use corelog_consensus::Configuration;
 use corelog_log::{
     AbortedRange, Checkpoint, Checkpoints, Entries, GroupConfig, JournalId, LastOf, Log, Options,
     Position, RestoredGroup, Share,
@@ -35,7 +35,7 @@ pub struct Left {
     pub offsets: Option<Range<Offset>>,
     /// Some of them are corrupt, and it would be read only. Without offsets: it has had a replica, which may be lost with a
     /// corrupt journal.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     /// Other nodes that have a replica.
     pub others: Vec<NodeId>,
 }
@@ -98,7 +98,7 @@ impl Remains {
                 topic: topic.name.clone(),
                 partition: partition.index,
                 offsets: copy.map(|found| found.start.offset..found.last().next_offset),
-                is_damaged: copy.map_or_else(may_be_lost, |found| !found.damage.is_empty()),
+                is_corrupt: copy.map_or_else(may_be_lost, |found| !found.corruption.is_empty()),
                 others: nodes().filter(|node| *node != self.node).collect(),
             }
         });
@@ -141,7 +141,7 @@ impl Remains {
         now: TimestampMs,
     ) -> Result<(), corelog_log::Error> {
         let rosters = self.groups.values().filter_map(|g| g.members.as_ref());
-        let epochs = rosters.filter_map(|(_, members)| Some(Roster::read(members)?.epoch));
+        let epochs = rosters.filter_map(|(_, members)| Some(Configuration::read(members)?.epoch));
         let replica_of = |group| Some(self.groups.get(&group)?.replica).filter(|id| *id != 0);
         let metadata = self
             .image
@@ -183,7 +183,7 @@ async fn image<R: Runtime>(log: &Log<R>, found: Option<&RestoredGroup>) -> Resul
          `corelog log salvage`"
             .to_owned()
     };
-    let found = found.filter(|found| found.damage.is_empty());
+    let found = found.filter(|found| found.corruption.is_empty());
     let found = found.ok_or_else(lost)?;
     let (mut image, mut deleted) = (Image::default(), Deleted::default());
     let end = found.last().index.next();
@@ -236,22 +236,22 @@ impl<R: Runtime> Alone<'_, R> {
         let (group, me) = (partition.group, partition.replicas[0]);
         let log = self.log(group);
         log.set_replica(group, me.id);
-        log.set_forgetful(group, false);
+        log.set_lost_state(group, false);
         let found = self.groups.get(&group);
-        if let Some(found) = found.filter(|found| !found.damage.is_empty()) {
-            let members = self.roster(me).encode();
+        if let Some(found) = found.filter(|found| !found.corruption.is_empty()) {
+            let members = self.configuration(me).encode();
             log.amend(group, self.term, (behind_members(found), members));
             return Ok(false);
         }
         self.append(group, me, None).map(|()| true)
     }
 
-    fn roster(&self, me: Member) -> Roster {
-        Roster {
+    fn configuration(&self, me: Member) -> Configuration {
+        Configuration {
             voters: vec![me],
             epoch: self.epoch,
             is_final: true,
-            ..Roster::default()
+            ..Configuration::default()
         }
     }
 
@@ -270,7 +270,7 @@ impl<R: Runtime> Alone<'_, R> {
             kind: EntryKind::Members,
             base_offset: last.next_offset,
             next_offset: last.next_offset,
-            data: self.roster(me).encode(),
+            data: self.configuration(me).encode(),
         };
         let records = metadata.map(|record| Entry {
             index: members.index.next(),

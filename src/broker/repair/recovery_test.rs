@@ -93,7 +93,7 @@ fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
         unsettled_bytes: 0,
     };
     let damaged = |remains: &Remains| {
-        let left = remains.list().into_iter().map(|left| left.is_damaged);
+        let left = remains.list().into_iter().map(|left| left.is_corrupt);
         left.collect::<Vec<_>>()
     };
     assert_eq!(damaged(&remains), [false, false]);

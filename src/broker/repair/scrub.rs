@@ -59,7 +59,7 @@ fn inspect<R: Runtime>(
     if !view.boot.is_complete() || !view.owns(id) {
         return None;
     }
-    let is_here = view.consensus.roster(id).is_some();
+    let is_here = view.consensus.configuration(id).is_some();
     let scrub = cx.state.scrub(id, view.now());
     if inspection == Inspection::Read && is_here && scrub.is_none() {
         cx.state.scrubs.insert(id, Scrub::UnderWay);

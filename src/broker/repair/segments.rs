@@ -45,7 +45,7 @@ impl From<corelog_log::Error> for Missed {
     fn from(error: corelog_log::Error) -> Self {
         match error.kind {
             Kind::NoSuchGroup | Kind::Closed => Missed::Gone,
-            Kind::OutOfRange | Kind::Damaged => Missed::Refused(error.to_string()),
+            Kind::OutOfRange | Kind::Corrupt => Missed::Refused(error.to_string()),
             _ => Missed::Failed(error),
         }
     }
@@ -101,13 +101,13 @@ async fn read<R: Runtime>(
         },
         SegmentPart::Records { from, skip, bytes } => {
             let bytes = bytes.min(PIECE_BYTES);
-            log.read_to_mend(group, from, skip, bytes).await?
+            log.read_for_repair(group, from, skip, bytes).await?
         }
     };
     Ok(SegmentPiece::Data(data))
 }
 
-/// Fetches all that lies below the new log's first entry, for [`Log::begin_at`] to take over.
+/// Fetches all that lies below the new log's first entry, for [`Log::install_snapshot`] to take over.
 pub(super) async fn fetch(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result<(), Missed> {
     let group = job.group;
     let SegmentPiece::List { segments, aside } = ask(core, job, SegmentPart::List).await? else {
@@ -209,7 +209,7 @@ async fn ask(
 /// another replica.
 pub(super) fn is_over(view: &View<'_>, job: &InstallSnapshotJob) -> bool {
     match job.is_detached {
-        true => view.consensus.roster(job.group).is_some(),
+        true => view.consensus.configuration(job.group).is_some(),
         false => view.consensus.begins(job.group) != Some(job.number),
     }
 }

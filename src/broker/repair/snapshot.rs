@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogStart, Offset, TopicId};
-use corelog_consensus::{Beginning, Forgot, In};
+use corelog_consensus::{In, LogSnapshot, StateLoss};
 use corelog_log::{Checkpoint, JournalId, Kind, Log, RestoredGroup};
 use corelog_rt::Runtime;
 
@@ -44,10 +44,10 @@ pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
             }
             None => return,
         };
-        cx.fx.inputs.push(In::Offer {
+        cx.fx.inputs.push(In::SendSnapshot {
             group,
             to,
-            beginning: Beginning {
+            beginning: LogSnapshot {
                 start,
                 next_offset,
                 state,
@@ -87,7 +87,7 @@ fn detach(core: &impl Driver, job: &mut InstallSnapshotJob) -> bool {
         if let Some(ranges) = cx.state.corrupt.get_mut(&group) {
             ranges.clear();
         }
-        cx.log.set_forgetful(group, job.forgot == Forgot::Votes);
+        cx.log.set_lost_state(group, job.forgot == StateLoss::Votes);
         cx.log.set_members(group, job.beginning.members.clone());
         cx.news.push(News::Suspended(group, job.forgot));
     });
@@ -165,7 +165,7 @@ async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result
     let state = (group != GroupId::METADATA).then(|| job.beginning.state.clone());
     let begun = core
         .log()
-        .begin_at(group, start, next_offset, job.hard_state, state);
+        .install_snapshot(group, start, next_offset, job.hard_state, state);
     let begun = begun.await;
     // If that has failed, it has taken along what was copied.
     job.copied.clear();
@@ -230,8 +230,8 @@ fn restored<R: Runtime>(
             index: settled.index,
             data: job.beginning.state.clone(),
         }),
-        damage: Vec::new(),
-        is_forgetful: job.forgot == Forgot::Votes,
+        corruption: Vec::new(),
+        has_lost_state: job.forgot == StateLoss::Votes,
         // The replica was started before, so nothing compares its id again.
         replica: 0,
         members: job.beginning.members.clone(),

@@ -189,7 +189,7 @@ impl Replica {
     pub(crate) fn end(&mut self, item: &MarkerItem, appender: Appender, cx: &mut Cx<'_>) {
         if self.assigned.is_lone()
             && let Err(error) = cx.outside.admit(self.log, 0)
-            && error.kind == Kind::Damaged
+            && error.kind == Kind::Corrupt
         {
             return cx.refuse(appender, Error::ReadOnly(error.to_string()));
         }

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use corelog_base::GroupId;
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Condition {
     /// It holds all that it has acknowledged. A group that is not on this core counts as this, too.
     Serving,
     /// Its log works, and may lack what it has acknowledged, until a leader has sent that again.
-    Recovering(Forgot),
+    Recovering(StateLoss),
     /// Its log is corrupt and takes nothing, not even a vote, until a leader's snapshot replaces it.
     Corrupt,
     /// It is the only replica, and corrupt: it serves the sound records, without consensus.
@@ -26,10 +26,10 @@ pub(crate) enum Condition {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Event {
     /// It starts with this log: at a start of the node, as a new replica, or from a snapshot.
-    Started(Forgot),
+    Started(StateLoss),
     StartedReadOnly,
     /// Consensus has found that something is missing.
-    Lost(Forgot),
+    Lost(StateLoss),
     /// It holds again all that it has acknowledged, or an operator has given that up.
     Repaired,
     Failed,
@@ -45,8 +45,8 @@ impl Condition {
             (_, Event::Left) => Self::Removing,
             (Self::Removing, Event::Removed) => Self::Serving,
             (Self::Removing, _) => self,
-            (_, Event::Started(Forgot::Nothing)) => Self::Serving,
-            (_, Event::Started(Forgot::Everything)) => Self::Corrupt,
+            (_, Event::Started(StateLoss::Nothing)) => Self::Serving,
+            (_, Event::Started(StateLoss::Everything)) => Self::Corrupt,
             (_, Event::Started(forgot)) => Self::Recovering(forgot),
             (_, Event::StartedReadOnly) => Self::ReadOnly,
             (Self::Serving | Self::Recovering(_), Event::Lost(forgot)) => Self::Recovering(forgot),
@@ -128,21 +128,21 @@ mod tests {
 
     #[test]
     fn only_a_new_log_ends_corruption_and_failure() {
-        let (corrupt, lost) = (Started(Forgot::Everything), Forgot::Votes);
+        let (corrupt, lost) = (Started(StateLoss::Everything), StateLoss::Votes);
         check(&[corrupt, Lost(lost), Repaired], Condition::Corrupt);
         check(&[corrupt, Started(lost)], Condition::Recovering(lost));
         check(&[corrupt, Started(lost), Repaired], Condition::Serving);
         let was_recovering = true;
         let failed = Condition::Failed { was_recovering };
         check(&[Lost(lost), Failed, Repaired, Failed], failed);
-        check(&[Failed, Started(Forgot::Nothing)], Condition::Serving);
+        check(&[Failed, Started(StateLoss::Nothing)], Condition::Serving);
         check(&[StartedReadOnly, Failed, Repaired], Condition::ReadOnly);
     }
 
     #[test]
     fn a_replica_that_has_left_leaves_nothing_to_the_next_one() {
-        for before in [Failed, StartedReadOnly, Started(Forgot::Everything)] {
-            check(&[before, Left, Lost(Forgot::Votes)], Condition::Removing);
+        for before in [Failed, StartedReadOnly, Started(StateLoss::Everything)] {
+            check(&[before, Left, Lost(StateLoss::Votes)], Condition::Removing);
             check(&[before, Left, Failed, Removed], Condition::Serving);
         }
     }

@@ -52,7 +52,7 @@ pub(crate) struct CompactionWait {
 }
 
 impl CompactionWait {
-    /// Called at each round, also if no pass is due. `all.wished` is the end of this replica's log. Gives the highest
+    /// Called at each round, also if no pass is due. `all.target` is the end of this replica's log. Gives the highest
     /// index at which the log may start.
     pub(crate) fn limit(&mut self, all: Starts, now: Monotonic, wait_max: Duration) -> LogIndex {
         let Starts { wished, held } = all;

@@ -130,7 +130,7 @@ impl Restored {
             Kept::ByOthers => false,
             Kept::Unsure => true,
         };
-        if restored.checkpointed > known.index && found.damage.is_empty() {
+        if restored.checkpointed > known.index && found.corruption.is_empty() {
             restored.unended = producers.cut(known.next_offset);
             restored.checkpointed = known.index;
         }
@@ -156,8 +156,8 @@ impl Restored {
             restored.partition.remember(&header, marker, now);
         }
         restored.checkpointed = known.max(committed);
-        if let Some(damage) = found.damage.first() {
-            let (from, upto) = (damage.base_offset, damage.next_offset);
+        if let Some(corruption) = found.corruption.first() {
+            let (from, upto) = (corruption.base_offset, corruption.next_offset);
             restored.failure = Some(format!("corrupt from offset {from} to {upto}"));
         }
         restored
@@ -231,10 +231,13 @@ fn batches(
 /// Where a corrupt log ends for readers. Where nobody knows how much is lost, the first offset of
 /// that is below the end, so that a consumer that reads on to it is refused instead of being told of an end.
 fn readable_end(found: &RestoredGroup) -> Offset {
-    let lost = found.damage.iter().map(|damage| match damage.next_offset {
-        Offset(i64::MAX) => damage.base_offset.plus(1),
-        known => known,
-    });
+    let lost = found
+        .corruption
+        .iter()
+        .map(|corruption| match corruption.next_offset {
+            Offset(i64::MAX) => corruption.base_offset.plus(1),
+            known => known,
+        });
     lost.fold(found.last().next_offset, Offset::max)
 }
 

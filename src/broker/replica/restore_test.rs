@@ -4,7 +4,7 @@ use corelog_base::{
     Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Offset, PartitionIndex,
     ProducerEpoch, ProducerId, Term, TimestampMs, TopicId,
 };
-use corelog_log::{Checkpoint, DamagedRange, JournalId, Position, RestoredGroup};
+use corelog_log::{Checkpoint, CorruptRange, JournalId, Position, RestoredGroup};
 use corelog_partition::{Admission, Origin, Partition, Refusal, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
 
@@ -93,8 +93,8 @@ fn found(all: &[Entry], settled: usize, left: usize, checkpointed: usize) -> Res
             index: at,
             data: partition.producers().checkpoint(),
         }),
-        damage: Vec::new(),
-        is_forgetful: false,
+        corruption: Vec::new(),
+        has_lost_state: false,
         replica: 0,
         members: None,
         start_said: Offset(0),
@@ -328,7 +328,7 @@ fn a_damaged_partition_keeps_its_producers() {
         InTransaction(4, 0),
     ]);
     let mut found = found(&all, 2, 6, 2);
-    found.damage.push(DamagedRange {
+    found.corruption.push(CorruptRange {
         first: LogIndex(7),
         last: LogIndex(8),
         base_offset: Offset(6),

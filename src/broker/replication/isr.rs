@@ -87,13 +87,13 @@ fn behind(view: &View<'_>, group: GroupId, now: TimestampMs) -> impl Iterator<It
     let clock = view.now();
     let standings = |lag_max| view.consensus.standings(group, clock, lag_max);
     let mut all = standings(lag_max);
-    if all.iter().any(|standing| standing.is_damaged) {
+    if all.iter().any(|standing| standing.is_corrupt) {
         // The corrupt replica goes by this list to choose the next leader, and to know whether it may be rebuilt.
         all = standings(lag_max.min(LAG_MAX));
     }
     all.into_iter().filter_map(move |standing| {
         let has_forgotten = standing.has_forgotten;
-        let lacks = (has_forgotten || standing.is_damaged || standing.is_stuck).then_some(clock);
+        let lacks = (has_forgotten || standing.is_corrupt || standing.is_stuck).then_some(clock);
         let since = standing.behind_since.or(lacks);
         let ago = clock.since(since.or(standing.back_since)?);
         let ago = i64::try_from(ago.as_millis()).unwrap_or(0);
@@ -109,7 +109,7 @@ fn is_growing(partition: &Partition) -> bool {
     let moving = partition.moving.as_ref();
     // A partition may start without replicas that an operator has assigned to it.
     let is_more = |moving: &Moving| moving.target.len() > partition.replicas.len();
-    moving.is_some_and(|moving| moving.reason == MoveReason::Copies || is_more(moving))
+    moving.is_some_and(|moving| moving.reason == MoveReason::Replicas || is_more(moving))
 }
 
 /// The replicas that a partition should have, and that don't acknowledge anything yet.
@@ -118,11 +118,11 @@ fn without_vote(
     partition: &Partition,
     now: TimestampMs,
 ) -> impl Iterator<Item = Behind> {
-    let roster = view.consensus.roster(partition.group);
-    let roster = roster.filter(|_| is_growing(partition));
-    let new = roster.into_iter().flat_map(|roster| {
-        let wished = partition.wished().iter();
-        wished.filter(|member| !roster.voters.contains(member))
+    let configuration = view.consensus.configuration(partition.group);
+    let configuration = configuration.filter(|_| is_growing(partition));
+    let new = configuration.into_iter().flat_map(|configuration| {
+        let wished = partition.target().iter();
+        wished.filter(|member| !configuration.voters.contains(member))
     });
     new.map(move |member| Behind {
         node: member.node,

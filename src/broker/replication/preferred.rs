@@ -111,7 +111,7 @@ fn able_to_lead(view: &View<'_>, replica: &Replica) -> Option<(GroupId, Member)>
     let standing = all.iter().find(|standing| standing.member == preferred)?;
     let is_in_sync = standing.behind_since.is_none()
         && !standing.has_forgotten
-        && !standing.is_damaged
+        && !standing.is_corrupt
         && !standing.is_stuck;
     is_in_sync.then_some((group, preferred))
 }

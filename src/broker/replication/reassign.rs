@@ -62,12 +62,14 @@ fn is_done(view: &View<'_>, group: GroupId, moving: &Moving) -> bool {
         let (node, id) = (view.node, replica.assigned.me);
         return moving.target == [Member { node, id }];
     }
-    view.consensus.roster(group).is_some_and(|roster| {
-        let is_target = roster.voters.len() == moving.target.len()
-            && moving
-                .target
-                .iter()
-                .all(|member| roster.voters.contains(member));
-        roster.is_final && roster.epoch == moving.epoch && is_target
-    })
+    view.consensus
+        .configuration(group)
+        .is_some_and(|configuration| {
+            let is_target = configuration.voters.len() == moving.target.len()
+                && moving
+                    .target
+                    .iter()
+                    .all(|member| configuration.voters.contains(member));
+            configuration.is_final && configuration.epoch == moving.epoch && is_target
+        })
 }

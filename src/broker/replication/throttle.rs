@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::core_of;
-use corelog_consensus::{Roster, Standing};
+use corelog_consensus::{Configuration, Standing};
 use corelog_rt::Runtime;
 
 use super::bucket::{Limited, Places, Throttles, Usage};
@@ -154,21 +154,21 @@ fn catching_up(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, Vec<Nod
         .filter(is_behind)
         .map(|standing| standing.member.node)
         .collect();
-    let roster = view.consensus.roster(group)?;
+    let configuration = view.consensus.configuration(group)?;
     let away = all.iter().filter(|standing| standing.is_away);
     let late = away
         .map(|standing| standing.member.node)
         .chain(behind.iter().copied());
-    if are_needed(roster, &late.collect::<Vec<_>>()) {
+    if are_needed(configuration, &late.collect::<Vec<_>>()) {
         return None;
     }
-    behind.extend(roster.learners.iter().map(|learner| learner.node));
+    behind.extend(configuration.learners.iter().map(|learner| learner.node));
     (!behind.is_empty()).then_some((key, behind))
 }
 
 /// Whether there is no quorum without these nodes.
-fn are_needed(roster: &Roster, late: &[NodeId]) -> bool {
-    !roster.has_quorum(|voter| !late.contains(&voter.node))
+fn are_needed(configuration: &Configuration, late: &[NodeId]) -> bool {
+    !configuration.has_quorum(|voter| !late.contains(&voter.node))
 }
 
 /// How many cores, here and elsewhere, send to a node's replicas that catch up: they share its rate.

@@ -1,6 +1,6 @@
 use corelog_base::{Member, Monotonic};
 use corelog_cluster::{ConfigScope, ConfigsChanged, Record};
-use corelog_consensus::{Consensus, Forgot, In, Restored, Spec};
+use corelog_consensus::{Consensus, In, Restored, Spec, StateLoss};
 use corelog_rt::Shared;
 
 use super::super::bucket::Bucket;
@@ -58,14 +58,14 @@ fn nobody_is_limited_without_whom_producers_would_wait() {
         };
         nodes.map(member).collect()
     };
-    let roster = Roster {
+    let configuration = Configuration {
         voters: voters(4..7),
         before: voters(1..4),
-        ..Roster::default()
+        ..Configuration::default()
     };
     let check = |late: &[i32], expected| {
         let late: Vec<NodeId> = late.iter().copied().map(NodeId).collect();
-        assert_eq!(are_needed(&roster, &late), expected, "{late:?}");
+        assert_eq!(are_needed(&configuration, &late), expected, "{late:?}");
     };
     check(&[5, 6], true);
     check(&[1, 3], true);
@@ -91,8 +91,8 @@ fn a_copy_that_has_lost_its_log_catches_up() {
             peer.step(here.rt.now(), create, &mut Vec::new());
             peer
         };
-        let mut second = peer(2, Forgot::Nothing);
-        let mut third = peer(3, Forgot::Everything);
+        let mut second = peer(2, StateLoss::Nothing);
+        let mut third = peer(3, StateLoss::Everything);
         for _ in 0..3_000 {
             bench.answer_as_all([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             here.rt.sleep(Duration::from_millis(1)).await;

@@ -68,8 +68,8 @@ fn transferable(view: &View<'_>) -> Vec<GroupId> {
     let replicated = view.replicas.values().filter(|r| !r.assigned.is_lone());
     let has_other_voter = |group: &GroupId| {
         let is_other = |voter: &Member| voter.node != view.node;
-        let roster = view.consensus.roster(*group);
-        roster.is_some_and(|roster| roster.voters.iter().any(is_other))
+        let configuration = view.consensus.configuration(*group);
+        configuration.is_some_and(|configuration| configuration.voters.iter().any(is_other))
     };
     let groups = replicated.map(|replica| replica.assigned.group);
     groups

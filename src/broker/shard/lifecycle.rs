@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, PartitionIndex, TopicId};
 use corelog_cluster::{Change, Image};
-use corelog_consensus::{Forgot, In, Spec, Wish};
+use corelog_consensus::{In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
@@ -47,7 +47,7 @@ pub(crate) fn start_controller<R: Runtime>(
     let copies = spec.voters.len() + spec.learners.len();
     let forgot = match copies {
         // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
-        1 => Forgot::Nothing,
+        1 => StateLoss::Nothing,
         _ => shard
             .boot
             .case((spec.me, TopicId::METADATA), found, copies)
@@ -56,15 +56,15 @@ pub(crate) fn start_controller<R: Runtime>(
     if found.is_none() {
         create_metadata_log(&shard.site);
     }
-    if forgot != Forgot::Everything {
+    if forgot != StateLoss::Everything {
         let log = &shard.site.log;
-        log.set_forgetful(GroupId::METADATA, forgot.is_state());
+        log.set_lost_state(GroupId::METADATA, forgot.is_state());
     }
     shard.start_engine(spec, wish, (found, forgot), fx);
 }
 
 /// The members of the metadata's group as far as this node knows, and their target if they are changing.
-pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<Wish>) {
+pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<TargetConfiguration>) {
     let voters = shard.boot.metadata_voters.clone();
     let learners = shard.boot.metadata_learners.clone();
     let mut all = voters.iter().chain(&learners);
@@ -81,9 +81,9 @@ pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<Wish>
 }
 
 /// None until the members have changed for the first time.
-fn metadata_wish(image: &Image) -> Option<Wish> {
+fn metadata_wish(image: &Image) -> Option<TargetConfiguration> {
     let epoch = image.members_epoch();
-    (epoch > 0).then(|| Wish {
+    (epoch > 0).then(|| TargetConfiguration {
         voters: image.voters().to_vec(),
         learners: image.learners().to_vec(),
         epoch,
@@ -135,7 +135,8 @@ pub(crate) fn apply_metadata<R: Runtime>(
             if shard.image.members_epoch() != members_epoch && shard.site.core() == METADATA_CORE {
                 let group = GroupId::METADATA;
                 let wish = metadata_wish(&shard.image);
-                fx.inputs.extend(wish.map(|wish| In::Wish { group, wish }));
+                fx.inputs
+                    .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
             }
         }
         Step::Deleted(topics) => {
@@ -353,7 +354,8 @@ fn reassign<R: Runtime>(
             force_reconfigure(shard, &placed, fx);
         }
         let wish = rescue::wish_for(shard, &placed, shard.replicas[&group].assigned.me);
-        fx.inputs.extend(wish.map(|wish| In::Wish { group, wish }));
+        fx.inputs
+            .extend(wish.map(|wish| In::TargetConfiguration { group, wish }));
         // Nodes that have lost their replica have nobody else to tell them.
         let leadership = shard.leadership(group);
         if leadership.leader == Some(shard.site.node) {
@@ -367,7 +369,7 @@ fn reassign<R: Runtime>(
 pub(super) fn start_replica<R: Runtime>(
     shard: &mut Shard<R>,
     placed: &Placed,
-    (found, forgot): (Option<&RestoredGroup>, Forgot),
+    (found, forgot): (Option<&RestoredGroup>, StateLoss),
     fx: &mut Effects,
 ) -> bool {
     let (group, node) = (placed.group, shard.site.node);

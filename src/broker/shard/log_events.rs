@@ -35,19 +35,19 @@ pub(crate) fn log_events<R: Runtime>(shard: &mut Shard<R>, events: Vec<Event>, f
             }
             Event::Pressure(true) | Event::Settled { .. } => {}
             Event::Pressure(false) => release_blocked(shard, fx),
-            Event::Damaged { group, range } | Event::Unreadable { group, range }
+            Event::Corrupt { group, range } | Event::Unreadable { group, range }
                 if blocks::has_others(&shard.view(), group) =>
             {
                 repair(shard, fx, |cx| blocks::start(cx, group, range));
             }
-            Event::Damaged { group, range } if is_internal_partition(shard, group) => {
+            Event::Corrupt { group, range } if is_internal_partition(shard, group) => {
                 rescue_or_report(shard, group, &range, fx);
             }
             // The next coordinator could not load.
             Event::Unreadable { group, range } if shard.coordinators.serves(group) => {
                 rescue_or_report(shard, group, &range, fx);
             }
-            Event::Damaged { group, range } | Event::Unreadable { group, range } => {
+            Event::Corrupt { group, range } | Event::Unreadable { group, range } => {
                 report_corruption(shard, group, &range);
             }
         }
@@ -58,7 +58,7 @@ pub(crate) fn log_events<R: Runtime>(shard: &mut Shard<R>, events: Vec<Event>, f
 
 /// No other replica has the corrupt records.
 fn report_corruption<R: Runtime>(shard: &mut Shard<R>, group: GroupId, range: &Range<Offset>) {
-    shard.site.log.close_damaged(group, range);
+    shard.site.log.roll_corrupt(group, range);
     let partition = shard.view().label(group);
     let start = shard.site.log.stats(group).map(|log| log.start);
     if let Some(replica) = shard.replicas.get_mut(&group) {

@@ -1,7 +1,7 @@
 //! Carries out what consensus puts out: appends, commits, changes of leader and of members.
 
 use corelog_base::{Entry, GroupId, HardState, LeaderEpoch, Offset, ProducerId};
-use corelog_consensus::{In, Out, Role, Roster};
+use corelog_consensus::{Configuration, In, Out, Role};
 use corelog_log::{Error, Kind};
 use corelog_rt::Runtime;
 
@@ -86,7 +86,10 @@ fn take_out<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
             from,
             bytes_max,
         })),
-        Out::Members { group, roster } => take_members(shard, group, &roster),
+        Out::Members {
+            group,
+            configuration,
+        } => take_members(shard, group, &configuration),
         Out::Quarantined { group, reason } => shard.fail(group, &reason, fx),
         Out::Ready { group } => match &mut shard.controller {
             Some(controller) if group == GroupId::METADATA => {
@@ -127,11 +130,11 @@ fn append<R: Runtime>(
 /// Outputs about replicas that have lost records or their state, here or elsewhere.
 fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
     match out {
-        Out::Lacks { group, member } => fx.jobs.push(Job::SendSnapshot(SendSnapshotJob {
+        Out::SnapshotNeeded { group, member } => fx.jobs.push(Job::SendSnapshot(SendSnapshotJob {
             group,
             to: member.id,
         })),
-        Out::Begin {
+        Out::InstallSnapshot {
             group,
             number,
             leader,
@@ -151,9 +154,9 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
             };
             repair(shard, fx, |cx| snapshot::receive(cx, job));
         }
-        Out::Forgotten { group, forgot, why } => {
+        Out::StateLost { group, forgot, why } => {
             if forgot.is_state() {
-                shard.site.log.set_forgetful(group, true);
+                shard.site.log.set_lost_state(group, true);
             }
             shard.conditions.note(group, condition::Event::Lost(forgot));
             let partition = shard.view().label(group);
@@ -175,8 +178,8 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
                 lose_end(replica, next);
             }
         }
-        Out::Recalled { group } => {
-            shard.site.log.set_forgetful(group, false);
+        Out::Recovered { group } => {
+            shard.site.log.set_lost_state(group, false);
             shard.conditions.note(group, condition::Event::Repaired);
             let partition = shard.view().label(group);
             tracing::info!(partition, "this replica is repaired and in sync again");
@@ -186,9 +189,9 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
 }
 
 /// A group has other members from here on.
-fn take_members<R: Runtime>(shard: &mut Shard<R>, group: GroupId, roster: &Roster) {
+fn take_members<R: Runtime>(shard: &mut Shard<R>, group: GroupId, configuration: &Configuration) {
     if let Some(replica) = shard.replicas.get_mut(&group) {
-        let copies = roster.members().len();
+        let copies = configuration.members().len();
         replica.assigned.replica_count = u32::try_from(copies).expect("a group has few members");
         shard.site.log.configure(group, config(&replica.assigned));
     }

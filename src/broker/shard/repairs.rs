@@ -1,7 +1,7 @@
 //! Runs the steps of `repair`, and stops and starts replicas as their news ask.
 
 use corelog_base::{GroupId, HardState};
-use corelog_consensus::Forgot;
+use corelog_consensus::StateLoss;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
 
@@ -41,7 +41,7 @@ pub(crate) fn repair<R: Runtime, O>(
 pub(crate) fn detach<R: Runtime>(
     shard: &mut Shard<R>,
     job: &InstallSnapshotJob,
-) -> Option<(HardState, Forgot)> {
+) -> Option<(HardState, StateLoss)> {
     let settled = job.settled();
     let offered = (job.hard_state.term, settled.index);
     shard.raft.consensus.end(job.group, offered, settled.term)
@@ -58,10 +58,10 @@ fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
             shard.with(group, fx, |replica, cx| suspend(replica, why, cx));
         }
         News::Removed(group, key) => removed(shard, group, key, fx),
-        News::Postponed(group, number) => shard.raft.consensus.begin_later(group, number),
+        News::Postponed(group, number) => shard.raft.consensus.retry_snapshot(group, number),
         News::Abandoned(found) => {
             if let Some(placed) = place(shard, &found) {
-                let known = (Some(&*found), Forgot::Everything);
+                let known = (Some(&*found), StateLoss::Everything);
                 shard.start_engine(placed.spec(), placed.wish.clone(), known, fx);
             }
         }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use corelog_base::{GroupId, Offset, Term};
-use corelog_consensus::{Forgot, In, Wish};
+use corelog_consensus::{In, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
@@ -59,18 +59,22 @@ pub(crate) fn begin<R: Runtime>(
     let topic = shard.image.topic(replica.assigned.key.topic);
     let coordinated = topic.is_some_and(|topic| Kind::of_topic(&topic.name).is_some());
     // Others may be members that have no vote yet: they take a new log, too.
-    let voters = shard.raft.consensus.roster(id).filter(|r| !r.is_between());
+    let voters = shard
+        .raft
+        .consensus
+        .configuration(id)
+        .filter(|r| !r.is_joint());
     let is_only =
         voters.is_some_and(|r| matches!(r.voters[..], [only] if only.node == shard.site.node));
     let is_alone = replica.assigned.is_lone() || is_only;
     if !coordinated || !is_alone || !shard.coordinators.rescues.begin(id) {
         return;
     }
-    let damage = found.iter().flat_map(|found| &found.damage);
-    let damage = damage.map(|lost| lost.base_offset..lost.next_offset);
+    let corruption = found.iter().flat_map(|found| &found.corruption);
+    let corruption = corruption.map(|lost| lost.base_offset..lost.next_offset);
     fx.jobs.push(Job::Rescue(RescueJob {
         group: id,
-        damage: damage.collect(),
+        corruption: corruption.collect(),
         known,
     }));
 }
@@ -110,7 +114,7 @@ pub(crate) fn restart_empty<R: Runtime>(
     let Some(placed) = shard.placed_at(key) else {
         return;
     };
-    let none = Forgot::Nothing;
+    let none = StateLoss::Nothing;
     let replica = open_replica(
         &placed,
         None,
@@ -129,7 +133,7 @@ pub(crate) fn restart_empty<R: Runtime>(
         return;
     }
     let found = empty_log(id, key, term);
-    let known = (Some(&found), Forgot::Nothing);
+    let known = (Some(&found), StateLoss::Nothing);
     let wish = wish_for(shard, &placed, placed.me.id);
     shard.start_engine(placed.spec(), wish, known, fx);
 }
@@ -144,12 +148,16 @@ pub(crate) fn restored<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut E
         .placed_at(*key)
         .and_then(|placed| wish_for(shard, &placed, *me));
     fx.inputs
-        .extend(wish.map(|wish| In::Wish { group: id, wish }));
+        .extend(wish.map(|wish| In::TargetConfiguration { group: id, wish }));
 }
 
 /// What a partition's members shall be, for the replica `me`. None while a file may have records that the only log
 /// lacks: another node with a vote could lead without them.
-pub(super) fn wish_for<R: Runtime>(shard: &Shard<R>, placed: &Placed, me: u64) -> Option<Wish> {
+pub(super) fn wish_for<R: Runtime>(
+    shard: &Shard<R>,
+    placed: &Placed,
+    me: u64,
+) -> Option<TargetConfiguration> {
     let may_lack = shard.coordinators.rescues.may_have_file(placed.group);
     let must_wait = may_lack && placed.is_first_alone();
     placed.wish_for(me).filter(|_| !must_wait)

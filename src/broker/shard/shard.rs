@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic};
 use corelog_cluster::Image;
-use corelog_consensus::{Consensus, Forgot, In, Spec, Wish};
+use corelog_consensus::{Consensus, In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::{At, Event, Kind};
 use corelog_log::RestoredGroup;
 use corelog_rt::Runtime;
@@ -352,8 +352,8 @@ impl<R: Runtime> Shard<R> {
     pub(super) fn start_engine(
         &mut self,
         spec: Spec,
-        wish: Option<Wish>,
-        known: (Option<&RestoredGroup>, Forgot),
+        wish: Option<TargetConfiguration>,
+        known: (Option<&RestoredGroup>, StateLoss),
         fx: &mut Effects,
     ) {
         self.conditions
@@ -373,8 +373,9 @@ impl<R: Runtime> Shard<R> {
     pub(super) fn quorum(&self) -> Result<Quorum> {
         let last = self.site.log.last(GroupId::METADATA);
         // The metadata may wish for others already.
-        let roster = self.raft.consensus.roster(GroupId::METADATA);
-        let voters = roster.map_or(self.image.voters(), |roster| &roster.voters);
+        let configuration = self.raft.consensus.configuration(GroupId::METADATA);
+        let voters =
+            configuration.map_or(self.image.voters(), |configuration| &configuration.voters);
         match &self.controller {
             Some(controller) => controller.quorum(last.map(|last| last.index), voters),
             None => Err(self.not_controller()),
@@ -414,10 +415,10 @@ impl<R: Runtime> Shard<R> {
             _ => {
                 fx.inputs.push(In::GiveUp { group: id });
                 // Its leader sends no consumers here.
-                let is_damaged = true;
-                fx.inputs.push(In::Damaged {
+                let is_corrupt = true;
+                fx.inputs.push(In::Corrupt {
                     group: id,
-                    is_damaged,
+                    is_corrupt,
                 });
                 self.with(id, fx, |replica, cx| replica.fail(why.to_owned(), cx));
             }

@@ -88,7 +88,7 @@ pub(crate) fn upkeep<R: Runtime>(
             .consensus
             .standings(GroupId::METADATA, now, Duration::ZERO);
         let mut others = voters.iter().filter(|voter| voter.member.node != node);
-        controller.share_corruption(others.any(|voter| voter.is_damaged && !voter.is_away), fx);
+        controller.share_corruption(others.any(|voter| voter.is_corrupt && !voter.is_away), fx);
         controller.shorten_log(fx);
         shorten_metadata(shard, fx);
     }
@@ -183,11 +183,11 @@ pub(crate) fn look_after_cluster<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effe
             observed.lost.insert(node);
         }
     }
-    if let Some(roster) = view.consensus.roster(GroupId::METADATA) {
+    if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
         // Until all have heard of the last change, a node that has lost its vote by it may be needed.
-        let needed = match roster.is_final {
-            true => roster.voters.clone(),
-            false => roster.members(),
+        let needed = match configuration.is_final {
+            true => configuration.voters.clone(),
+            false => configuration.members(),
         };
         observed.needed_voters = needed.iter().map(|member| member.node).collect();
     }

@@ -35,8 +35,8 @@ mod tests {
     use super::*;
     use crate::testing::{apply, cluster, create, id, set, spec};
     use crate::{
-        ConfigResource, Observed, Reassignment, TopicSpec, plan_configs, plan_copies,
-        plan_create_topic, plan_reassign,
+        ConfigResource, Observed, Reassignment, TopicSpec, plan_configs, plan_create_topic,
+        plan_reassign, plan_replication_factor,
     };
 
     #[test]
@@ -79,6 +79,6 @@ mod tests {
         };
         let moved = plan_reassign(&image, &observed, &asked, false);
         assert_eq!(moved.unwrap_err().kind, Kind::InvalidReplicaAssignment);
-        assert!(plan_copies(&image, &observed, "t", 3).is_err());
+        assert!(plan_replication_factor(&image, &observed, "t", 3).is_err());
     }
 }

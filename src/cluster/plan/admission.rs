@@ -22,7 +22,7 @@ pub struct Admission {
 
 /// A node with a replica of the metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Keeper {
+pub struct MetadataReplica {
     pub replica: Member,
     /// Where other nodes reach it: `HOST:PORT`. Empty for an initial member that has not registered yet.
     pub name: String,
@@ -31,7 +31,7 @@ pub struct Keeper {
 }
 
 /// The records that let a node join: it becomes a learner of the metadata's group. None if it is known already.
-/// Afterwards [`Image::keepers`] has it.
+/// Afterwards [`Image::metadata_replicas`] has it.
 ///
 /// # Errors
 /// `InvalidRequest`: some node runs an older version, or the id or the name belongs to another node.
@@ -41,7 +41,7 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     if asked.incarnation == 0 || asked.name.is_empty() || asked.node.is_some_and(|id| id.0 < 0) {
         return refuse(format!("{asked:?} is no node that could join"));
     }
-    let members = image.keepers();
+    let members = image.metadata_replicas();
     if members
         .iter()
         .any(|member| member.incarnation == asked.incarnation)
@@ -55,7 +55,7 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
     let is_before = |node: NodeId| Some(node) == before;
     let mut others = members.iter().filter(|k| !is_before(k.replica.node));
     // A node that leaves and has lost its directory doesn't come back: another one gets its name.
-    let stays = |member: &&Keeper| {
+    let stays = |member: &&MetadataReplica| {
         let node = image.node(member.replica.node);
         node.is_none_or(|node| node.state != NodeState::Leaving)
     };
@@ -92,7 +92,7 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
 
 impl Image {
     /// All nodes with a replica of the metadata, the voters first.
-    pub fn keepers(&self) -> Vec<Keeper> {
+    pub fn metadata_replicas(&self) -> Vec<MetadataReplica> {
         let member = |replica: &Member| {
             let node = self.node(replica.node);
             let registered = node.map(|node| {
@@ -102,7 +102,7 @@ impl Image {
             let mut admitted = self.admitted().filter(|a| a.node == replica.node);
             let admitted = || Some(admitted.next()?).map(|a| (a.name.clone(), a.incarnation));
             let (name, incarnation) = registered.or_else(admitted).unwrap_or_default();
-            Keeper {
+            MetadataReplica {
                 replica: *replica,
                 name,
                 incarnation,

@@ -14,7 +14,7 @@ fn asks(name: &str, incarnation: u64) -> Admission {
 fn admit(image: &mut Image, asked: &Admission) -> (i32, u64) {
     let records = plan_admit(image, asked).unwrap();
     let _ = apply(image, &records);
-    let keepers = image.keepers();
+    let keepers = image.metadata_replicas();
     let mut known = keepers
         .iter()
         .filter(|k| k.incarnation == asked.incarnation);
@@ -158,7 +158,7 @@ fn a_node_that_never_came_can_be_removed() {
     assert_eq!(image.admitted().count(), 0);
     assert!(
         image
-            .keepers()
+            .metadata_replicas()
             .iter()
             .all(|keeper| keeper.replica.node != NodeId(node))
     );

@@ -92,7 +92,11 @@ pub fn plan_finalize(
     if wanted == reached {
         return Ok(Vec::new());
     }
-    for node in image.keepers().iter().map(|member| member.replica.node) {
+    for node in image
+        .metadata_replicas()
+        .iter()
+        .map(|member| member.replica.node)
+    {
         if image.node(node).is_none() {
             return refuse(format!(
                 "node {node} has not started yet, and may run an older version"
@@ -162,7 +166,10 @@ pub fn plan_register_node(image: &Image, node: &Node) -> Result<Vec<Record>, Err
         ));
     }
     // From this level on, nobody takes part that was not let in.
-    let is_member = image.keepers().iter().any(|k| k.replica.node == node.id);
+    let is_member = image
+        .metadata_replicas()
+        .iter()
+        .any(|k| k.replica.node == node.id);
     if known.is_none() && !is_member && image.level() >= LEVEL_OF_MOVES {
         return refuse(format!(
             "node {} is no member of this cluster, or has left it: start it with an empty data directory",

@@ -44,7 +44,7 @@ fn wants_more(layout: &Layout<'_>, to: &Node, total: Total) -> bool {
 
 /// A node takes no more than its share of one topic, so each topic stays spread.
 fn take_share(layout: &mut Layout<'_>, topic: &Topic, to: &Node, total: Total) {
-    let targets = || topic.partitions().iter().flat_map(Partition::wished);
+    let targets = || topic.partitions().iter().flat_map(Partition::target);
     let share = (targets().count() as u64 * u64::from(to.cores)).div_ceil(total.cores);
     let mut has = targets().filter(|member| member.node == to.id).count() as u64;
     for partition in topic.partitions() {

@@ -87,7 +87,7 @@ fn surplus<'a>(layout: &Layout<'a>, fill: Fill) -> Vec<Surplus<'a>> {
     }
     for topic in layout.image().topics().filter(|t| t.is_balanced()) {
         for partition in topic.partitions() {
-            let nodes = partition.wished().iter().map(|member| member.node);
+            let nodes = partition.target().iter().map(|member| member.node);
             for (at, from) in nodes.enumerate().filter(|(_, n)| givers.contains(n)) {
                 all.push(Surplus {
                     topic,

@@ -201,7 +201,7 @@ impl<'a> Layout<'a> {
         // Nobody could start this move. It would only take the slot of another one.
         let is_stuck = reason != MoveReason::Asked && !self.observed.reaches_majority(&present);
         // Missing replicas may wait for their nodes, because they have no vote until they have come.
-        let only_adds = reason == MoveReason::Copies && present.iter().all(|n| nodes.contains(n));
+        let only_adds = reason == MoveReason::Replicas && present.iter().all(|n| nodes.contains(n));
         if is_stuck || !only_adds && !self.keeps_quorum(partition, nodes) {
             return Err(Blocked::NoQuorum);
         }

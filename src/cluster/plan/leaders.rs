@@ -55,7 +55,7 @@ pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
     for topic in topics {
         takers.values_mut().for_each(|leads| leads.own = 0);
         for partition in topic.partitions() {
-            if let Some(first) = partition.wished().first()
+            if let Some(first) = partition.target().first()
                 && let Some(leads) = takers.get_mut(&first.node)
             {
                 leads.own += 1;
@@ -65,7 +65,7 @@ pub(super) fn even_out_leaders(layout: &mut Layout<'_>) {
             if !layout.has_slot() {
                 return;
             }
-            let [first, others @ ..] = partition.wished() else {
+            let [first, others @ ..] = partition.target() else {
                 continue;
             };
             // What is led on a node that is away or drained is not at issue here.

@@ -94,7 +94,7 @@ pub fn plan_node_state(
     if state == NodeState::Leaving {
         let factor = |topic: &&crate::Topic| {
             let partitions = topic.partitions().iter();
-            partitions.map(|p| p.wished().len()).max().unwrap_or(0)
+            partitions.map(|p| p.target().len()).max().unwrap_or(0)
         };
         let wide = image.topics().filter(|topic| factor(topic) > stay);
         let wide: Vec<&crate::Topic> = wide.collect();

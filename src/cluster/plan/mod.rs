@@ -24,7 +24,7 @@ mod redirect;
 mod replication;
 mod topics;
 
-pub use admission::{Admission, Keeper, plan_admit};
+pub use admission::{Admission, MetadataReplica, plan_admit};
 pub use cluster::{
     PRODUCER_IDS_A_BLOCK, plan_bootstrap, plan_finalize, plan_level, plan_producer_ids,
     plan_register_node,
@@ -36,8 +36,8 @@ pub use membership::plan_node_state;
 pub use moves::{Reassignment, plan_moved, plan_reassign};
 pub use partitions::{NewPartitions, plan_add_partitions};
 pub use planner::plan_steps;
-pub use recovery::{Survivor, plan_survive};
-pub use replication::plan_copies;
+pub use recovery::{Survivor, plan_force_reconfigure};
+pub use replication::plan_replication_factor;
 pub use topics::{
     PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, plan_create_topic, plan_delete_topic,
     repeated,

@@ -24,7 +24,7 @@ fn comes_again(image: &Image, topic: &Topic, moving: &Moving, there: &[NodeId]) 
             "broker {node} is being drained: `corelog cluster undrain {node}` lets its replicas stay"
         ));
     }
-    let is_due = moving.reason == MoveReason::Copies && is_internal(&topic.name);
+    let is_due = moving.reason == MoveReason::Replicas && is_internal(&topic.name);
     is_due.then(|| {
         "the cluster gives internal topics the replicas that their replication factor asks for, so it would start this move again"
             .to_owned()

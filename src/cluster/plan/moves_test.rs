@@ -4,7 +4,7 @@ use corelog_base::NodeId;
 
 use super::*;
 use crate::testing::{apply, cluster, create, id, spec};
-use crate::{Change, NodeState, plan_copies};
+use crate::{Change, NodeState, plan_replication_factor};
 
 const HEARD: Observed = Observed {
     unreachable: BTreeSet::new(),
@@ -132,7 +132,9 @@ fn what_nobody_can_have_is_refused() {
     none.topic = "u".into();
     refused(&none, false, Kind::UnknownTopic);
     assert_eq!(
-        plan_copies(&image, &HEARD, "t", 4).unwrap_err().kind,
+        plan_replication_factor(&image, &HEARD, "t", 4)
+            .unwrap_err()
+            .kind,
         Kind::InvalidReplicationFactor
     );
 }
@@ -145,18 +147,18 @@ fn a_topic_gets_more_replicas_and_fewer() {
         let partitions = image.topic(id(1)).unwrap().partitions();
         partitions
             .iter()
-            .map(|p| p.wished()[0].node)
+            .map(|p| p.target()[0].node)
             .collect::<Vec<_>>()
     };
     let before = leaders(&image);
     for copies in [3, 4, 2, 2, 1] {
-        let records = plan_copies(&image, &HEARD, "t", copies).unwrap();
+        let records = plan_replication_factor(&image, &HEARD, "t", copies).unwrap();
         let _ = apply(&mut image, &records);
         let partitions = image.topic(id(1)).unwrap().partitions();
         assert!(
             partitions
                 .iter()
-                .all(|p| p.wished().len() == usize::from(copies))
+                .all(|p| p.target().len() == usize::from(copies))
         );
         assert_eq!(leaders(&image), before);
         let all = image.nodes().map(|node| image.load().of(node.id).replicas);
@@ -180,15 +182,15 @@ fn a_partition_keeps_a_majority_that_is_there() {
     assert!(why.message.contains("2 can't be reached"), "{why}");
     assert!(plan_reassign(&image, &lost, &asked(Some(&[2, 0, 1])), false).is_ok());
     // The replicas on the lost node go, and not those that are there.
-    let records = plan_copies(&image, &lost, "t", 2).unwrap();
+    let records = plan_replication_factor(&image, &lost, "t", 2).unwrap();
     let _ = apply(&mut image, &records);
     let mut partitions = image.topic(id(1)).unwrap().partitions().iter();
-    assert!(partitions.all(|p| p.wished().iter().all(|m| m.node != NodeId(2))));
+    assert!(partitions.all(|p| p.target().iter().all(|m| m.node != NodeId(2))));
     let two_lost = Observed {
         unreachable: [NodeId(0), NodeId(1)].into(),
         ..HEARD
     };
-    let why = plan_copies(&image, &two_lost, "t", 3).unwrap_err();
+    let why = plan_replication_factor(&image, &two_lost, "t", 3).unwrap_err();
     assert!(why.message.contains("can be reached"), "{why}");
 }
 
@@ -196,7 +198,7 @@ fn a_partition_keeps_a_majority_that_is_there() {
 fn partitions_that_are_added_while_a_topic_gets_more_replicas_have_as_many() {
     let mut image = cluster(3);
     let _ = create(&mut image, id(1), &spec("t", 1));
-    let records = plan_copies(&image, &HEARD, "t", 3).unwrap();
+    let records = plan_replication_factor(&image, &HEARD, "t", 3).unwrap();
     let _ = apply(&mut image, &records);
     let more = crate::NewPartitions {
         topic: "t".into(),

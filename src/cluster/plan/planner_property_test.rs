@@ -325,7 +325,7 @@ impl Case {
         let leads = |node: NodeId| image.load().of(node).leads as usize;
         let mut topics = image.topics();
         let topic = topics.find(|t| t.partitions().contains(partition)).unwrap();
-        let led = topic.partitions().iter().map(|p| p.wished()[0].node);
+        let led = topic.partitions().iter().map(|p| p.target()[0].node);
         let own = |node: NodeId| led.clone().filter(|leader| *leader == node).count();
         let all: usize = staying.iter().map(|node| leads(*node)).sum();
         let nodes = partition.target_nodes();

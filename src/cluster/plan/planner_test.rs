@@ -7,8 +7,8 @@ use crate::NodeState;
 use crate::names::INTERNAL;
 use crate::testing::{apply, cluster, create, id, node, spec, voter};
 use crate::{
-    NewPartitions, Node, Reassignment, plan_add_partitions, plan_copies, plan_create_topic,
-    plan_moved, plan_node_state, plan_reassign,
+    NewPartitions, Node, Reassignment, plan_add_partitions, plan_create_topic, plan_moved,
+    plan_node_state, plan_reassign, plan_replication_factor,
 };
 
 /// A node comes, with a replica of the metadata.
@@ -185,7 +185,7 @@ fn each_node_leads_its_share_whatever_came_before() {
     add(&mut image, 2);
     let names: Vec<String> = image.topics().map(|topic| topic.name.clone()).collect();
     for name in &names {
-        let records = plan_copies(&image, &Observed::default(), name, 3).unwrap();
+        let records = plan_replication_factor(&image, &Observed::default(), name, 3).unwrap();
         let _ = apply(&mut image, &records);
     }
     arrive(&mut image);

@@ -30,7 +30,7 @@ impl Survivor {
 /// # Errors
 /// `UnknownTopic`, also where there is no such partition or replica; `InvalidRequest` if the partition has a leader and all its nodes, or some node
 /// runs an older version.
-pub fn plan_survive(
+pub fn plan_force_reconfigure(
     image: &Image,
     observed: &Observed,
     asked: &Survivor,
@@ -81,7 +81,7 @@ pub fn plan_survive(
     let moving = Moving {
         target: members.map(|(node, id)| Member { node, id }).collect(),
         others: Vec::new(),
-        reason: MoveReason::Copies,
+        reason: MoveReason::Replicas,
         epoch: 0,
     };
     let alone = Record::Moved {
@@ -100,7 +100,7 @@ fn nodes_after(
     first: NodeId,
 ) -> Vec<NodeId> {
     let layout = Layout::new(image, observed, Origin::Request);
-    let before = partition.wished().iter().map(|member| member.node);
+    let before = partition.target().iter().map(|member| member.node);
     let factor = before.len();
     let mut nodes = vec![first];
     while nodes.len() < factor
@@ -158,7 +158,7 @@ mod tests {
                 .collect()
         };
         let observed = lost(&[there[1].0, there[2].0]);
-        let records = plan_survive(&image, &observed, &asked).unwrap();
+        let records = plan_force_reconfigure(&image, &observed, &asked).unwrap();
         let _ = apply(&mut image, &records);
         let partition = image.topic(id(1)).unwrap().partitions()[0].clone();
         assert_eq!(partition.replicas, [asked.replica]);
@@ -170,7 +170,7 @@ mod tests {
         assert!(!members.contains(&there[1]) && !members.contains(&there[2]));
         assert!(image.next_replica() > heir.id);
         // Asked again, the replica is another one.
-        let again = plan_survive(&image, &observed, &asked).unwrap_err();
+        let again = plan_force_reconfigure(&image, &observed, &asked).unwrap_err();
         assert!(again.message.contains("has changed"), "{again}");
 
         let moving = partition.moving.unwrap();
@@ -189,7 +189,7 @@ mod tests {
         let (mut image, asked) = three(3);
         let others = (0..3).filter(|node| *node != asked.replica.node.0);
         let mut observed = lost(&others.collect::<Vec<_>>());
-        let records = plan_survive(&image, &observed, &asked).unwrap();
+        let records = plan_force_reconfigure(&image, &observed, &asked).unwrap();
         let _ = apply(&mut image, &records);
         observed.lost = observed.unreachable.clone();
         assert_eq!(plan_steps(&image, &observed), []);
@@ -201,13 +201,13 @@ mod tests {
             let _ = apply(&mut image, &records);
         }
         let partition = &image.topic(id(1)).unwrap().partitions()[0];
-        let wished = partition.wished().iter().map(|member| member.node.0);
+        let wished = partition.target().iter().map(|member| member.node.0);
         let mut wished: Vec<i32> = wished.collect();
         wished.sort_unstable();
         assert_eq!(wished, [asked.replica.node.0, 3, 4]);
         // It is the same member that goes on.
         let heir = partition.heir(asked.replica.node).unwrap();
-        assert!(partition.wished().contains(heir));
+        assert!(partition.target().contains(heir));
     }
 
     #[test]
@@ -221,10 +221,10 @@ mod tests {
             ..crate::testing::node(others[0])
         };
         let _ = image.apply(&Record::Node(old));
-        let refused = plan_survive(&image, &lost(&others[1..]), &asked).unwrap_err();
+        let refused = plan_force_reconfigure(&image, &lost(&others[1..]), &asked).unwrap_err();
         assert!(refused.message.contains("older version"), "{refused}");
         // One that is lost does no harm.
-        assert!(plan_survive(&image, &lost(&others), &asked).is_ok());
+        assert!(plan_force_reconfigure(&image, &lost(&others), &asked).is_ok());
     }
 
     #[test]
@@ -235,12 +235,12 @@ mod tests {
             asked.replica.id = id.unwrap_or(asked.replica.id);
             let partition =
                 |image: &Image| image.topic(asked.topic).unwrap().partitions()[0].clone();
-            assert!(plan_survive(&image, &lost(&[]), &asked).is_err());
+            assert!(plan_force_reconfigure(&image, &lost(&[]), &asked).is_err());
             let observed = Observed {
                 leaderless: [partition(&image).group].into(),
                 ..Observed::default()
             };
-            let records = plan_survive(&image, &observed, &asked).unwrap();
+            let records = plan_force_reconfigure(&image, &observed, &asked).unwrap();
             let _ = apply(&mut image, &records);
             let partition = partition(&image);
             assert_eq!(partition.replicas[0].id >= before, id.is_some());
@@ -252,9 +252,10 @@ mod tests {
     #[test]
     fn nothing_is_given_up_while_all_replicas_are_there() {
         let (image, asked) = three(3);
-        let refused = plan_survive(&image, &Observed::default(), &asked).unwrap_err();
+        let refused = plan_force_reconfigure(&image, &Observed::default(), &asked).unwrap_err();
         assert!(refused.message.contains("by itself"), "{refused}");
-        let refused = plan_survive(&image, &lost(&[asked.replica.node.0]), &asked).unwrap_err();
+        let refused =
+            plan_force_reconfigure(&image, &lost(&[asked.replica.node.0]), &asked).unwrap_err();
         assert!(refused.message.contains("by itself"), "{refused}");
     }
 }

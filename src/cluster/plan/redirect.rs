@@ -18,7 +18,7 @@ pub(super) fn redirect_hopeless_moves(layout: &mut Layout<'_>) {
             continue;
         };
         let adds_replicas =
-            moving.reason == MoveReason::Copies || nodes.len() > partition.replicas.len();
+            moving.reason == MoveReason::Replicas || nodes.len() > partition.replicas.len();
         let nodes = match layout.best(partition, &without(&nodes, at), Role::at(at)) {
             // Only the goal that has started this move knows whether another node serves it too.
             _ if moving.reason == MoveReason::Balance => partition.replica_nodes(),

@@ -18,7 +18,7 @@ const FRAGILE: usize = 2;
 ///
 /// # Errors
 /// `UnknownTopic`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older version.
-pub fn plan_copies(
+pub fn plan_replication_factor(
     image: &Image,
     observed: &Observed,
     name: &str,
@@ -93,14 +93,14 @@ pub(super) fn grow_internal_topics(layout: &mut Layout<'_>) {
         let asked = configured(image, &topic.name).max(default.min(TOLERANT));
         let factor = tolerant(asked);
         for partition in topic.partitions() {
-            if !layout.has_slot() || partition.wished().len() >= factor {
+            if !layout.has_slot() || partition.target().len() >= factor {
                 continue;
             }
             let mut nodes = partition.target_nodes();
             let is_short = grow(layout, partition, &mut nodes, factor).is_err();
             // Some of the missing replicas are better than none, unless they make two.
             if !is_short || nodes.len() != FRAGILE || asked == FRAGILE {
-                layout.try_move(topic.id, partition, &nodes, MoveReason::Copies);
+                layout.try_move(topic.id, partition, &nodes, MoveReason::Replicas);
             }
         }
     }

@@ -180,7 +180,7 @@ pub(super) fn begin(
 /// Nodes that somebody has named are waited for, however long they are away.
 pub(super) fn why_there<T>(assignments: &[T]) -> MoveReason {
     match assignments.is_empty() {
-        true => MoveReason::Copies,
+        true => MoveReason::Replicas,
         false => MoveReason::Asked,
     }
 }

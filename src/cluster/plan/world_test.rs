@@ -8,7 +8,8 @@ use crate::record::Partition;
 use crate::testing::{apply, cluster, id, node, spec, voter};
 use crate::{
     DiskUsage, Error, Image, Node, NodeState, Observed, Record, ReplicaSize, TopicSpec,
-    plan_copies, plan_create_topic, plan_level, plan_moved, plan_node_state, plan_steps,
+    plan_create_topic, plan_level, plan_moved, plan_node_state, plan_replication_factor,
+    plan_steps,
 };
 
 /// A disk that no test fills.
@@ -88,7 +89,7 @@ impl World {
     /// What a node holds after the moves under way.
     pub(super) fn target_bytes(&self, node: NodeId) -> u64 {
         let here = self.partitions();
-        let here = here.filter(|p| p.wished().iter().any(|m| m.node == node));
+        let here = here.filter(|p| p.target().iter().any(|m| m.node == node));
         here.map(|partition| self.bytes_of(partition)).sum()
     }
 
@@ -126,7 +127,7 @@ impl World {
     }
 
     pub(super) fn set_factor(&mut self, topic: &str, factor: u16) -> Result<(), Error> {
-        let records = plan_copies(&self.image, &self.observed, topic, factor)?;
+        let records = plan_replication_factor(&self.image, &self.observed, topic, factor)?;
         self.apply(&records);
         Ok(())
     }

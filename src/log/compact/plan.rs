@@ -55,7 +55,8 @@ impl Group {
         let Some(config) = self.config.compaction else {
             return Due::Nothing;
         };
-        let usable = Framing::of(id) == Framing::Kafka && self.damage.is_empty() && !self.removed;
+        let usable =
+            Framing::of(id) == Framing::Kafka && self.corruption.is_empty() && !self.removed;
         if !usable {
             return Due::Nothing;
         }

@@ -46,7 +46,7 @@ impl<R: Runtime> Source<R> {
     /// The next batch; None at the end.
     ///
     /// # Errors
-    /// `Damaged`, `Io`; `Closed` if the log closes meanwhile.
+    /// `Corrupt`, `Io`; `Closed` if the log closes meanwhile.
     pub(super) async fn next(
         &mut self,
         pace: &mut TimeSlice<R>,

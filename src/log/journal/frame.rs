@@ -1,4 +1,4 @@
-//! A journal frame: built in place, and taken apart again. The layout is in `docs/formats.md`.
+//! A journal frame: built in place, and taken apart again. The layout is in `docs/internals/formats.md`.
 
 use std::ops::Range;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
 
 use crate::codec::{count_u32, get, get_i32, get_i64, get_u16, get_u32, get_u64, put};
-use crate::{DamagedRange, Position};
+use crate::{CorruptRange, Position};
 
 const VERSION: u16 = 1;
 /// With the replica's id and members behind the corrupt ranges.
@@ -26,13 +26,13 @@ pub(crate) struct GroupRecord {
     pub hard_state: HardState,
     pub start: LogStart,
     pub settled: Position,
-    pub damage: Vec<DamagedRange>,
+    pub corruption: Vec<CorruptRange>,
     /// The group was deleted: nothing of it counts any more.
     pub removed: bool,
     /// Only with `removed`: the group lives on, with the log that this record tells of. Its folder lies
     /// beside the old one, or has taken its place.
     pub replaced: bool,
-    /// See [`crate::RestoredGroup::is_forgetful`].
+    /// See [`crate::RestoredGroup::has_lost_state`].
     pub forgetful: bool,
     /// See [`crate::RestoredGroup::replica`].
     pub replica: u64,
@@ -46,16 +46,16 @@ pub(crate) struct GroupRecord {
 impl GroupRecord {
     /// Where the log starts. Records that were only in memory are gone, and the start may lie behind them. What is
     /// corrupt is kept as it was.
-    pub(crate) fn possible_start(&self, last: Position, damage: &[DamagedRange]) -> LogStart {
-        match damage.is_empty() {
+    pub(crate) fn possible_start(&self, last: Position, corruption: &[CorruptRange]) -> LogStart {
+        match corruption.is_empty() {
             true => start_within(self.start, last),
             false => self.start,
         }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        assert!(self.damage.len() <= CORRUPT_RANGES_MAX);
-        let mut bytes = vec![0u8; FIXED_BYTES + self.damage.len() * CORRUPT_RANGE_BYTES];
+        assert!(self.corruption.len() <= CORRUPT_RANGES_MAX);
+        let mut bytes = vec![0u8; FIXED_BYTES + self.corruption.len() * CORRUPT_RANGE_BYTES];
         // The first release reads a group whose members have never changed.
         let version = match self.replica == 0 && self.members.is_none() {
             true => VERSION,
@@ -92,9 +92,13 @@ impl GroupRecord {
         put(&mut bytes, 72, self.settled.index.0.to_le_bytes());
         put(&mut bytes, 80, self.settled.term.0.to_le_bytes());
         put(&mut bytes, 88, self.settled.next_offset.0.to_le_bytes());
-        put(&mut bytes, 96, count_u32(self.damage.len()).to_le_bytes());
+        put(
+            &mut bytes,
+            96,
+            count_u32(self.corruption.len()).to_le_bytes(),
+        );
         for (range, at) in self
-            .damage
+            .corruption
             .iter()
             .zip((FIXED_BYTES..).step_by(CORRUPT_RANGE_BYTES))
         {
@@ -113,15 +117,15 @@ impl GroupRecord {
             VERSION_WITH_MEMBERS => true,
             _ => return None,
         };
-        let damaged = get_u32(bytes, 96)? as usize;
-        if damaged > CORRUPT_RANGES_MAX {
+        let corrupt = get_u32(bytes, 96)? as usize;
+        if corrupt > CORRUPT_RANGES_MAX {
             return None;
         }
-        let damage = (FIXED_BYTES..)
+        let corruption = (FIXED_BYTES..)
             .step_by(CORRUPT_RANGE_BYTES)
-            .take(damaged)
+            .take(corrupt)
             .map(|at| {
-                Some(DamagedRange {
+                Some(CorruptRange {
                     first: LogIndex(get_u64(bytes, at)?),
                     last: LogIndex(get_u64(bytes, at + 8)?),
                     base_offset: Offset(get_i64(bytes, at + 16)?),
@@ -129,7 +133,7 @@ impl GroupRecord {
                 })
             })
             .collect::<Option<Vec<_>>>()?;
-        let at = FIXED_BYTES + damaged * CORRUPT_RANGE_BYTES;
+        let at = FIXED_BYTES + corrupt * CORRUPT_RANGE_BYTES;
         let (replica, members, end) = match (has_members, get_u32(bytes, 100)? as usize) {
             (false, _) => (0, None, at),
             (true, 0) => (get_u64(bytes, at)?, None, at + 8),
@@ -159,7 +163,7 @@ impl GroupRecord {
                 offset: Offset(get_i64(bytes, 64)?),
             },
             settled: get_position(bytes, 72)?,
-            damage,
+            corruption,
             removed: flags & FLAG_REMOVED != 0,
             replaced: flags & FLAG_REPLACED != 0,
             forgetful: flags & FLAG_FORGETFUL != 0,
@@ -215,7 +219,7 @@ mod tests {
                 term: Term(3),
                 next_offset: Offset(900),
             },
-            damage: vec![DamagedRange {
+            corruption: vec![CorruptRange {
                 first: LogIndex(61),
                 last: LogIndex(u64::MAX),
                 base_offset: Offset(900),

@@ -16,10 +16,10 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The log's start, and the offset before the entry at its index: with these another log may
-    /// [`begin`](Log::begin_at) as this one does.
+    /// [`begin`](Log::install_snapshot) as this one does.
     ///
     /// # Errors
-    /// `NoSuchGroup`; `Damaged` or `Io` if that entry cannot be read.
+    /// `NoSuchGroup`; `Corrupt` or `Io` if that entry cannot be read.
     pub async fn offset_at_start(&self, group: GroupId) -> Result<(LogStart, Offset), Error> {
         loop {
             let (start, last) = self.with(|c| c.group(group).map(|g| (g.start, g.last())))?;

@@ -38,7 +38,7 @@ impl ReadPlan {
     /// nothing is left below `upto`, or if the next batch is too large and need not come whole.
     ///
     /// # Errors
-    /// `Damaged` with the range if the bytes are not what was written; `NoSuchGroup` if the group
+    /// `Corrupt` with the range if the bytes are not what was written; `NoSuchGroup` if the group
     /// was removed meanwhile; `OutOfRange` if the start moved past `from`.
     pub async fn run<R: Runtime>(self, log: &Log<R>) -> Result<Vec<Bytes>, Error> {
         let found = log.settled_read(self.group, async || self.read(log).await);
@@ -344,7 +344,7 @@ impl<R: Runtime> Log<R> {
     /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is below the start or above the end; `Damaged`; `NoSuchGroup`.
+    /// `OutOfRange` if `from` is below the start or above the end; `Corrupt`; `NoSuchGroup`.
     pub fn read(
         &self,
         group: GroupId,
@@ -385,7 +385,7 @@ impl<R: Runtime> Log<R> {
     /// Entries `from` (inclusive) to `to` (exclusive), at most `bytes_max` but at least one.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is below the start's index or above the last; `Damaged`;
+    /// `OutOfRange` if `from` is below the start's index or above the last; `Corrupt`;
     /// `NoSuchGroup`.
     pub fn entries(
         &self,
@@ -399,12 +399,12 @@ impl<R: Runtime> Log<R> {
             if from < state.start.index || from > state.last().index {
                 return Err(Error::new(Kind::OutOfRange, "read entries").group(group));
             }
-            if let Some(damage) = state
-                .damage
+            if let Some(corruption) = state
+                .corruption
                 .iter()
                 .find(|d| d.first <= from && from <= d.last)
             {
-                let range = damage.base_offset..damage.next_offset;
+                let range = corruption.base_offset..corruption.next_offset;
                 return Err(Error::corrupt("read entries", group, range));
             }
             if let Some(entries) = state.entries_tail(from, to, u64::from(bytes_max)) {

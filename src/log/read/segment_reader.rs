@@ -132,10 +132,10 @@ impl<R: Runtime> Log<R> {
         let map = match read_map(&self.rt, &folder, base_offset).await {
             Ok(Some(map)) => map,
             lost => {
-                let damaged = self.lost_map(group, base_offset);
+                let corrupt = self.lost_map(group, base_offset);
                 return Err(lost
                     .err()
-                    .unwrap_or(damaged)
+                    .unwrap_or(corrupt)
                     .at(&map_path(&folder, base_offset)));
             }
         };
@@ -235,7 +235,7 @@ impl<R: Runtime> Segment<R> {
     /// `ahead`, what follows is read meanwhile, for the next read.
     ///
     /// # Errors
-    /// `Damaged` if the bytes at `position` are; `Io`.
+    /// `Corrupt` if the bytes at `position` are; `Io`.
     async fn read(
         &self,
         position: u64,

@@ -61,13 +61,13 @@ fn first_left(
     (base_offset, start): (Offset, Offset),
     mut fits: impl FnMut(Found) -> bool,
 ) -> Result<Option<Found>, Error> {
-    let damaged = |_| {
+    let corrupt = |_| {
         let range = base_offset..Offset(base_offset.0 + 1);
         Error::corrupt("look into batch", group, range)
     };
-    let batch = records(batch, DECOMPRESSED_BYTES_MAX).map_err(damaged)?;
+    let batch = records(batch, DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
     for record in &batch {
-        let record = record.map_err(damaged)?;
+        let record = record.map_err(corrupt)?;
         let found = (record.offset, record.timestamp);
         if record.offset >= start && fits(found) {
             return Ok(Some(found));
@@ -94,7 +94,7 @@ impl<R: Runtime> Log<R> {
     /// The first record below `upto` whose timestamp is at least `time`, and that timestamp.
     ///
     /// # Errors
-    /// `NoSuchGroup`, `Damaged`, `Io`.
+    /// `NoSuchGroup`, `Corrupt`, `Io`.
     pub async fn offset_at_time(
         &self,
         group: GroupId,
@@ -208,7 +208,7 @@ impl<R: Runtime> Log<R> {
     /// The first record below `upto` with the largest timestamp.
     ///
     /// # Errors
-    /// `NoSuchGroup`, `Damaged`, `Io`.
+    /// `NoSuchGroup`, `Corrupt`, `Io`.
     pub async fn max_timestamp(
         &self,
         group: GroupId,

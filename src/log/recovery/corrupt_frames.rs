@@ -65,8 +65,8 @@ pub(crate) async fn find_corrupt<R: Runtime>(
     rt: &R,
     journal: &mut FoundJournal,
 ) -> Result<(), Error> {
-    let damaged = &journal.verdict.damaged;
-    if damaged.is_empty() {
+    let corrupt = &journal.verdict.corrupt;
+    if corrupt.is_empty() {
         return Ok(());
     }
     let frames = journal.files.iter().flat_map(|file| &file.frames);
@@ -82,7 +82,7 @@ pub(crate) async fn find_corrupt<R: Runtime>(
             if bytes.iter().all(|b| *b == 0) {
                 continue;
             }
-            for sequence in damaged {
+            for sequence in corrupt {
                 let Some((_, generation)) = generations.range(..=sequence).next_back() else {
                     continue;
                 };
@@ -94,7 +94,7 @@ pub(crate) async fn find_corrupt<R: Runtime>(
         }
         for (at, header) in &file.frames {
             let before = header.sequence.wrapping_sub(1);
-            if damaged.binary_search(&before).is_err() {
+            if corrupt.binary_search(&before).is_err() {
                 continue;
             }
             let frame = window.get(*at, u64::from(header.bytes)).await?;

@@ -5,10 +5,10 @@ use corelog_base::{Entry, LogIndex, Offset};
 use super::replay::Finished;
 use crate::journal::group_record::GroupRecord;
 use crate::journal::reference::Place;
-use crate::{DamagedRange, Position, RestoredGroup};
+use crate::{CorruptRange, Position, RestoredGroup};
 
-pub(crate) fn all_after(last: Position) -> DamagedRange {
-    DamagedRange {
+pub(crate) fn all_after(last: Position) -> CorruptRange {
+    CorruptRange {
         first: last.index.next(),
         last: LogIndex(u64::MAX),
         base_offset: last.next_offset,
@@ -21,17 +21,17 @@ pub(crate) fn lost_settled(
     record: &GroupRecord,
     settled: Position,
     finished: &Finished,
-) -> Option<DamagedRange> {
+) -> Option<CorruptRange> {
     let first = finished.entries.first().map(|(_, entry, _)| entry.index);
     let last = finished.entries.last().map(|(_, entry, _)| entry.index);
-    let is_whole = |damage: &DamagedRange| damage.first > record.settled.index;
+    let is_whole = |corruption: &CorruptRange| corruption.first > record.settled.index;
     // What went around the journal lies in the file whose map is lost.
     let is_placed = |(_, _, place): &(u64, Entry, Option<Place>)| place.is_some();
     let has_all = first == Some(settled.index.next())
         && last >= Some(record.settled.index)
-        && finished.damage.iter().all(is_whole)
+        && finished.corruption.iter().all(is_whole)
         && !finished.entries.iter().any(is_placed);
-    (record.settled.index > settled.index && !has_all).then(|| DamagedRange {
+    (record.settled.index > settled.index && !has_all).then(|| CorruptRange {
         first: settled.index.next(),
         last: record.settled.index,
         base_offset: settled.next_offset.max(record.start.offset),
@@ -40,8 +40,11 @@ pub(crate) fn lost_settled(
 }
 
 /// Entries that the hard state calls committed and that are not here.
-pub(crate) fn lost_commit(group: &RestoredGroup, damage: &[DamagedRange]) -> Option<DamagedRange> {
+pub(crate) fn lost_commit(
+    group: &RestoredGroup,
+    corruption: &[CorruptRange],
+) -> Option<CorruptRange> {
     let last = group.last();
-    let known = damage.iter().any(|d| d.last >= group.hard_state.commit);
+    let known = corruption.iter().any(|d| d.last >= group.hard_state.commit);
     (group.hard_state.commit > last.index && !known).then(|| all_after(last))
 }

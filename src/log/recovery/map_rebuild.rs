@@ -100,7 +100,7 @@ pub(crate) fn remap_newest(
         .newest
         .as_ref()
         .is_some_and(|map| !map.sealed || map.base_offset >= base);
-    if is_mapped || !group.damage.is_empty() || !places.any(|place| place.base_offset == base) {
+    if is_mapped || !group.corruption.is_empty() || !places.any(|place| place.base_offset == base) {
         return;
     }
     let terms = group

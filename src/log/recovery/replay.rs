@@ -11,7 +11,7 @@ use crate::journal::group_record::{CORRUPT_RANGES_MAX, GroupRecord};
 use crate::journal::reference::Place;
 use crate::segment::map::prune_terms;
 use crate::state::group::{newest_bound, newest_members, newest_start};
-use crate::{DamagedRange, Position, TermStart};
+use crate::{CorruptRange, Position, TermStart};
 
 /// A journal entry with its own bytes.
 #[derive(Clone, Debug)]
@@ -314,7 +314,7 @@ impl Replay {
             record: group.record,
             placement_epoch: group.placement_epoch,
             entries: Vec::new(),
-            damage: Vec::new(),
+            corruption: Vec::new(),
             members: newest_members(known.clone()),
             start: newest_start(known.clone()),
             bound: newest_bound(known),
@@ -335,7 +335,7 @@ impl Replay {
                 Slot::Entry(entry, place) => {
                     if entry.index != before.index.next() {
                         finished.lose(before, LogIndex(at.0 - 1), entry.base_offset);
-                    } else if let Some(range) = finished.damage.last_mut()
+                    } else if let Some(range) = finished.corruption.last_mut()
                         && range.last.next() == *at
                     {
                         range.next_offset = entry.base_offset;
@@ -367,7 +367,7 @@ pub(crate) struct Finished {
     pub record: Option<(u64, GroupRecord)>,
     pub placement_epoch: u32,
     pub entries: Vec<(u64, Entry, Option<Place>)>,
-    pub damage: Vec<DamagedRange>,
+    pub corruption: Vec<CorruptRange>,
     /// Of what is settled, as far as the journal still has it.
     pub members: Option<(LogIndex, Bytes)>,
     /// The same.
@@ -379,8 +379,8 @@ pub(crate) struct Finished {
 impl Finished {
     /// Anything may have followed `before`.
     fn lose_all_after(&mut self, before: Position) {
-        let lost = self.damage.last().map(|range| range.next_offset);
-        self.damage.push(DamagedRange {
+        let lost = self.corruption.last().map(|range| range.next_offset);
+        self.corruption.push(CorruptRange {
             base_offset: lost.map_or(before.next_offset, |end| before.next_offset.max(end)),
             ..all_after(before)
         });
@@ -388,14 +388,14 @@ impl Finished {
 
     /// Everything after `before` up to `last` is lost; the offset behind it is `next_offset`.
     fn lose(&mut self, before: Position, last: LogIndex, next_offset: Offset) {
-        if let Some(range) = self.damage.last_mut()
+        if let Some(range) = self.corruption.last_mut()
             && range.last == before.index
         {
             range.last = last;
             range.next_offset = range.next_offset.max(next_offset);
             return;
         }
-        self.damage.push(DamagedRange {
+        self.corruption.push(CorruptRange {
             first: before.index.next(),
             last,
             base_offset: before.next_offset,
@@ -405,9 +405,9 @@ impl Finished {
 }
 
 /// Joins what the record knew already and what this scan found; bounded.
-pub(crate) fn join_ranges(mut all: Vec<DamagedRange>) -> Vec<DamagedRange> {
+pub(crate) fn join_ranges(mut all: Vec<CorruptRange>) -> Vec<CorruptRange> {
     all.sort_by_key(|d| (d.first, d.last));
-    let mut joined: Vec<DamagedRange> = Vec::new();
+    let mut joined: Vec<CorruptRange> = Vec::new();
     for range in all {
         let full = joined.len() == CORRUPT_RANGES_MAX;
         match joined.last_mut() {

@@ -49,7 +49,7 @@ fn record_of(removed: bool, last: Option<u64>) -> JournalEntry {
         hard_state: HardState::default(),
         start: LogStart::default(),
         settled: Position::default(),
-        damage: Vec::new(),
+        corruption: Vec::new(),
         removed,
         replaced: false,
         forgetful: false,
@@ -96,8 +96,8 @@ fn check(frames: Vec<Content>, expected: Outcome) {
     let found = replay.finish(GROUP, Position::default()).unwrap();
     let entries = found.entries.iter();
     let entries = entries.map(|(frame, e, _)| (e.index.0, e.term.0, *frame));
-    let damage = found.damage.iter().map(|d| (d.first.0, d.last.0));
-    assert_eq!((entries.collect(), damage.collect()), expected);
+    let corruption = found.corruption.iter().map(|d| (d.first.0, d.last.0));
+    assert_eq!((entries.collect(), corruption.collect()), expected);
 }
 
 #[test]
@@ -235,9 +235,9 @@ fn a_record_misses_what_was_there_before_it() {
         rows: None,
     };
     let first = || Content::Good(vec![record_at(0), entry(1, 1)]);
-    let check_with = |last: Vec<JournalEntry>, damage| {
+    let check_with = |last: Vec<JournalEntry>, corruption| {
         let frames = vec![first(), lost(), Content::Good(last)];
-        check(frames, (vec![(1, 1, 1)], damage));
+        check(frames, (vec![(1, 1, 1)], corruption));
     };
     check_with(vec![record_at(3)], vec![(2, 3)]);
     check_with(vec![record_at(1)], vec![]);
@@ -268,9 +268,9 @@ fn metadata_is_suspect(said_by_3: MetadataBefore) -> bool {
     replay.lost(2);
     replay.apply(3, Content::Good(vec![]));
     let other = replay.finish(GROUP, Position::default()).unwrap();
-    assert_eq!(other.damage.len(), 1, "no frame tells of other groups");
+    assert_eq!(other.corruption.len(), 1, "no frame tells of other groups");
     let found = replay.finish(GroupId::METADATA, Position::default());
-    !found.unwrap().damage.is_empty()
+    !found.unwrap().corruption.is_empty()
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn a_log_that_begins_anew_has_nothing_of_the_old_one() {
     };
     assert_eq!(replay.settled(GROUP, Some(by_map)), settled);
     let found = replay.finish(GROUP, settled).unwrap();
-    assert!(found.entries.is_empty() && found.damage.is_empty());
+    assert!(found.entries.is_empty() && found.corruption.is_empty());
 }
 
 #[test]

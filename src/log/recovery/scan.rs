@@ -210,7 +210,7 @@ impl Scan {
         let frames = journal.files.iter().flat_map(|file| &file.frames);
         let before = frames.map(|(_, header)| (header.sequence, header.metadata_before));
         let mut replay = Replay::new(before.collect());
-        for sequence in &journal.verdict.damaged {
+        for sequence in &journal.verdict.corrupt {
             if !journal.contents.contains_key(sequence) {
                 replay.lost(*sequence);
             }
@@ -254,17 +254,17 @@ impl Scan {
         let newest = found.as_ref().and_then(|f| f.newest.as_ref());
         let newest = newest.filter(|map| map.group == id);
         let settled = newest.map_or(Position::default(), |map| map.settled);
-        let mut damage = [&record.damage[..], &finished.damage[..]].concat();
+        let mut corruption = [&record.corruption[..], &finished.corruption[..]].concat();
         let lost = lost_settled(&record, settled, &finished);
         let behind = lost.map_or(settled, |_| record.settled);
-        damage.extend(lost);
+        corruption.extend(lost);
         let live = finished.entries.into_iter();
         let live = live.filter(|(_, entry, _)| entry.index > behind.index);
         let (entries, places): (Vec<_>, Vec<_>) = live
             .map(|(sequence, entry, place)| (entry, (sequence, place)))
             .unzip();
         let last = entries.last().map_or(behind, Position::of);
-        let start = record.possible_start(last, &damage);
+        let start = record.possible_start(last, &corruption);
         let terms = newest.map(|map| map.terms.clone()).unwrap_or_default();
         let bare = || newest.into_iter().flat_map(|map| &map.bare);
         let members = record.members.max(finished.members);
@@ -282,18 +282,18 @@ impl Scan {
             terms: all_terms(terms, start, &entries),
             entries,
             checkpoint: newest.and_then(|map| map.checkpoint.clone()),
-            damage: Vec::new(),
-            is_forgetful: record.forgetful,
+            corruption: Vec::new(),
+            has_lost_state: record.forgetful,
             replica: record.replica,
             members: members.max(newest_members(bare())),
             start_said: finished.start.max(newest_start(bare())),
             bound_said: finished.bound.max(newest_bound(bare())),
         };
-        let lost_end = lost_commit(&restored, &damage);
-        damage.extend(lost_end);
-        restored.damage = join_ranges(damage);
+        let lost_end = lost_commit(&restored, &corruption);
+        corruption.extend(lost_end);
+        restored.corruption = join_ranges(corruption);
         // Where entries are lost, nobody knows what a file without a map holds.
-        let is_sound = restored.damage.is_empty();
+        let is_sound = restored.corruption.is_empty();
         let (replaced, orphans) = needless(found.as_ref().filter(|_| is_sound), start, behind);
         self.groups.push(restored);
         self.kept.push(ScannedGroup {
@@ -341,8 +341,8 @@ impl Scan {
             entries: Vec::new(),
             terms: map.terms.clone(),
             checkpoint: map.checkpoint.clone(),
-            damage: vec![all_after(map.settled)],
-            is_forgetful: false,
+            corruption: vec![all_after(map.settled)],
+            has_lost_state: false,
             replica: 0,
             members: newest_members(map.bare.iter()),
             start_said: newest_start(map.bare.iter()),
@@ -384,7 +384,7 @@ impl Scan {
     }
 
     /// True if a frame was corrupt beyond its directory: groups that metadata knows and that are
-    /// not here may have been lost with it. Create those with `Log::create_damaged_group`.
+    /// not here may have been lost with it. Create those with `Log::create_corrupt_group`.
     pub fn is_incomplete(&self) -> bool {
         self.incomplete
     }

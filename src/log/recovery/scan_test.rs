@@ -31,7 +31,7 @@ fn a_log_start_behind_the_end_is_cut() {
             hard_state: HardState::default(),
             start: named,
             settled: Position::default(),
-            damage: Vec::new(),
+            corruption: Vec::new(),
             removed: false,
             replaced: false,
             forgetful: false,
@@ -46,7 +46,7 @@ fn a_log_start_behind_the_end_is_cut() {
             start: Offset(0),
             bound: Offset(0),
             entries: vec![(1, entry.clone(), None)],
-            damage: Vec::new(),
+            corruption: Vec::new(),
         };
         let mut scan = combine(Vec::new(), Vec::new());
         scan.add(GroupId(1), JournalId(1), finished, 1, record, None);

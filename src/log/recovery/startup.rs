@@ -64,7 +64,7 @@ async fn open<R: Runtime>(
         replaced.extend(kept.replaced.iter().cloned());
         let group = restored.group;
         // Without a record, nobody knows whether the replica is in sync.
-        if kept.has_former && kept.record_sequence > 0 && !restored.is_forgetful {
+        if kept.has_former && kept.record_sequence > 0 && !restored.has_lost_state {
             whole.push(group);
         }
         adopt(&mut core, restored, kept, moved);
@@ -110,7 +110,7 @@ async fn replace_again<R: Runtime>(rt: &R, dir: &Path, share: &Share) -> Result<
     for (group, kept) in share.groups.iter().zip(&share.kept) {
         if kept.has_replaced {
             let folder = folder(dir, group.topic, group.partition);
-            take_place_again(rt, &folder, group.is_forgetful).await?;
+            take_place_again(rt, &folder, group.has_lost_state).await?;
         }
     }
     Ok(())
@@ -143,7 +143,7 @@ pub(crate) fn adopt<F: Clone>(
         newest: kept.newest,
         repair: Repair {
             missing: kept.lost.missing,
-            may_have_former: restored.is_forgetful || kept.has_former,
+            may_have_former: restored.has_lost_state || kept.has_former,
             ..Repair::default()
         },
         ..Segments::default()
@@ -166,13 +166,13 @@ pub(crate) fn adopt<F: Clone>(
     }
     if !moved {
         // Where the old journals may still come to count, the next start does it.
-        group.segments.trim_due = group.damage.is_empty() && group.has_below_start();
+        group.segments.trim_due = group.corruption.is_empty() && group.has_below_start();
         group.journaled.record_sequence = kept.record_sequence;
         group.journaled.record_settled = kept.record_settled.index;
     }
 
     let is_new = moved || is_behind || kept.start_is_cut || kept.has_replaced;
-    let write_record = is_new || !group.damage.is_empty();
+    let write_record = is_new || !group.corruption.is_empty();
     let commit = group.hard_state.commit;
     core.insert_restored(id, group);
     core.commit(id.into(), commit);
@@ -187,8 +187,8 @@ fn group_of(restored: &mut RestoredGroup) -> Group {
     group.hard_state = restored.hard_state;
     group.start = restored.start;
     group.flushed_start = restored.start;
-    group.damage = std::mem::take(&mut restored.damage);
-    group.is_forgetful = restored.is_forgetful;
+    group.corruption = std::mem::take(&mut restored.corruption);
+    group.has_lost_state = restored.has_lost_state;
     group.replica = restored.replica;
     group.members = restored.members.take();
     group.settled = restored.settled;

@@ -16,7 +16,7 @@ pub(crate) struct Verdict {
     /// The good frames that count, ascending.
     pub live: Vec<u64>,
     /// Frames that were flushed and are not good any more, ascending.
-    pub damaged: Vec<u64>,
+    pub corrupt: Vec<u64>,
     /// More frames were corrupt than are listed.
     pub corrupt_more: bool,
     /// The first sequence of the torn tail, if there are good frames behind it that are dropped.
@@ -33,7 +33,7 @@ impl Verdict {
         Self {
             live_from: 1,
             flushed_through: 1,
-            damaged: vec![1],
+            corrupt: vec![1],
             last: 1,
             highest: 1,
             ..Self::default()
@@ -97,15 +97,15 @@ const fn index_max() -> usize {
     CORRUPT_MAX as usize + 1
 }
 
-fn note(verdict: &mut Verdict, damaged: &[u64]) {
-    for sequence in damaged {
-        if verdict.damaged.len() < CORRUPT_MAX as usize {
-            verdict.damaged.push(*sequence);
+fn note(verdict: &mut Verdict, corrupt: &[u64]) {
+    for sequence in corrupt {
+        if verdict.corrupt.len() < CORRUPT_MAX as usize {
+            verdict.corrupt.push(*sequence);
         } else {
             verdict.corrupt_more = true;
         }
     }
-    if let Some(last) = damaged.last() {
+    if let Some(last) = corrupt.last() {
         verdict.last = verdict.last.max(*last);
     }
 }
@@ -137,7 +137,7 @@ mod tests {
             })
             .collect();
         let verdict = judge(headers.iter());
-        let found = (&verdict.live[..], &verdict.damaged[..], verdict.last);
+        let found = (&verdict.live[..], &verdict.corrupt[..], verdict.last);
         assert_eq!(found, expected);
     }
 

@@ -111,7 +111,7 @@ impl<R: Runtime> Log<R> {
     /// What is corrupt of these offsets, as far as one segment has them: the one with the first.
     ///
     /// # Errors
-    /// `NoSuchGroup`; `Damaged` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
+    /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
     /// meanwhile.
     pub async fn holes(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
         let base = self.with(|c| c.group(group).map(|state| state.segment_for(offsets.start)))?;
@@ -166,8 +166,8 @@ impl<R: Runtime> Log<R> {
     /// lacks since its snapshot comes from the one before.
     ///
     /// # Errors
-    /// `OutOfRange` if `from` is not there yet; `Damaged`; `Io`; `NoSuchGroup`.
-    pub async fn read_to_mend(
+    /// `OutOfRange` if `from` is not there yet; `Corrupt`; `Io`; `NoSuchGroup`.
+    pub async fn read_for_repair(
         &self,
         group: GroupId,
         from: Offset,
@@ -195,7 +195,7 @@ impl<R: Runtime> Log<R> {
         // The map may be all that is lost.
         let is_corrupt = found
             .as_ref()
-            .is_err_and(|error| error.kind == Kind::Damaged);
+            .is_err_and(|error| error.kind == Kind::Corrupt);
         for folder in is_corrupt.then_some(present).into_iter().chain(former) {
             let mut cut = cut.clone();
             let read = self.read_unmapped(&folder, from, &mut cut).await;
@@ -262,9 +262,9 @@ impl<R: Runtime> Log<R> {
     /// Fills a hole. When this returns Ok, it is flushed.
     ///
     /// # Errors
-    /// `Damaged` if these bytes are not what was written there, and `OutOfRange` if the hole is not there any
+    /// `Corrupt` if these bytes are not what was written there, and `OutOfRange` if the hole is not there any
     /// more: nothing was written. `NoSuchGroup`, `Closed`, `DiskFull`, `Io`: it may still be corrupt. `Fenced`.
-    pub async fn mend(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
+    pub async fn repair_hole(&self, hole: Hole, bytes: Bytes) -> Result<(), Error> {
         let group = hole.segment.group;
         let closed = || Error::new(Kind::Closed, "repair segment").group(group);
         if self.with(|c| c.disk.is_closing()) {
@@ -275,10 +275,10 @@ impl<R: Runtime> Log<R> {
         self.start(async move {
             // Nobody settles to the segment, replaces it or removes it meanwhile.
             let hold = log.hold(group).await;
-            let mended = fill(&log, &hole, &bytes).await;
+            let repaired = fill(&log, &hole, &bytes).await;
             log.release_hold(hold);
             // Nobody may wait any more.
-            let _ = sender.send(mended);
+            let _ = sender.send(repaired);
         });
         receiver.await.unwrap_or_else(|| Err(closed()))
     }
@@ -292,7 +292,7 @@ async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(),
         return Err(refused(Kind::OutOfRange));
     }
     if !hole.is_filled_by(&map, bytes) {
-        return Err(refused(Kind::Damaged));
+        return Err(refused(Kind::Corrupt));
     }
     if !map.sealed
         && let Some(ended) = log.with(|c| c.end_bulk(group))
@@ -336,6 +336,6 @@ async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(),
         return Err(refused(Kind::Fenced));
     }
     let chunks = count(bytes.len()).div_ceil(CHUNK_BYTES);
-    log.with(|c| c.stats.scrub.mended += chunks);
+    log.with(|c| c.stats.scrub.repaired += chunks);
     Ok(())
 }

@@ -21,7 +21,7 @@ impl<R: Runtime> Log<R> {
     pub(crate) async fn check_files(&self) {
         let mut groups: Vec<GroupId> = self.with(|c| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
-            let sound = c.groups.iter().filter(|(_, g)| g.damage.is_empty());
+            let sound = c.groups.iter().filter(|(_, g)| g.corruption.is_empty());
             let has_files = sound.filter(|(_, g)| !g.segments.list.is_empty());
             has_files.map(|(id, _)| *id).collect()
         });
@@ -31,7 +31,7 @@ impl<R: Runtime> Log<R> {
                 Ok(()) => {}
                 Err(error) if error.kind == Kind::Closed => return,
                 // The broker was told, or the group has gone meanwhile.
-                Err(error) if matches!(error.kind, Kind::Damaged | Kind::NoSuchGroup) => {}
+                Err(error) if matches!(error.kind, Kind::Corrupt | Kind::NoSuchGroup) => {}
                 Err(error) => tracing::warn!("check the files of a log: {error}"),
             }
         }
@@ -113,7 +113,7 @@ impl<R: Runtime> Log<R> {
     /// Whether the segments of a group tile its log. Their ends must be known.
     ///
     /// # Errors
-    /// `Damaged` with the first gap, of which the broker is told; `NoSuchGroup`.
+    /// `Corrupt` with the first gap, of which the broker is told; `NoSuchGroup`.
     pub(crate) fn check_tiling(&self, group: GroupId) -> Result<(), Error> {
         let Some(gap) = self.with(|c| c.group(group).map(Group::first_gap))? else {
             return Ok(());

@@ -2,7 +2,7 @@
 //!
 //! It may hold records that other replicas have lost, and the present log gets them only from those. So it stays
 //! beside the present one until the replica is in sync, or until room is short, and is set aside then (`kept_logs.rs`). Nothing
-//! is written to it. See *A log that begins anew* in the formats.
+//! is written to it. See *A log that is rebuilt* in the formats.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl<F: Clone> Core<F> {
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
         state.is_some_and(|state| {
-            state.is_forgetful && state.damage.is_empty() && !state.segments.unsure
+            state.has_lost_state && state.corruption.is_empty() && !state.segments.unsure
         })
     }
 

@@ -25,7 +25,7 @@ impl<R: Runtime> Scrub<R> {
         }
         let is_corrupt = log.with(|c| {
             let is_corrupt = c.journal.compare(written.last, &mut found);
-            c.stats.scrub.damaged += u64::from(is_corrupt);
+            c.stats.scrub.corrupt += u64::from(is_corrupt);
             is_corrupt
         });
         if is_corrupt {

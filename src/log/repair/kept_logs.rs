@@ -68,7 +68,7 @@ impl<R: Runtime> Log<R> {
     /// behind the last record that the start has found.
     pub fn end(&self, group: GroupId) -> Option<LogEnd> {
         self.with(|c| {
-            let state = c.groups.get(&group).filter(|g| g.damage.is_empty())?;
+            let state = c.groups.get(&group).filter(|g| g.corruption.is_empty())?;
             Some(LogEnd::at(state.last().next_offset, &state.terms))
         })
     }

@@ -70,7 +70,7 @@ impl<F: Clone> Core<F> {
 impl<R: Runtime> Log<R> {
     /// Starts the scrubber. It runs until the log closes or fails. To be called once, when whoever hears of the log's
     /// events knows all groups: what was found is not told again before the next pass.
-    pub fn look_for_damage(&self) {
+    pub fn start_scrubber(&self) {
         if !self.with(|c| c.disk.is_closing()) {
             self.with(Core::tell_missing);
             self.wake.events.notify();
@@ -154,8 +154,8 @@ impl<R: Runtime> Scrub<R> {
         for file in self.log.named_aside(group, Offset(0)..Offset(i64::MAX)) {
             let read = self.log.read_aside(group, file.last).await;
             match &read {
-                Err(error) if error.kind == Kind::Damaged => {
-                    self.log.with(|c| c.stats.scrub.damaged += 1);
+                Err(error) if error.kind == Kind::Corrupt => {
+                    self.log.with(|c| c.stats.scrub.corrupt += 1);
                 }
                 Err(error) if error.kind == Kind::Io => tracing::warn!("scrub: {error}"),
                 // It is sound, or it went meanwhile.
@@ -222,7 +222,7 @@ impl<R: Runtime> Scrub<R> {
             let from = index(at - position);
             let chunk = bytes.get(from..from + index(map.chunk_bytes(number)));
             if !chunk.is_some_and(|chunk| map.is_sound(number, chunk)) {
-                self.log.with(|c| c.stats.scrub.damaged += 1);
+                self.log.with(|c| c.stats.scrub.corrupt += 1);
                 // Tells the broker.
                 drop(segment.corrupt_at(at));
             }
@@ -241,7 +241,7 @@ impl<R: Runtime> Scrub<R> {
                 return Err(Error::new(Kind::OutOfRange, "scrub").group(map.group));
             }
             let is_lost = given.as_ref().is_err_and(Error::is_lost);
-            c.stats.scrub.damaged += u64::from(is_lost);
+            c.stats.scrub.corrupt += u64::from(is_lost);
             given
         })
     }
@@ -249,7 +249,7 @@ impl<R: Runtime> Scrub<R> {
     /// The map as it is on disk, where it is whole afterwards if one of its copies is, or if it is in memory.
     ///
     /// # Errors
-    /// `Damaged` if nothing is left of it, or if it shows that the next segment is gone: the broker was told.
+    /// `Corrupt` if nothing is left of it, or if it shows that the next segment is gone: the broker was told.
     async fn scrub_map(&self, hold: &Hold, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let (log, group) = (&self.log, hold.group());
         let known = log.with(|c| c.known_map(group, base_offset))?;
@@ -269,12 +269,12 @@ impl<R: Runtime> Scrub<R> {
         let mut map = match known.map.clone().or_else(|| found.map(Arc::new)) {
             Some(map) => map,
             None => {
-                log.with(|c| c.stats.scrub.damaged += 1);
+                log.with(|c| c.stats.scrub.corrupt += 1);
                 return Err(log.lost_map(group, base_offset).at(&known.path));
             }
         };
         if !is_whole {
-            log.with(|c| c.stats.scrub.damaged += 1);
+            log.with(|c| c.stats.scrub.corrupt += 1);
             map = self.write_map(&known, &map).await?;
         }
         // Whoever replaces segments waits for this one.
@@ -320,7 +320,7 @@ impl<R: Runtime> Scrub<R> {
         tracing::info!("{} was corrupt and is repaired", path.display());
         let map = Arc::new(map);
         log.with(|c| {
-            c.stats.scrub.mended += 1;
+            c.stats.scrub.repaired += 1;
             if let Some(state) = c.groups.get_mut(&map.group).filter(|_| known.is_newest) {
                 state.segments.newest = Some(map.clone());
             }

@@ -1,7 +1,7 @@
 //! Sealed segments of one replica's log, copied to another one as files.
 //!
 //! Consensus sends entries from the log's start index on. What compaction has left of those before it lies
-//! in whole segments. They are written beside the group's folder, where [`Log::begin_at`] takes them over.
+//! in whole segments. They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ impl<R: Runtime> Log<R> {
     /// ascending. Without compaction there are none.
     ///
     /// # Errors
-    /// `NoSuchGroup`; `Damaged` or `Io` if a map cannot be read; `Damaged` if a segment is missing.
+    /// `NoSuchGroup`; `Corrupt` or `Io` if a map cannot be read; `Corrupt` if a segment is missing.
     pub async fn segments_below_start(&self, group: GroupId) -> Result<Vec<SegmentFile>, Error> {
         self.lend(group);
         self.load_ends(group).await?;
@@ -104,7 +104,7 @@ impl<R: Runtime> Log<R> {
     /// What the other replica needs to know of a segment: for [`Log::copy_segment`].
     ///
     /// # Errors
-    /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Damaged`, `Io`.
+    /// `OutOfRange` if the segment was replaced or trimmed: the copy starts over. `Corrupt`, `Io`.
     pub async fn segment_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Bytes, Error> {
         let segment = self.find_to_copy(group, file).await?;
         // The other log has its own, as of its start.
@@ -168,7 +168,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Makes room beside a group's log for segments of another replica's. What was copied before and not taken
-    /// over is removed. The group's log goes on as it is until [`Log::begin_at`].
+    /// over is removed. The group's log goes on as it is until [`Log::install_snapshot`].
     ///
     /// # Errors
     /// `NoSuchGroup`, `DiskFull`, `Io`.
@@ -212,13 +212,13 @@ impl<R: Runtime> Log<R> {
     /// ascending order, one at a time.
     ///
     /// # Errors
-    /// `Damaged` if `map` is none of a sealed segment of this group; `NoSuchGroup`, `DiskFull`, `Io`.
+    /// `Corrupt` if `map` is none of a sealed segment of this group; `NoSuchGroup`, `DiskFull`, `Io`.
     pub async fn copy_segment(&self, group: GroupId, map: &[u8]) -> Result<SegmentCopy<R>, Error> {
         let parsed = parse_map(map).map;
         let is_it = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
             .filter(is_it)
-            .ok_or_else(|| Error::new(Kind::Damaged, "read copied map").group(group))?;
+            .ok_or_else(|| Error::new(Kind::Corrupt, "read copied map").group(group))?;
         let folder = self.with(|c| {
             let state = c.group(group)?;
             // Readers of the old log tell segments of one name apart by this.
@@ -262,13 +262,13 @@ impl<R: Runtime> SegmentCopy<R> {
     /// Writes what [`Log::read_to_copy`] gave for this position.
     ///
     /// # Errors
-    /// `Damaged` if they are not what the map says: nothing was written. `DiskFull`, `Io`.
+    /// `Corrupt` if they are not what the map says: nothing was written. `DiskFull`, `Io`.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let first = self.written / CHUNK_BYTES;
         let chunks = (first..).zip(bytes.chunks(index(CHUNK_BYTES)));
         let mut unsound = chunks.filter(|(number, chunk)| !self.map.is_sound(*number, chunk));
         if unsound.next().is_some() {
-            return Err(Error::new(Kind::Damaged, "write copied segment").group(self.map.group));
+            return Err(Error::new(Kind::Corrupt, "write copied segment").group(self.map.group));
         }
         let block = index(u64::from(self.file.alignment()));
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));

@@ -1,7 +1,7 @@
 //! Installs a snapshot: an empty log at a later index replaces all that a group had.
 //!
 //! Its folder is written beside the old one. Then the journal says that it counts, and only then it takes
-//! the old one's place. See *A log that begins anew* in the formats.
+//! the old one's place. See *A log that is rebuilt* in the formats.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Group {
             flushed_start: start,
             removed: true,
             is_replaced: true,
-            is_forgetful: self.is_forgetful,
+            has_lost_state: self.has_lost_state,
             replica: self.replica,
             members: self.members.clone(),
             committed: settled.index,
@@ -115,7 +115,7 @@ impl Group {
                 learns_ends: self.segments.learns_ends,
                 replaced: self.segments.replaced + 1,
                 repair: Repair {
-                    may_have_former: self.is_forgetful,
+                    may_have_former: self.has_lost_state,
                     ..Repair::default()
                 },
                 ..Segments::default()
@@ -197,7 +197,7 @@ impl<R: Runtime> Log<R> {
     /// `OutOfRange` if no log begins there, or if what was copied ends elsewhere; `NoSuchGroup`, `Closed`;
     /// `DiskFull` or `Io` if the new log could not be written. With all of these the old log stays, and what was
     /// copied is removed. `Fenced`: the next start finds one of the two logs.
-    pub async fn begin_at(
+    pub async fn install_snapshot(
         &self,
         group: GroupId,
         start: LogStart,
@@ -336,14 +336,14 @@ enum Fate {
 impl Fate {
     fn of(old: &Group, start: Offset) -> Self {
         // What lies below the start may share a chunk with records that another replica needs.
-        match !old.is_forgetful && old.damage.is_empty() && old.last().next_offset <= start {
+        match !old.has_lost_state && old.corruption.is_empty() && old.last().next_offset <= start {
             true => Self::Deleted,
-            false => Self::unless_deleted(old.is_forgetful),
+            false => Self::unless_deleted(old.has_lost_state),
         }
     }
 
-    fn unless_deleted(is_forgetful: bool) -> Self {
-        if is_forgetful {
+    fn unless_deleted(has_lost_state: bool) -> Self {
+        if has_lost_state {
             Self::Former
         } else {
             Self::Kept

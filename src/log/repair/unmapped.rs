@@ -30,7 +30,7 @@ impl<R: Runtime> Log<R> {
     /// Batches from the one with the offset `from` on, whatever has become of the maps of this folder.
     ///
     /// # Errors
-    /// `Io`; `Damaged` where something is missing or is no batch.
+    /// `Io`; `Corrupt` where something is missing or is no batch.
     pub(crate) async fn read_unmapped(
         &self,
         folder: &Path,
@@ -46,7 +46,7 @@ impl<R: Runtime> Log<R> {
                 break;
             }
             if *base > next {
-                return Err(Error::new(Kind::Damaged, "find segment").at(folder));
+                return Err(Error::new(Kind::Corrupt, "find segment").at(folder));
             }
             let path = segment_path(folder, *base, *generation);
             // With what is left of it, nobody has to walk through all of the segment.
@@ -67,7 +67,7 @@ impl<R: Runtime> Log<R> {
             };
             let is_whole = walked.map_err(|e| Error::io("read segment", &path, e))?;
             if !is_whole {
-                return Err(Error::new(Kind::Damaged, "read segment").at(&path));
+                return Err(Error::new(Kind::Corrupt, "read segment").at(&path));
             }
         }
         Ok(())

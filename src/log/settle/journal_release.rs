@@ -22,7 +22,7 @@ impl Group {
     /// What no release can move out of the journal: entries in it that are not committed, as all
     /// are until consensus has gone on after a start, and those of a corrupt group.
     fn held_bytes(&self) -> u64 {
-        if !self.damage.is_empty() {
+        if !self.corruption.is_empty() {
             return self.unsettled_bytes;
         }
         let from = self.place(self.committed.next());
@@ -181,7 +181,7 @@ async fn release<R: Runtime>(log: &Log<R>, sequence: u64) {
     log.with(|c| {
         if !c.is_live_upto(sequence) {
             let is_repaired = c.journal.is_oldest_corrupt();
-            c.stats.scrub.mended += u64::from(is_repaired);
+            c.stats.scrub.repaired += u64::from(is_repaired);
             c.journal.release(sequence);
         }
     });

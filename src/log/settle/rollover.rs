@@ -22,7 +22,8 @@ impl Group {
     /// What is in no segment yet counts as part of it. One that is sealed is due as well: it stays the
     /// newest until another one begins.
     fn is_due_to_roll(&self, id: GroupId, now: TimestampMs) -> bool {
-        let usable = Framing::of(id) == Framing::Kafka && self.damage.is_empty() && !self.removed;
+        let usable =
+            Framing::of(id) == Framing::Kafka && self.corruption.is_empty() && !self.removed;
         if !usable {
             return false;
         }
@@ -78,15 +79,15 @@ impl<R: Runtime> Log<R> {
 impl<R: Runtime> Log<R> {
     /// Has the newest segment closed if some of these offsets are corrupt in it. A chunk's sum goes on from the bytes
     /// that it should have, so whatever is added to a corrupt one can't be read either.
-    pub fn close_damaged(&self, group: GroupId, damaged: &Range<Offset>) {
+    pub fn roll_corrupt(&self, group: GroupId, corrupt: &Range<Offset>) {
         let closes = self.with(|c| {
             let state = c.groups.get_mut(&group);
-            let Some(state) = state.filter(|state| state.damage.is_empty()) else {
+            let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
                 return false;
             };
             let newest = state.segments.newest.as_deref();
             let open = newest.filter(|map| !map.sealed && map.whole > 0);
-            let closes = open.is_some_and(|map| map.base_offset < damaged.end);
+            let closes = open.is_some_and(|map| map.base_offset < corrupt.end);
             state.segments.seal_due |= closes;
             if closes {
                 c.ask(group);

@@ -34,8 +34,8 @@ impl<F: Clone> Core<F> {
         else {
             return Err(refused(Kind::NoSuchGroup));
         };
-        if let Some(damage) = state.damage.first() {
-            let range = damage.base_offset..damage.next_offset;
+        if let Some(corruption) = state.corruption.first() {
+            let range = corruption.base_offset..corruption.next_offset;
             return Err(Error::corrupt("append", group, range));
         }
         if bytes > self.options.journal.entry_bytes_max() {

@@ -142,7 +142,7 @@ impl Group {
         }
         let newest = self.segments.newest.as_ref();
         let is_open = newest.is_some_and(|map| !map.sealed);
-        if !is_open || !self.damage.is_empty() {
+        if !is_open || !self.corruption.is_empty() {
             return false;
         }
         let from = self.place(self.committed.next());
@@ -188,7 +188,7 @@ impl Group {
         let Some(map) = newest.filter(|map| !map.sealed) else {
             return TakeOver::No;
         };
-        let usable = !self.segments.unsure && self.damage.is_empty();
+        let usable = !self.segments.unsure && self.corruption.is_empty();
         if !usable || committed != settled || self.is_to_be_sealed(map.begun, now) {
             return TakeOver::No;
         }

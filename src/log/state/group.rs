@@ -16,7 +16,7 @@ use crate::journal::group_record::{GroupRecord, start_within};
 use crate::journal::reference::Place;
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, term_at};
-use crate::{DamagedRange, GroupConfig, Position, TermStart};
+use crate::{CorruptRange, GroupConfig, Position, TermStart};
 
 /// The sequence of an entry that is in no frame yet.
 pub(crate) const UNFRAMED: u64 = u64::MAX;
@@ -53,13 +53,13 @@ pub(crate) struct Group {
     pub start: LogStart,
     /// The newest start that is flushed: nothing above it is forgotten.
     pub flushed_start: LogStart,
-    pub damage: Vec<DamagedRange>,
+    pub corruption: Vec<CorruptRange>,
     /// Only its last record is still to be written.
     pub removed: bool,
     /// Another log takes this one's place: nothing is appended meanwhile.
     pub is_replaced: bool,
-    /// See [`crate::RestoredGroup::is_forgetful`].
-    pub is_forgetful: bool,
+    /// See [`crate::RestoredGroup::has_lost_state`].
+    pub has_lost_state: bool,
     /// See [`crate::RestoredGroup::replica`].
     pub replica: u64,
     /// See [`crate::RestoredGroup::members`].
@@ -125,10 +125,10 @@ impl Group {
             hard_state: HardState::default(),
             start: LogStart::default(),
             flushed_start: LogStart::default(),
-            damage: Vec::new(),
+            corruption: Vec::new(),
             removed: false,
             is_replaced: false,
-            is_forgetful: false,
+            has_lost_state: false,
             replica: 0,
             members: None,
             committed: LogIndex(0),
@@ -157,10 +157,10 @@ impl Group {
             },
             start: start_within(self.start, written),
             settled: self.flushed_settled(),
-            damage: self.damage.clone(),
+            corruption: self.corruption.clone(),
             removed: self.removed,
             replaced: self.removed && self.is_replaced,
-            forgetful: self.is_forgetful,
+            forgetful: self.has_lost_state,
             replica: self.replica,
             members: self.members.clone(),
             last: Some(written),
@@ -328,7 +328,7 @@ impl Group {
 
     /// The corruption that `offset` falls into.
     pub(crate) fn corruption_at(&self, offset: Offset) -> Option<Range<Offset>> {
-        self.damage
+        self.corruption
             .iter()
             .map(|d| d.base_offset..d.next_offset)
             .find(|d| d.contains(&offset))
@@ -336,7 +336,7 @@ impl Group {
 
     /// The first corrupt offset after `offset`.
     pub(crate) fn corruption_after(&self, offset: Offset) -> Option<Offset> {
-        self.damage
+        self.corruption
             .iter()
             .map(|d| d.base_offset)
             .filter(|d| *d > offset)

@@ -36,9 +36,9 @@ impl<R: Runtime> Log<R> {
 
     /// Tells the broker of corruption that a read has found.
     pub(crate) fn report_corruption(&self, error: &Error) {
-        if let (Kind::Damaged, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
+        if let (Kind::Corrupt, Some(group), Some(range)) = (error.kind, error.group, &error.range) {
             let range = range.clone();
-            self.with(|c| c.events.push(Event::Damaged { group, range }));
+            self.with(|c| c.events.push(Event::Corrupt { group, range }));
             self.wake.events.notify();
         }
     }

@@ -63,13 +63,16 @@ pub async fn verify_with<R: Runtime>(
     }
     let restored = look(rt, dir, &journals, &|_| ()).await?;
     for group in restored.groups() {
-        for damage in &group.damage {
+        for corruption in &group.corruption {
             findings.push(Finding {
                 path: folder(dir, group.topic, group.partition),
                 bytes: 0..0,
                 group: Some(group.group),
-                offsets: Some(damage.base_offset..damage.next_offset),
-                what: format!("entries {} to {} are lost", damage.first, damage.last),
+                offsets: Some(corruption.base_offset..corruption.next_offset),
+                what: format!(
+                    "entries {} to {} are lost",
+                    corruption.first, corruption.last
+                ),
             });
         }
     }
@@ -158,7 +161,7 @@ async fn folders<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<PathBuf>, Error> 
 }
 
 fn journal_findings(journal: &FoundJournal, findings: &mut Vec<Finding>) {
-    for sequence in &journal.verdict.damaged {
+    for sequence in &journal.verdict.corrupt {
         let place = journal
             .files
             .iter()

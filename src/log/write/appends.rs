@@ -11,7 +11,7 @@ impl<R: Runtime> Log<R> {
     /// Whether an append of `bytes` would be taken now: ask before proposing.
     ///
     /// # Errors
-    /// `Fenced`, `Damaged`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
+    /// `Fenced`, `Corrupt`, `DiskFull`, `Overloaded`, `TooLarge`, `NoSuchGroup`, `Closed`.
     pub fn admit(&self, group: impl Into<Key>, bytes: u64) -> Result<(), Error> {
         let admitted = self.with(|c| c.admit(group.into(), bytes));
         if admitted
@@ -29,7 +29,7 @@ impl<R: Runtime> Log<R> {
     /// bounds it. Events follow.
     ///
     /// # Errors
-    /// `Fenced`, `Damaged`, `NoSuchGroup`, `TooLarge`, `Closed`: nothing was taken.
+    /// `Fenced`, `Corrupt`, `NoSuchGroup`, `TooLarge`, `Closed`: nothing was taken.
     ///
     /// # Panics
     /// If an index leaves a gap, or cuts off what was committed: a bug of the caller.

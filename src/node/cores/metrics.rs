@@ -75,8 +75,8 @@ const COMPACTION: &[Metric] = &[
 const SCRUB: &[Metric] = &[
     metric!(counter "scrub_passes_total", "Scrubs of all data on disk that were completed", |f| f.broker.log.scrub.passes),
     metric!(counter "scrub_read_bytes_total", "Bytes read by the scrubber", |f| f.broker.log.scrub.read_bytes),
-    metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |f| f.broker.log.scrub.damaged),
-    metric!(counter "scrub_mended_total", "Corrupt ranges that were repaired", |f| f.broker.log.scrub.mended),
+    metric!(counter "scrub_damaged_total", "Corrupt ranges that the scrubber found on disk", |f| f.broker.log.scrub.corrupt),
+    metric!(counter "scrub_mended_total", "Corrupt ranges that were repaired", |f| f.broker.log.scrub.repaired),
 ];
 
 /// Of the native protocol.

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use corelog_base::{Member as Replica, NodeId, entropy, succeeds};
 use corelog_cluster::{ClusterId, LEVEL, LEVELS};
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{ClusterView, MemberInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::blocking::on_disk;
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MemberList {
     /// An initial member that has not registered yet has neither a name nor an incarnation here.
-    pub(crate) members: Vec<Introduced>,
+    pub(crate) members: Vec<MemberInfo>,
     /// Every replica's id below was given out.
     pub(crate) next_replica: u64,
     /// Of the records in the metadata.
@@ -123,10 +123,10 @@ impl Member {
     }
 
     /// One of the members of a cluster.
-    pub(crate) fn of(mut self, founded: &Founded) -> Self {
+    pub(crate) fn of(mut self, founded: &ClusterView) -> Self {
         let mut members = founded.members.clone();
         members.sort_by_key(|member| member.node);
-        let numbered = (1..).zip(members).map(|(place, member)| Introduced {
+        let numbered = (1..).zip(members).map(|(place, member)| MemberInfo {
             replica: match member.replica {
                 0 => place,
                 replica => replica,
@@ -153,7 +153,7 @@ impl Member {
 
     /// As the metadata says it. `name` is by which others know this node.
     pub(crate) fn update_from(mut self, member_list: &MemberList, name: Option<String>) -> Self {
-        let founded = Founded {
+        let founded = ClusterView {
             cluster: [0; 16],
             members: member_list.members.clone(),
             next_replica: member_list.next_replica,
@@ -186,8 +186,8 @@ impl Member {
 
     /// With those that have joined since this directory was in use, as another member tells them. Which of them
     /// vote is said by the metadata.
-    pub(crate) fn meet(mut self, founded: &Founded) -> Self {
-        let is_new = |member: &&Introduced| {
+    pub(crate) fn meet(mut self, founded: &ClusterView) -> Self {
+        let is_new = |member: &&MemberInfo| {
             let mut all = self.all();
             !member.name.is_empty() && all.all(|peer| peer.replica.node.0 != member.node)
         };
@@ -211,8 +211,8 @@ impl Member {
     }
 
     /// The cluster of this id, as others are told of it.
-    pub(crate) fn founded(&self, cluster: [u8; 16]) -> Founded {
-        let told = |peer: &Peer, is_learner| Introduced {
+    pub(crate) fn founded(&self, cluster: [u8; 16]) -> ClusterView {
+        let told = |peer: &Peer, is_learner| MemberInfo {
             node: peer.replica.node.0,
             name: peer.name.clone(),
             incarnation: peer.incarnation,
@@ -222,7 +222,7 @@ impl Member {
         };
         let voters = self.voters.iter().map(|peer| told(peer, false));
         let learners = self.learners.iter().map(|peer| told(peer, true));
-        Founded {
+        ClusterView {
             cluster,
             members: voters.chain(learners).collect(),
             next_replica: 0,
@@ -265,8 +265,8 @@ pub(crate) fn replicas(peers: &[Peer]) -> Vec<Replica> {
     peers.iter().map(|peer| peer.replica).collect()
 }
 
-fn peers(members: Vec<Introduced>) -> Vec<Peer> {
-    let peer = |member: Introduced| Peer {
+fn peers(members: Vec<MemberInfo>) -> Vec<Peer> {
+    let peer = |member: MemberInfo| Peer {
         replica: Replica {
             node: NodeId(member.node),
             id: member.replica,
@@ -369,8 +369,8 @@ mod tests {
     use super::*;
     use corelog_base::successor;
 
-    fn introduced(node: i32, name: &str, incarnation: u64, is_learner: bool) -> Introduced {
-        Introduced {
+    fn introduced(node: i32, name: &str, incarnation: u64, is_learner: bool) -> MemberInfo {
+        MemberInfo {
             node,
             name: name.into(),
             incarnation,
@@ -380,7 +380,7 @@ mod tests {
         }
     }
 
-    fn member_list(members: Vec<Introduced>) -> MemberList {
+    fn member_list(members: Vec<MemberInfo>) -> MemberList {
         MemberList {
             members,
             next_replica: 20,
@@ -417,7 +417,7 @@ mod tests {
         let mut alone = Member::new().alone(NodeId(1));
         alone.voters[0].name = "a:1".into();
         let d = introduced(4, "d:1", 44, false);
-        let founded = Founded {
+        let founded = ClusterView {
             cluster: [7; 16],
             members: vec![
                 introduced(1, "old:1", 99, false),

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use corelog_base::entropy;
 use corelog_cluster::LEVELS;
 use corelog_front::http::Board;
-use corelog_peers::{Directories, Founded, Introduction, Relays};
+use corelog_peers::{ClusterView, Directories, Introduction, Relays};
 
 use crate::config::Settings;
 use crate::config::peer_name::{PeerName, list};
@@ -114,7 +114,7 @@ pub(crate) async fn enter_cluster(
     let agreed = (!member.voters.is_empty()).then(|| {
         let agreed = member.founded([0; 16]);
         let cluster = id_of(&agreed.members);
-        Founded { cluster, ..agreed }
+        ClusterView { cluster, ..agreed }
     });
     let formation = Formation::new(me, agreed);
     form(dir, member, own, formation, &settings.secret(), board).await
@@ -217,10 +217,10 @@ mod tests {
     use super::*;
     use corelog_base::{NodeId, successor};
     use corelog_cluster::ClusterId;
-    use corelog_peers::Introduced;
+    use corelog_peers::MemberInfo;
 
     fn founder(names: &[&str]) -> Member {
-        let member = |(node, name): (i32, &&str)| Introduced {
+        let member = |(node, name): (i32, &&str)| MemberInfo {
             node,
             name: (*name).to_owned(),
             incarnation: 100 + u64::from(node.unsigned_abs()),
@@ -228,7 +228,7 @@ mod tests {
             is_learner: false,
             is_new: false,
         };
-        let founded = Founded {
+        let founded = ClusterView {
             cluster: [7; 16],
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,

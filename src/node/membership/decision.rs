@@ -1,6 +1,6 @@
 //! What a node does next that looks for its cluster.
 
-use corelog_peers::Founded;
+use corelog_peers::ClusterView;
 
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -8,9 +8,9 @@ pub(crate) enum Decision {
     /// Ask again. The words say what is missing.
     Wait(String),
     /// Write down that this is the cluster to form, then call [`crate::membership::formation::Formation::agree`].
-    Agree(Founded),
+    Agree(ClusterView),
     /// This node is a member of this cluster from now on.
-    Enter(Founded),
+    Enter(ClusterView),
     /// This node was a member, and has lost the data directory `lost`. Draw an incarnation that succeeds
     /// that one, then call [`crate::membership::formation::Formation::rejoin`].
     Rejoin { cluster: [u8; 16], lost: u64 },

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{ClusterView, MemberInfo};
 use tokio::task::JoinSet;
 
 use crate::config::Settings;
@@ -145,7 +145,7 @@ fn names_of_peers(member: &Member) -> Vec<PeerName> {
 }
 
 /// The members' names, as the node called `asked` tells them.
-fn names_of(members: &[Introduced], asked: &PeerName) -> Vec<PeerName> {
+fn names_of(members: &[MemberInfo], asked: &PeerName) -> Vec<PeerName> {
     let names = members.iter().filter_map(|member| member.name.parse().ok());
     let mut names: Vec<PeerName> = names.collect();
     // It was alone so far, and is still starting: it doesn't know its own name yet. Without any name, this node
@@ -188,7 +188,7 @@ async fn check_cluster(
             continue;
         };
         // This node was recovered without them, and they know it as it was before.
-        let knows_me = |founded: &Founded| founded.node_of(member.incarnation).is_some();
+        let knows_me = |founded: &ClusterView| founded.node_of(member.incarnation).is_some();
         let founded = answer.founded.filter(|founded| !knows_me(founded));
         let cluster = founded.map(|founded| ClusterId(founded.cluster));
         if let Some(cluster) = cluster.filter(|cluster| *cluster != identity.cluster) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, succeeds};
 use corelog_cluster::ClusterId;
-use corelog_peers::{Introduced, Introduction};
+use corelog_peers::{Introduction, MemberInfo};
 
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
@@ -44,7 +44,7 @@ pub(super) enum Event {
 pub(super) fn is_removed(
     identity: Identity,
     member: &Member,
-    members: &[Introduced],
+    members: &[MemberInfo],
     next_replica: u64,
 ) -> bool {
     let is_listed = members.iter().any(|one| one.node == identity.node.0);

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced, Introduction};
+use corelog_peers::{ClusterView, Introduction, MemberInfo};
 use sha2::{Digest, Sha256};
 
 use crate::membership::decision::{Decision, waits_for};
@@ -34,7 +34,7 @@ const CALLERS_MAX: usize = 5;
 #[derive(Clone, Debug)]
 pub(crate) struct Formation {
     me: Introduction,
-    agreed: Option<Founded>,
+    agreed: Option<ClusterView>,
     /// Who has agreed to the same. Nobody ever takes that back.
     others: BTreeSet<String>,
     heard: Answers,
@@ -48,7 +48,7 @@ pub(crate) struct Formation {
 
 impl Formation {
     /// `me.join` has at least `me.name`. `agreed` is what an earlier start has written down.
-    pub(crate) fn new(mut me: Introduction, agreed: Option<Founded>) -> Self {
+    pub(crate) fn new(mut me: Introduction, agreed: Option<ClusterView>) -> Self {
         me.join.sort();
         me.agreed = agreed.as_ref().map(|founded| founded.cluster);
         me.founded = None;
@@ -105,7 +105,7 @@ impl Formation {
     }
 
     /// It is written down.
-    pub(crate) fn agree(&mut self, founded: Founded) {
+    pub(crate) fn agree(&mut self, founded: ClusterView) {
         self.me.agreed = Some(founded.cluster);
         self.agreed = Some(founded);
         self.is_rejoining = false;
@@ -187,7 +187,7 @@ impl Formation {
     }
 
     /// `name` belongs to a cluster already.
-    fn join(&self, name: &str, founded: &Founded) -> Decision {
+    fn join(&self, name: &str, founded: &ClusterView) -> Decision {
         if let Some(why) = self
             .former
             .and_then(|former| former.gone(&self.me.name, founded))
@@ -202,7 +202,7 @@ impl Formation {
         // let in as a new node.
         if let Some(mine) = mine.filter(|mine| !self.is_rejoining || mine.is_new) {
             let mut founded = founded.clone();
-            let is_me = |member: &Introduced| member.incarnation == mine.incarnation;
+            let is_me = |member: &MemberInfo| member.incarnation == mine.incarnation;
             founded
                 .members
                 .retain(|member| member == mine || !is_me(member));
@@ -242,7 +242,7 @@ impl Formation {
     }
 
     /// This node is none of the cluster's members, and wants to become one.
-    fn enter(&self, name: &str, founded: &Founded) -> Decision {
+    fn enter(&self, name: &str, founded: &ClusterView) -> Decision {
         let cluster = ClusterId(founded.cluster);
         if self.agreed.is_some() {
             // The others may count on its word.
@@ -325,7 +325,7 @@ impl Formation {
     ///
     /// # Errors
     /// Two want the same node id.
-    fn cluster(&self) -> Result<Founded, String> {
+    fn cluster(&self) -> Result<ClusterView, String> {
         let answered = |name: &String| match *name == self.me.name {
             true => Some(&self.me),
             false => self.heard.get(name)?.as_ref().ok(),
@@ -341,7 +341,7 @@ impl Formation {
             }
         }
         let mut free = (1..).filter(|id| !taken.contains_key(id));
-        let member = |node: &&Introduction| Introduced {
+        let member = |node: &&Introduction| MemberInfo {
             node: node
                 .node_id
                 .or_else(|| free.next())
@@ -352,13 +352,13 @@ impl Formation {
             is_learner: false,
             is_new: false,
         };
-        let mut members: Vec<Introduced> = nodes.iter().map(member).collect();
+        let mut members: Vec<MemberInfo> = nodes.iter().map(member).collect();
         members.sort_by_key(|member| member.node);
         for (replica, member) in (1..).zip(&mut members) {
             member.replica = replica;
         }
         let cluster = id_of(&members);
-        Ok(Founded {
+        Ok(ClusterView {
             cluster,
             members,
             next_replica: 0,
@@ -367,7 +367,7 @@ impl Formation {
 }
 
 /// The same for the same members, and for no others.
-pub(crate) fn id_of(members: &[Introduced]) -> [u8; 16] {
+pub(crate) fn id_of(members: &[MemberInfo]) -> [u8; 16] {
     let mut hash = Sha256::new();
     for member in members {
         hash.update(member.node.to_le_bytes());

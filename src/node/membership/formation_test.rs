@@ -6,8 +6,8 @@ use super::*;
 #[derive(Clone, Default)]
 struct Disk {
     incarnation: u64,
-    agreed: Option<Founded>,
-    founded: Option<Founded>,
+    agreed: Option<ClusterView>,
+    founded: Option<ClusterView>,
 }
 
 struct Node {
@@ -212,7 +212,7 @@ fn there_is_one_cluster_in_the_end_and_never_two() {
         run.calm_down();
         assert_eq!(run.clusters().len(), 1, "seed {seed}");
         let founded = run.nodes.iter().map(|node| node.disk.founded.as_ref());
-        let founded: Option<Vec<&Founded>> = founded.collect();
+        let founded: Option<Vec<&ClusterView>> = founded.collect();
         let founded = founded.unwrap_or_else(|| panic!("seed {seed}: a node was left out"));
         assert!(founded.iter().all(|one| *one == founded[0]), "seed {seed}");
         for node in &run.nodes {
@@ -310,7 +310,7 @@ fn what_does_not_fit_is_told() {
 
 /// What `b:1` says, as a member of a cluster with these.
 fn member(names: &[(&str, u64)]) -> Introduction {
-    let member = |(node, (name, incarnation)): (i32, &(&str, u64))| Introduced {
+    let member = |(node, (name, incarnation)): (i32, &(&str, u64))| MemberInfo {
         node,
         name: (*name).into(),
         incarnation: *incarnation,
@@ -320,7 +320,7 @@ fn member(names: &[(&str, u64)]) -> Introduction {
     };
     Introduction {
         versions: 2..=3,
-        founded: Some(Founded {
+        founded: Some(ClusterView {
             cluster: [5; 16],
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,
@@ -367,7 +367,7 @@ fn a_node_joins_a_cluster_that_is_there() {
     let decision = formation.decide();
     assert!(matches!(decision, Decision::Enter(_)), "{decision:?}");
     // It has given its word to others.
-    let agreed = b.founded.clone().map(|founded| Founded {
+    let agreed = b.founded.clone().map(|founded| ClusterView {
         cluster: [6; 16],
         ..founded
     });
@@ -406,7 +406,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     let is_told = matches!(&decision, Decision::Call { why, .. } if why.ends_with("it is known"));
     assert!(is_told, "{decision:?}");
     let members = &mut b.founded.as_mut().unwrap().members;
-    members.push(Introduced {
+    members.push(MemberInfo {
         node: 4,
         incarnation: 1,
         replica: 9,

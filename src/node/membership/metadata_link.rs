@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Broker};
-use corelog_cluster::{Admission, Image, Keeper};
-use corelog_peers::Introduced;
+use corelog_cluster::{Admission, Image, MetadataReplica};
+use corelog_peers::MemberInfo;
 use corelog_rt::Runtime;
 use tokio::sync::{oneshot, watch};
 
@@ -21,7 +21,7 @@ const JOIN_REQUESTS_MAX: usize = 16;
 impl MemberList {
     fn of(image: &Image) -> Self {
         let learners = image.learners();
-        let member = |keeper: Keeper| Introduced {
+        let member = |keeper: MetadataReplica| MemberInfo {
             node: keeper.replica.node.0,
             is_learner: learners.contains(&keeper.replica),
             is_new: image.admitted().any(|a| a.node == keeper.replica.node),
@@ -30,7 +30,7 @@ impl MemberList {
             incarnation: keeper.incarnation,
         };
         Self {
-            members: image.keepers().into_iter().map(member).collect(),
+            members: image.metadata_replicas().into_iter().map(member).collect(),
             next_replica: image.next_replica(),
             level: image.level(),
         }

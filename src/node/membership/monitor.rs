@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
-use corelog_peers::{Directories, Founded, Introduction, Secret};
+use corelog_peers::{ClusterView, Directories, Introduction, Secret};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
@@ -359,7 +359,7 @@ impl Monitor<'_> {
     }
 
     /// The cluster as the metadata has it, but with this node's present name.
-    fn known(&self) -> Founded {
+    fn known(&self) -> ClusterView {
         let mut founded = self.member.founded(self.identity.cluster.0);
         founded.next_replica = self.member_list.next_replica;
         for member in &mut founded.members {

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use corelog_base::successor;
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{ClusterView, MemberInfo};
 use futures_lite::future::poll_once;
 use tempfile::TempDir;
 
@@ -19,7 +19,7 @@ const CLUSTER: [u8; 16] = [7; 16];
 
 /// Each node has its number as its replica's id and as its incarnation.
 fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
-    let member = |node: &u8| Introduced {
+    let member = |node: &u8| MemberInfo {
         node: (*node).into(),
         name: format!("127.0.0.1:{node}"),
         incarnation: (*node).into(),
@@ -64,7 +64,7 @@ impl Node {
     }
 
     fn watch(&self) -> Monitor<'_> {
-        let mut member = Member::new().of(&Founded {
+        let mut member = Member::new().of(&ClusterView {
             cluster: CLUSTER,
             members: member_list(&[1, 2], 3).members,
             next_replica: 0,
@@ -191,7 +191,7 @@ async fn check_removal(is_in_own_metadata: bool) {
     match is_in_own_metadata {
         true => drop(list.send_replace(without)),
         false => answer.send_modify(|about| {
-            about.founded = Some(Founded {
+            about.founded = Some(ClusterView {
                 cluster: CLUSTER,
                 members: without.members,
                 next_replica: 4,

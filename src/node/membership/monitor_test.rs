@@ -2,7 +2,7 @@
 
 use corelog_base::{Random, successor};
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{ClusterView, MemberInfo};
 
 use super::*;
 use crate::membership::decision::Decision;
@@ -71,7 +71,7 @@ impl Run {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let count = 2 + random.below(4) as usize;
-        let member = |at: usize| Introduced {
+        let member = |at: usize| MemberInfo {
             node: id(at).0,
             name: NAMES[at].into(),
             incarnation: random.next_u64().max(1),
@@ -79,12 +79,12 @@ impl Run {
             is_learner: false,
             is_new: false,
         };
-        let founded = Founded {
+        let founded = ClusterView {
             cluster: CLUSTER,
             members: (0..count).map(member).collect(),
             next_replica: 0,
         };
-        let node = |member: &Introduced| {
+        let node = |member: &MemberInfo| {
             let mut mine = Member::new().of(&founded);
             mine.incarnation = member.incarnation;
             Node {
@@ -373,9 +373,9 @@ fn a_member_comes_back_only_with_a_version_that_knows_the_clusters_level() {
 /// Node 1 was removed, and its id was given again.
 #[test]
 fn what_is_said_of_an_earlier_node_with_this_id_is_no_reason_to_end() {
-    let founded = |incarnation, replica| Founded {
+    let founded = |incarnation, replica| ClusterView {
         cluster: CLUSTER,
-        members: vec![Introduced {
+        members: vec![MemberInfo {
             node: 1,
             name: NAMES[0].into(),
             incarnation,

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
-use corelog_peers::Founded;
+use corelog_peers::ClusterView;
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::blocking::on_disk;
@@ -121,7 +121,7 @@ pub(crate) fn finish(dir: &Path) -> Result<(), String> {
 
 impl FormerPlace {
     /// Why the node called `name` can't have this place in the cluster that others tell of.
-    pub(crate) fn gone(self, name: &str, founded: &Founded) -> Option<String> {
+    pub(crate) fn gone(self, name: &str, founded: &ClusterView) -> Option<String> {
         let Identity { node, cluster } = self.identity;
         let is_it = named(founded, name)
             .is_some_and(|mine| (mine.node, mine.replica) == (node.0, self.replica));

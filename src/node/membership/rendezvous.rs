@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Introduced, Introduction, Secret};
+use corelog_peers::{Introduction, MemberInfo, Secret};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -51,7 +51,7 @@ impl Rendezvous<'_> {
         let (Some(me), Some(name)) = (mine.into_iter().next(), self.name.clone()) else {
             return std::future::pending().await;
         };
-        let me = Introduced { name, ..me };
+        let me = MemberInfo { name, ..me };
         let voters = others.into_iter().filter(|one| !one.is_learner);
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
@@ -133,7 +133,7 @@ impl Rendezvous<'_> {
 async fn seek(
     name: String,
     secret: Secret,
-    (cluster, me): (ClusterId, Introduced),
+    (cluster, me): (ClusterId, MemberInfo),
     told: mpsc::Sender<Heard>,
 ) {
     let (mut called, mut refuses, mut every) = (Instant::now(), None, None);
@@ -220,11 +220,11 @@ mod tests {
     use super::*;
     use corelog_base::NodeId;
     use corelog_cluster::LEVELS;
-    use corelog_peers::Founded;
+    use corelog_peers::ClusterView;
 
     /// So many of a cluster's nodes, this one included, answer from another cluster.
     fn check(nodes: i32, elsewhere: usize, ends: bool) {
-        let member = |node: i32| Introduced {
+        let member = |node: i32| MemberInfo {
             node,
             name: format!("{node}:1"),
             incarnation: u64::from(node.unsigned_abs()),
@@ -232,13 +232,13 @@ mod tests {
             is_learner: false,
             is_new: false,
         };
-        let members: Vec<Introduced> = (1..=nodes).map(member).collect();
-        let founded = |cluster| Founded {
+        let members: Vec<MemberInfo> = (1..=nodes).map(member).collect();
+        let founded = |cluster| ClusterView {
             cluster: [cluster; 16],
             members: members.clone(),
             next_replica: 0,
         };
-        let answer = |(number, member): (usize, &Introduced)| {
+        let answer = |(number, member): (usize, &MemberInfo)| {
             let cluster = if number < elsewhere { 8 } else { 7 };
             let about = Introduction {
                 incarnation: member.incarnation,

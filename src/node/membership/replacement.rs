@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::succeeds;
 use corelog_cluster::ClusterId;
-use corelog_peers::{Founded, Introduced, Introduction};
+use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
 use crate::membership::decision::{Decision, waits_for};
 
@@ -30,7 +30,7 @@ pub(crate) type Answers = BTreeMap<String, Result<Introduction, String>>;
 ///
 /// # Errors
 /// They belong to different ones.
-pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, Founded), String>> {
+pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, ClusterView), String>> {
     let answers = heard.iter();
     let mut known = answers.filter_map(|(name, answer)| {
         let founded = answer.as_ref().ok()?.founded.as_ref()?;
@@ -65,7 +65,7 @@ pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, Founded), String>
 
 /// The member with a name. Two have it where one has lost its directory and was given up, and has joined as a new one:
 /// then it is the later one.
-pub(crate) fn named<'a>(founded: &'a Founded, name: &str) -> Option<&'a Introduced> {
+pub(crate) fn named<'a>(founded: &'a ClusterView, name: &str) -> Option<&'a MemberInfo> {
     let members = founded.members.iter();
     let named = members.filter(|member| member.name == name);
     named.max_by_key(|member| member.replica)
@@ -79,14 +79,14 @@ struct Others<'a> {
     /// Those that have lost their data directory, too, or have not been a member yet; and whether each decides
     /// on the metadata.
     lost: Vec<(&'a str, bool)>,
-    members: Vec<(&'a str, &'a Introduction, &'a Founded)>,
+    members: Vec<(&'a str, &'a Introduction, &'a ClusterView)>,
 }
 
 impl<'a> Others<'a> {
-    fn of(mine: &Introduced, founded: &'a Founded, heard: &'a Answers) -> Self {
+    fn of(mine: &MemberInfo, founded: &'a ClusterView, heard: &'a Answers) -> Self {
         let mut others = Self::default();
         for member in &founded.members {
-            let Introduced {
+            let MemberInfo {
                 name,
                 incarnation,
                 is_learner,
@@ -121,7 +121,7 @@ impl<'a> Others<'a> {
     }
 
     /// Nobody is left who could say what the metadata was.
-    fn lost_majority(&self, mine: &Introduced, founded: &Founded) -> Option<String> {
+    fn lost_majority(&self, mine: &MemberInfo, founded: &ClusterView) -> Option<String> {
         let voters = founded.members.iter().filter(|member| !member.is_learner);
         let majority = voters.count() / 2 + 1;
         let lost = self.lost.iter().filter(|(_, votes)| *votes).count();
@@ -148,8 +148,8 @@ impl<'a> Others<'a> {
 /// What a blank node does that has the name of the member `mine` of this cluster.
 pub(crate) fn rejoin(
     me: &Introduction,
-    mine: &Introduced,
-    founded: &Founded,
+    mine: &MemberInfo,
+    founded: &ClusterView,
     heard: &Answers,
 ) -> Decision {
     let cluster = ClusterId(founded.cluster);
@@ -196,7 +196,7 @@ pub(crate) fn rejoin(
             lost: mine.incarnation,
         };
     }
-    let knows_me = |theirs: &Founded| theirs.node_of(me.incarnation).is_some();
+    let knows_me = |theirs: &ClusterView| theirs.node_of(me.incarnation).is_some();
     let unaware = others.members.iter().filter(|(_, _, f)| !knows_me(f));
     let unaware: Vec<&str> = unaware.map(|(name, ..)| *name).collect();
     match unaware.is_empty() {

@@ -22,7 +22,7 @@ fn about(name: &str, incarnation: u64) -> Introduction {
 /// What a member says that knows the node `c:1` with this incarnation.
 fn member(name: &str, incarnation: u64, c: u64) -> Introduction {
     let names = [("a:1", 11), ("b:1", 22), ("c:1", c)];
-    let member = |(node, (name, incarnation)): (i32, (&str, u64))| Introduced {
+    let member = |(node, (name, incarnation)): (i32, (&str, u64))| MemberInfo {
         node,
         name: name.into(),
         incarnation,
@@ -31,7 +31,7 @@ fn member(name: &str, incarnation: u64, c: u64) -> Introduction {
         is_new: false,
     };
     Introduction {
-        founded: Some(Founded {
+        founded: Some(ClusterView {
             cluster: [5; 16],
             members: (1..).zip(names).map(member).collect(),
             next_replica: 0,
@@ -132,7 +132,7 @@ fn it_waits_and_says_for_what() {
 
 #[test]
 fn only_those_that_decide_are_a_majority_and_only_those_that_take_part_must_know() {
-    let change = |index: usize, change: fn(&mut Introduced)| {
+    let change = |index: usize, change: fn(&mut MemberInfo)| {
         let mut a = member("a:1", 11, LOST);
         change(&mut a.founded.as_mut().unwrap().members[index]);
         a

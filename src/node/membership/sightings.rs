@@ -9,27 +9,27 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use corelog_peers::{Founded, Introduced, Introduction};
+use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
 /// A member that is up is asked at least three times within this time.
 const KEPT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
-pub(super) struct Sightings(BTreeMap<i32, (Introduced, Instant)>);
+pub(super) struct Sightings(BTreeMap<i32, (MemberInfo, Instant)>);
 
 /// How a member differs from what this node knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Sighted {
-    Moved(Introduced),
+    Moved(MemberInfo),
     /// It may have the node id of a member that was removed.
-    Joined(Introduced),
+    Joined(MemberInfo),
 }
 
 impl Sightings {
     /// Another node has answered. `known` is the cluster without sightings. None if that is no news.
     pub(super) fn note(
         &mut self,
-        known: &Founded,
+        known: &ClusterView,
         says: &Introduction,
         now: Instant,
     ) -> Option<Sighted> {
@@ -38,7 +38,7 @@ impl Sightings {
             .as_ref()
             .filter(|theirs| theirs.cluster == known.cluster)?;
         let mut members = theirs.members.iter();
-        let member = Introduced {
+        let member = MemberInfo {
             name: says.name.clone(),
             ..members
                 .find(|member| member.incarnation == says.incarnation)?
@@ -63,7 +63,7 @@ impl Sightings {
     }
 
     /// The cluster with those sightings that are still ahead of it.
-    pub(super) fn apply(&self, mut known: Founded) -> Founded {
+    pub(super) fn apply(&self, mut known: ClusterView) -> ClusterView {
         for (member, _) in self.0.values() {
             let difference = difference(&known, member);
             let before = known.members.iter_mut().find(|one| one.node == member.node);
@@ -72,12 +72,12 @@ impl Sightings {
                 (Some(Sighted::Moved(_)), Some(before)) => before.name.clone_from(&member.name),
                 // Only the metadata says who votes.
                 (Some(_), Some(before)) => {
-                    *before = Introduced {
+                    *before = MemberInfo {
                         is_learner: before.is_learner,
                         ..member.clone()
                     };
                 }
-                (Some(_), None) => known.members.push(Introduced {
+                (Some(_), None) => known.members.push(MemberInfo {
                     is_learner: true,
                     ..member.clone()
                 }),
@@ -87,7 +87,7 @@ impl Sightings {
     }
 }
 
-fn difference(known: &Founded, member: &Introduced) -> Option<Sighted> {
+fn difference(known: &ClusterView, member: &MemberInfo) -> Option<Sighted> {
     match known.members.iter().find(|one| one.node == member.node) {
         Some(before) if before.incarnation == member.incarnation => {
             (before.name != member.name).then(|| Sighted::Moved(member.clone()))
@@ -100,13 +100,13 @@ fn difference(known: &Founded, member: &Introduced) -> Option<Sighted> {
 }
 
 /// Whether the node that `says` this is of the cluster, and doesn't know that `me` is a member under this name.
-pub(super) fn misses(says: &Introduction, cluster: [u8; 16], me: &Introduced) -> bool {
+pub(super) fn misses(says: &Introduction, cluster: [u8; 16], me: &MemberInfo) -> bool {
     let theirs = says
         .founded
         .as_ref()
         .filter(|theirs| theirs.cluster == cluster);
     theirs.is_some_and(|theirs| {
-        let is_me = |one: &Introduced| one.incarnation == me.incarnation && one.name == me.name;
+        let is_me = |one: &MemberInfo| one.incarnation == me.incarnation && one.name == me.name;
         !theirs.members.iter().any(is_me)
     })
 }
@@ -118,8 +118,8 @@ mod tests {
     /// Node id, name and replica id, which is the incarnation too.
     type Row<'a> = (i32, &'a str, u64);
 
-    fn cluster(rows: &[Row<'_>], next_replica: u64) -> Founded {
-        let member = |(node, name, replica): &Row<'_>| Introduced {
+    fn cluster(rows: &[Row<'_>], next_replica: u64) -> ClusterView {
+        let member = |(node, name, replica): &Row<'_>| MemberInfo {
             node: *node,
             name: (*name).into(),
             incarnation: *replica,
@@ -127,7 +127,7 @@ mod tests {
             is_learner: *replica > 5,
             is_new: false,
         };
-        Founded {
+        ClusterView {
             cluster: [7; 16],
             members: rows.iter().map(member).collect(),
             next_replica,

@@ -266,12 +266,12 @@ fn go_on_alone(
 mod tests {
     use super::*;
     use crate::membership::secession::seceded_to;
-    use corelog_peers::{Founded, Introduced};
+    use corelog_peers::{ClusterView, MemberInfo};
     use tokio::net::TcpListener;
 
     /// So many nodes, of which the first ones decide about the metadata. This is the first one.
-    fn cluster(id: u8, voters: i32, nodes: i32) -> Founded {
-        let member = |node: i32| Introduced {
+    fn cluster(id: u8, voters: i32, nodes: i32) -> ClusterView {
+        let member = |node: i32| MemberInfo {
             node,
             name: format!("{node}:1"),
             incarnation: u64::from(node.unsigned_abs()) + 100,
@@ -279,14 +279,14 @@ mod tests {
             is_learner: node > voters,
             is_new: false,
         };
-        Founded {
+        ClusterView {
             cluster: [id; 16],
             members: (1..=nodes).map(member).collect(),
             next_replica: 0,
         }
     }
 
-    fn member(founded: &Founded) -> Member {
+    fn member(founded: &ClusterView) -> Member {
         let mut member = Member::new().of(founded);
         member.incarnation = 101;
         member

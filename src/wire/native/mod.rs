@@ -1,5 +1,5 @@
 //! corelog's own protocol: a header of 32 bytes, an rkyv archive that is validated and read in
-//! place, and an opaque payload of record batches. Every byte is in `docs/formats.md`.
+//! place, and an opaque payload of record batches. Every byte is in `docs/internals/formats.md`.
 //!
 //! A message is a type of [`v1`] or [`v2`], which are frozen; (api, version) selects it. What a
 //! later version adds has a type of its own, with `From` the one before. `Hello` exchanges ranges,

@@ -12,7 +12,7 @@ use corelog_rt::Runtime;
 use corelog_sim::SimRuntime;
 
 use super::node::{Handle, Node};
-use super::way::{incarnation, name};
+use super::transport::{incarnation, name};
 
 /// An answer that takes longer is not waited for.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -24,8 +24,8 @@ mod short_lived;
 mod steady;
 mod stop;
 mod topics;
+mod transport;
 mod unguarded;
-mod way;
 
 pub use absence::absence;
 pub use cut::cut;

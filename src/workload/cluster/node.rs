@@ -19,7 +19,7 @@ use corelog_simkafka::Listener;
 use super::members::Membership;
 use super::settings;
 use super::stop::Course;
-use super::way::{Way, incarnation, name};
+use super::transport::{Way, incarnation, name};
 use crate::placement::{DIR, Failed, find, small_options};
 
 const REGISTER_WAIT: Duration = Duration::from_secs(10);

@@ -94,7 +94,7 @@ impl Operator {
         let has_more = |image: &Image, name: &str| {
             let topic = image.topic_named(name);
             let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions());
-            partitions.any(|partition| partition.wished().len() > usize::from(copies))
+            partitions.any(|partition| partition.target().len() > usize::from(copies))
         };
         let names = [Kind::Groups, Kind::Transactions, Kind::ShareState].map(Kind::topic);
         let names = names.into_iter().filter(|name| {

@@ -8,7 +8,7 @@ use corelog_rt::timeout;
 use corelog_sim::SimRuntime;
 
 use super::node::{Handle, Node, on};
-use super::way::Way;
+use super::transport::Way;
 
 /// How long each of the two steps may take, in simulated time.
 const STEP_WITHIN: Duration = Duration::from_secs(60);

@@ -47,7 +47,7 @@ pub(crate) async fn boot(rt: SimRuntime, cores: u16, kit: Kit, model: Shared<Mod
     placement.commit(&rt).await?;
     model.with(|model| adopt(model, &judged));
     restore_groups(&logs, &model, &kit.config).await?;
-    logs.iter().for_each(Log::look_for_damage);
+    logs.iter().for_each(Log::start_scrubber);
     Ok(logs)
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct GroupModel {
 }
 
 /// Where a log begins in the place of another one.
-pub(crate) struct Beginning {
+pub(crate) struct LogSnapshot {
     pub start: LogStart,
     pub next_offset: Offset,
     pub hard_state: HardState,
@@ -106,7 +106,7 @@ impl GroupModel {
     }
 
     /// From now on a crash may leave the log that begins there.
-    pub(crate) fn begin(&mut self, begin: &Beginning) {
+    pub(crate) fn begin(&mut self, begin: &LogSnapshot) {
         let last = begin.start.index.0 - 1;
         // What was before the start is nowhere, and never compared.
         let before = (1..=last).map(|index| Entry {
@@ -362,7 +362,7 @@ impl Model {
             Event::Fenced { .. } => self.fenced += 1,
             Event::Unreadable { .. } => self.unreadable += 1,
             Event::Pressure(_) => {}
-            Event::Damaged { group, range } => panic!("{group:?} is damaged in {range:?}"),
+            Event::Corrupt { group, range } => panic!("{group:?} is damaged in {range:?}"),
         }
     }
 }

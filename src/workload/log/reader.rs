@@ -213,7 +213,7 @@ impl Reader {
     /// Bytes that are not what was written are named, never given.
     fn note_damage(&self, error: &Error, disk: Disk) -> Offset {
         let id = self.id;
-        let named = disk == Disk::Rotten && error.kind == Kind::Damaged;
+        let named = disk == Disk::Rotten && error.kind == Kind::Corrupt;
         assert!(named, "{id:?} is read at rest: {error}");
         self.model.with(|model| model.damaged += 1);
         let range = error.range.as_ref().expect("damage has a range");

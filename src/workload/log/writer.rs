@@ -10,7 +10,7 @@ use corelog_log::{GroupConfig, Kind, Log};
 use corelog_rt::{Runtime, Shared};
 use corelog_sim::SimRuntime;
 
-use super::model::{Beginning, GroupModel, Model};
+use super::model::{GroupModel, LogSnapshot, Model};
 use super::reader::{Reader, settings};
 use crate::batch::{Size, random_batch};
 use crate::placement::{owner, random_durability};
@@ -312,7 +312,7 @@ impl Writer {
                 1 => Term(0),
                 _ => Term(1 + random.below(term.0 + 1)),
             };
-            let begin = Beginning {
+            let begin = LogSnapshot {
                 start: LogStart {
                     index,
                     term_before,
@@ -339,7 +339,7 @@ impl Writer {
         let mut other = Random::new(random.next_u64());
         self.rt
             .spawn(async move { reader.look(&mut other, disk).await });
-        let Beginning {
+        let LogSnapshot {
             start,
             next_offset,
             hard_state,
@@ -347,7 +347,7 @@ impl Writer {
         } = begin;
         let begun = self
             .log
-            .begin_at(id, start, next_offset, hard_state, checkpoint);
+            .install_snapshot(id, start, next_offset, hard_state, checkpoint);
         let begun = begun.await;
         if let Err(error) = &begun {
             assert!(may_refuse(error.kind), "begin: {error}");

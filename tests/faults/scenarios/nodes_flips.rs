@@ -4,7 +4,7 @@
 //! Fault model: the node is killed, and some bits in 512-byte blocks of its journals, segments and
 //! maps are flipped before it starts again. The disks of the others are sound: what an earlier round
 //! has flipped there is whole again. A start may be refused if the node's own metadata is hit: then
-//! its directory is removed, as `docs/operations.md` says.
+//! its directory is removed, as `docs/replace-a-node.md` says.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

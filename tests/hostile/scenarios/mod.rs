@@ -1,4 +1,4 @@
-//! One file a scenario, or a few that belong together. Numbers are rows of `docs/reliability.md`.
+//! One file a scenario, or a few that belong together.
 
 mod bombs;
 mod flood;

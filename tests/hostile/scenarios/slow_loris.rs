@@ -16,7 +16,7 @@ const LATENCY_MAX: Duration = Duration::from_secs(2);
 /// # Errors
 /// If the attack cannot be carried out.
 pub async fn slow_loris(plan: &Plan) -> Result<Report, String> {
-    // The long one obeys the defaults, which are those of `docs/configuration.md`.
+    // The long one obeys the defaults, which are those of `docs/reference/settings.md`.
     let (wait, every) = plan.pick((2, 300), (30, 10_000));
     let settings = vec![
         ("kafka.request_wait_seconds", wait.to_string()),

@@ -135,7 +135,7 @@ async fn read_sound<R: Runtime>(
             return Ok(None);
         }
         // A read ends before corruption that is known.
-        let begins = job.damage.iter().map(|lost| lost.start);
+        let begins = job.corruption.iter().map(|lost| lost.start);
         let upto = begins.filter(|at| *at > from).min();
         let upto = upto.map_or(end, |at| at.min(end));
         let read = match here.log.read(id, from, upto, READ_BYTES_MAX, true) {
@@ -163,7 +163,7 @@ async fn read_sound<R: Runtime>(
                 here.rt.yield_now().await;
             }
             Err(error) => match (error.kind, error.range.clone()) {
-                (Kind::Damaged, Some(lost)) => {
+                (Kind::Corrupt, Some(lost)) => {
                     from = lost.end.max(from.plus(1));
                     sound.lost.push(lost);
                 }

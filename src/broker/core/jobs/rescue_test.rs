@@ -90,7 +90,7 @@ async fn damaged(bench: &Bench) -> (PartitionKey, GroupId, Vec<Reply>) {
 
 fn tell(bench: &Bench, group: GroupId) {
     let range = Offset(0)..Offset(1);
-    let events = vec![Event::Damaged { group, range }];
+    let events = vec![Event::Corrupt { group, range }];
     bench.here.run(|shard, fx| log_events(shard, events, fx));
 }
 
@@ -170,8 +170,8 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         bench.hear([Fresh::Records(vec![grows()])]);
         here.rt.sleep(Duration::from_secs(2)).await;
         let members = |shard: &mut Shard<_>| {
-            let roster = shard.view().consensus.roster(group);
-            roster.map(|roster| roster.members().len())
+            let configuration = shard.view().consensus.configuration(group);
+            configuration.map(|configuration| configuration.members().len())
         };
         assert_eq!(here.shard.with(members), Some(3));
         let batches = here

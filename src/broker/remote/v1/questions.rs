@@ -258,7 +258,7 @@ impl From<&AdminRequest> for QuestionV1 {
             | AdminRequest::SetNodeState { .. }
             | AdminRequest::Moved { .. }
             | AdminRequest::Admit(_)
-            | AdminRequest::Survive(_)
+            | AdminRequest::Force(_)
             | AdminRequest::ReportFile(_)
             | AdminRequest::Finalize { .. } => unreachable!("later versions have these questions"),
         }

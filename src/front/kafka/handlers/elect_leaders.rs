@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
-use corelog_broker::{CopyLeft, Error, Leaderless, PartitionKey};
+use corelog_broker::{Error, Leaderless, PartitionKey, RemainingReplica};
 use corelog_cluster::Kind;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -251,7 +251,7 @@ async fn elect_unclean<R: Runtime>(
 async fn read<R: Runtime>(
     call: &Call<R>,
     key: PartitionKey,
-    (left, copy): (&Leaderless, &CopyLeft),
+    (left, copy): (&Leaderless, &RemainingReplica),
     limits: Limits,
 ) -> Result<(), Outcome> {
     let broker = &call.context.broker;

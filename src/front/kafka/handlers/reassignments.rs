@@ -57,7 +57,7 @@ fn ongoing(partition: &Partition, moving: &Moving) -> OngoingPartitionReassignme
         corelog_reason: match moving.reason {
             MoveReason::Asked => "asked",
             MoveReason::Drain => "drain",
-            MoveReason::Copies => "copies",
+            MoveReason::Replicas => "copies",
             MoveReason::Balance => "balance",
         },
     }

@@ -21,17 +21,17 @@ pub(super) fn leader_id(route: &Route) -> i32 {
 
 /// During a reassignment, the target comes first and then the replicas that are being removed, as in Kafka.
 pub(super) fn all(partition: &Partition) -> Vec<i32> {
-    let mut all = without(partition.wished(), &[]);
+    let mut all = without(partition.target(), &[]);
     all.extend(removing(partition));
     all
 }
 
 pub(super) fn adding(partition: &Partition) -> Vec<i32> {
-    without(partition.wished(), &partition.replicas)
+    without(partition.target(), &partition.replicas)
 }
 
 pub(super) fn removing(partition: &Partition) -> Vec<i32> {
-    without(&partition.replicas, partition.wished())
+    without(&partition.replicas, partition.target())
 }
 
 fn without(members: &[Member], others: &[Member]) -> Vec<i32> {

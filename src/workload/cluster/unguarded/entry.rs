@@ -6,13 +6,13 @@ use std::time::Duration;
 use corelog_base::{Member, NodeId};
 use corelog_broker::{AdminReply, AdminRequest};
 use corelog_cluster::{Admission, ClusterId, Image};
-use corelog_peers::{Founded, Introduced};
+use corelog_peers::{ClusterView, MemberInfo};
 use corelog_rt::Runtime;
 use corelog_sim::SimRuntime;
 
 use super::machine::{Machine, PATIENCE};
 use crate::cluster::node::Handle;
-use crate::cluster::way::name;
+use crate::cluster::transport::name;
 
 /// The members of the cluster, as one node knows them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,8 +62,8 @@ impl Roll {
     }
 
     /// As far as the count of voters goes.
-    fn founded(&self) -> Founded {
-        let introduce = |member: Member| Introduced {
+    fn founded(&self) -> ClusterView {
+        let introduce = |member: Member| MemberInfo {
             node: member.node.0,
             name: name(member.node),
             incarnation: 0,
@@ -71,7 +71,7 @@ impl Roll {
             is_learner: self.learners.contains(&member),
             is_new: self.new.contains(&member.node),
         };
-        Founded {
+        ClusterView {
             cluster: self.cluster.0,
             members: self.members().map(introduce).collect(),
             next_replica: self.next_replica,

@@ -15,7 +15,7 @@ use super::entry::{Papers, enter, meet};
 use super::topics::File;
 use super::transport::{Process, Transport};
 use crate::cluster::node::{Directory, Handle, on};
-use crate::cluster::way::{incarnation, name};
+use crate::cluster::transport::{incarnation, name};
 use crate::placement::{find, small_options};
 
 /// An answer that takes longer is not waited for.

@@ -256,7 +256,7 @@ fn assign(ledger: &mut Ledger, image: &Image) {
         if let Some(partition) = known.and_then(|known| known.partition(PartitionIndex(0))) {
             let assignment = Assignment {
                 replicas: nodes(&partition.replicas),
-                target: nodes(partition.wished()),
+                target: nodes(partition.target()),
                 members: nodes(partition.members()),
             };
             ledger.assign(topic, assignment);

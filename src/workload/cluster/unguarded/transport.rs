@@ -15,7 +15,7 @@ use corelog_rt::{Runtime, Shared};
 use corelog_sim::SimRuntime;
 
 use crate::cluster::node::Directory;
-use crate::cluster::way::{Ear, name};
+use crate::cluster::transport::{Ear, name};
 use crate::placement::DIR;
 
 /// What all cores of a process share.

@@ -44,7 +44,7 @@ impl GroupModel {
                 ..next.judge(id, found)
             };
         }
-        assert_eq!(found.damage, [], "{id:?} is damaged");
+        assert_eq!(found.corruption, [], "{id:?} is damaged");
         if Some(found.settled.index) == self.checkpoint.as_ref().map(|c| c.index) {
             assert_eq!(found.checkpoint, self.checkpoint, "{id:?}");
         }

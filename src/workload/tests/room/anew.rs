@@ -3,18 +3,18 @@
 use super::*;
 
 /// Until a log of several segments is about to begin anew, and the first file of the new one is there.
-/// `is_forgetful`: others may need the old one for longer.
-async fn begins_anew(stage: &Stage, is_forgetful: bool) {
+/// `has_lost_state`: others may need the old one for longer.
+async fn begins_anew(stage: &Stage, has_lost_state: bool) {
     let life = open_segments(stage).await;
     let log = life.log.clone();
-    log.set_forgetful(GROUP, is_forgetful);
+    log.set_lost_state(GROUP, has_lost_state);
     life.rt.spawn(async move {
         let start = LogStart {
             index: LogIndex(100),
             term_before: Term(1),
             offset: Offset(500),
         };
-        let begun = log.begin_at(GROUP, start, start.offset, HardState::default(), None);
+        let begun = log.install_snapshot(GROUP, start, start.offset, HardState::default(), None);
         begun.await.unwrap();
     });
     let is_next = |(path, _): &(PathBuf, u64)| path.to_string_lossy().contains(".next/");
@@ -55,7 +55,7 @@ fn a_start_that_loses_power_leaves_one_log_whole() {
             stage.host.power_loss();
             let found = stage.scan(FIRST).await;
             let group = &found.groups()[0];
-            assert_eq!(group.damage, []);
+            assert_eq!(group.corruption, []);
             let ends = (group.start.index.0, group.last().index.0);
             assert!([(1, 60), (100, 99)].contains(&ends), "{ends:?}");
         });
@@ -80,7 +80,7 @@ fn what_a_log_gives_up_is_there_after_a_crash() {
             }
             stage.host.kill();
             let log = stage.open(options(4), FIRST, FIRST).await.log;
-            let read = async move { log.read_to_mend(GROUP, Offset(0), 7, 900_000).await };
+            let read = async move { log.read_for_repair(GROUP, Offset(0), 7, 900_000).await };
             let read = stage.run(read).await.expect("a read ends");
             assert_eq!(read.unwrap().len(), 900_000);
         });

@@ -145,7 +145,7 @@ fn a_log_start_survives_with_what_it_follows() {
                 let (start, last) = (group.start, group.last());
                 assert!(start.index <= last.index.next(), "{start:?}, {last:?}");
                 assert!(start.offset <= last.next_offset, "{start:?}, {last:?}");
-                assert_eq!(group.damage, []);
+                assert_eq!(group.corruption, []);
             }
         });
     }
@@ -246,7 +246,7 @@ fn what_is_cut_off_goes_once_the_journal_says_so() {
             let found = stage.scan(FIRST).await;
             let group = found.groups().iter().find(|g| g.group == other);
             let group = group.expect("it was flushed");
-            assert_eq!(group.damage, []);
+            assert_eq!(group.corruption, []);
             let last = (group.last().index.0, group.last().term.0);
             assert!([(3, 1), (4, 2), (4, 3)].contains(&last), "{last:?}");
         });

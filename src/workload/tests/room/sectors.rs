@@ -38,17 +38,17 @@ fn a_start_misses_what_it_cannot_read() {
             };
             let is_there = |index| group.entries.iter().any(|entry| entry.index == index);
             let is_missed = |index| {
-                let mut damage = group.damage.iter();
-                damage.any(|lost| (lost.first..=lost.last).contains(&index))
+                let mut corruption = group.corruption.iter();
+                corruption.any(|lost| (lost.first..=lost.last).contains(&index))
             };
             for index in (1..=LAST).map(LogIndex) {
                 assert!(
                     is_there(index) || is_missed(index),
                     "{index}: {found:?}",
-                    found = group.damage
+                    found = group.corruption
                 );
             }
-            count.with(|count| *count = group.damage.len());
+            count.with(|count| *count = group.corruption.len());
         });
         whole += u32::from(missed.with(|missed| *missed) == 0);
     }

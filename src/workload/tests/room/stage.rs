@@ -71,7 +71,7 @@ impl Stage {
         to: JournalId,
     ) -> Option<Life> {
         let found = self.scan(from).await;
-        assert!(found.groups().iter().all(|g| g.damage.is_empty()));
+        assert!(found.groups().iter().all(|g| g.corruption.is_empty()));
         let share = found.share_out(&[to], 1 + to.0 as u32, |_| CoreId(0));
         let share = share.into_iter().next().unwrap();
         let rt = self.host.runtime(CoreId(0));
