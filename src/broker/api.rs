@@ -124,6 +124,18 @@ impl Fetched {
         fetched
     }
 
+    /// Every read ends with this step. A leader that doesn't know its high watermark yet gives no records, and no caller
+    /// may conclude that there are none.
+    pub(crate) fn known(self) -> Result<Self> {
+        match self.unready {
+            Some(epoch) => Err(Error::NotLeader {
+                leader: None,
+                epoch,
+            }),
+            None => Ok(self),
+        }
+    }
+
     /// The first offset after the batches, if there are any.
     pub fn end(&self) -> Option<Offset> {
         let last = self.batches.last()?;

@@ -1,14 +1,16 @@
 //! Turns the shard's reply into the answer for another node.
 
+use bytes::Bytes;
 use corelog_coordinator::Reply as Coordinated;
 use corelog_rt::Runtime;
 
 use super::transport::Traffic;
-use crate::Error;
+use crate::api::Fetched;
 use crate::coordinators::ORIGINAL_BYTES_MAX;
 use crate::message::Reply;
 use crate::remote::Answer;
 use crate::shard::Shard;
+use crate::{Error, Result};
 
 /// None if the answer is still to come.
 pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answer, Traffic)> {
@@ -30,12 +32,7 @@ pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answ
         }
         Reply::Fetch(mut fetched) => {
             let read = fetched.outcomes.pop().unwrap_or(Err(Error::Stopping));
-            Answer::Records(
-                read.and_then(|read| match read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
-                    true => Ok(read.batches.concat().into()),
-                    false => Err(Error::TooLarge),
-                }),
-            )
+            Answer::Records(read.and_then(originals))
         }
         Reply::Remains(copy) => Answer::Remains(copy),
         Reply::Inspected(told) => Answer::Inspected(told),
@@ -47,4 +44,31 @@ pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answ
         _ => Traffic::Urgent,
     };
     Some((answer, traffic))
+}
+
+/// The batches of a read for dead letters. If there are none, the letter is written without its original.
+fn originals(read: Fetched) -> Result<Bytes> {
+    let read = read.known()?;
+    match read.bytes() <= ORIGINAL_BYTES_MAX as u64 {
+        true => Ok(read.batches.concat().into()),
+        false => Err(Error::TooLarge),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn a_new_leader_does_not_say_that_an_original_is_gone() {
+        let (leader, epoch) = (None, LeaderEpoch(3));
+        let read = Fetched {
+            unready: Some(epoch),
+            ..Fetched::default()
+        };
+        assert_eq!(originals(read), Err(Error::NotLeader { leader, epoch }));
+        assert_eq!(originals(Fetched::default()), Ok(Bytes::new()));
+    }
 }

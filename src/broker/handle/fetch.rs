@@ -249,7 +249,9 @@ impl<R: Runtime> Fetch<R> {
         let outcomes = std::mem::take(&mut self.outcomes).into_iter();
         outcomes
             .map(|outcome| {
-                let mut outcome = outcome.unwrap_or(Err(Error::Stopping)).and_then(known);
+                let mut outcome = outcome
+                    .unwrap_or(Err(Error::Stopping))
+                    .and_then(Fetched::known);
                 if let Ok(fetched) = &mut outcome {
                     let whole = fetched.batches.len();
                     cut(&mut fetched.batches, &mut left, &mut given);
@@ -262,17 +264,6 @@ impl<R: Runtime> Fetch<R> {
                 outcome
             })
             .collect()
-    }
-}
-
-/// No caller may see a high watermark that the leader doesn't know yet.
-fn known(fetched: Fetched) -> Result<Fetched> {
-    match fetched.unready {
-        Some(epoch) => Err(Error::NotLeader {
-            leader: None,
-            epoch,
-        }),
-        None => Ok(fetched),
     }
 }
 
