@@ -11,6 +11,7 @@ mod groups;
 mod health;
 mod joining;
 mod kafka_cluster;
+mod lagging;
 mod lost;
 mod lost_state;
 mod members;

@@ -25,6 +25,17 @@ enum Found<'a> {
     NoId(TopicId, ErrorCode),
 }
 
+impl Found<'_> {
+    /// Whether such a topic could exist, and this node knows none.
+    fn is_unknown(&self) -> bool {
+        matches!(
+            self,
+            Found::Named(_, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                | Found::NoId(_, ErrorCode::UNKNOWN_TOPIC_ID)
+        )
+    }
+}
+
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = MetadataRequest::decode(call.version, call.body())?;
     let context = &call.context;
@@ -33,7 +44,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         Some(topics) if call.version == 0 && topics.is_empty() => None,
         Some(topics) => Some(topics),
     };
-    let mut found = match asked {
+    let look = || match asked {
         None => every_topic(context),
         Some(topics) => {
             // A topic that is named many times is told once: answers are bounded by what is there.
@@ -45,6 +56,11 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
                 .collect()
         }
     };
+    let mut found = look();
+    // Another node may have acknowledged its creation a moment ago.
+    if found.iter().any(Found::is_unknown) && context.broker.catch_up_metadata().await {
+        found = look();
+    }
     if request.allow_auto_topic_creation {
         create_missing(context, &mut found).await;
     }

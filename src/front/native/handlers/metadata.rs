@@ -37,6 +37,10 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
                 .filter(|name| seen.insert(*name))
                 .collect();
             let find = |name: &str| broker.image(|image| image.topic_named(name).map(|t| t.id));
+            // Another node may have acknowledged its creation a moment ago.
+            if names.iter().any(|name| find(name).is_none()) {
+                broker.catch_up_metadata().await;
+            }
             let missing = names.iter().copied().filter(|name| find(name).is_none());
             let refused = match request.create {
                 true => operation::create_missing(broker, missing).await,
