@@ -110,6 +110,12 @@ impl Link {
         }
     }
 
+    /// Forgets a failure after which nobody has tried again. The next frame then waits for the attempt that it starts.
+    pub(crate) fn revive_if_idle(&self) {
+        self.state
+            .with(|state| state.failed &= state.phase != Phase::Idle);
+    }
+
     pub(crate) fn close(&self) {
         self.state.with(|state| state.closed = true);
         self.wake.notify();

@@ -55,10 +55,15 @@ impl<R: Runtime> Inner<R> {
     }
 
     fn enqueue(self: &Rc<Self>, parcel: Parcel) -> Sent {
-        match self.link(parcel.to) {
-            Ok(link) => link.send(parcel.from, parcel.parts, parcel.bytes),
-            Err(why) => Sent::Dropped(why),
+        let link = match self.link(parcel.to) {
+            Ok(link) => link,
+            Err(why) => return Sent::Dropped(why),
+        };
+        if parcel.from != self.me.core {
+            // The sender may have heard of the node's return, and this core not. It was told that the frame is queued.
+            link.revive_if_idle();
         }
+        link.send(parcel.from, parcel.parts, parcel.bytes)
     }
 
     /// Sends the frames of other cores. Never returns.

@@ -122,3 +122,24 @@ fn each_sender_has_its_share_of_a_carriers_queue() {
     world.sim.run_for(SECOND);
     assert_eq!(receivers[2].frames().len(), 3 * senders.len());
 }
+
+/// The carrier has nothing to do with the node itself, so it doesn't hear of its return. A question is sent only once.
+#[test]
+fn the_first_frame_for_a_node_that_is_back_arrives_although_its_carrier_failed_before() {
+    let world = World::new(5, 2);
+    let senders = start(&world, 0);
+    let sender = &senders[5];
+    assert_eq!(send(sender, (1, 2), Lane::Urgent, 1, 10), Sent::Queued);
+    world.until(10 * SECOND, || senders[2].peers.fails(NodeId(1)));
+    world.sim.run_for(10 * SECOND);
+    let receivers = start(&world, 1);
+    assert_eq!(
+        send(&receivers[0], (0, 5), Lane::Urgent, 2, 10),
+        Sent::Queued
+    );
+    world.until(SECOND, || sender.last_reach(1) == Some(Reach::Connected));
+    assert_eq!(send(sender, (1, 2), Lane::Urgent, 3, 10), Sent::Queued);
+    world.sim.run_for(SECOND);
+    let arrived: Vec<u64> = receivers[2].frames().iter().map(number).collect();
+    assert_eq!(arrived, [3]);
+}
