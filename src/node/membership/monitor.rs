@@ -299,15 +299,15 @@ impl Monitor<'_> {
         }
         let is_me = |node: NodeId| node == self.identity.node;
         if !founded.node_of(says.incarnation).is_some_and(is_me) {
-            match self.sightings.note(&self.known(), says, Instant::now()) {
-                Some(Sighted::Moved(member)) => {
-                    tracing::info!(node = member.node, name = member.name, "a member has moved");
-                }
-                Some(Sighted::Joined(member)) => {
-                    self.directories
-                        .admit(NodeId(member.node), member.incarnation);
-                }
-                None => {}
+            let known = self.known();
+            if let Some(Sighted::Moved(member)) = self.sightings.note(&known, says, Instant::now())
+            {
+                tracing::info!(node = member.node, name = member.name, "a member has moved");
+            }
+            // At each answer: metadata that catches up may have named an earlier node with this id meanwhile.
+            if let Some(member) = self.sightings.joined(&known, says.incarnation) {
+                self.directories
+                    .admit(NodeId(member.node), member.incarnation);
             }
         }
         self.poll_all();

@@ -209,3 +209,29 @@ async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write
     check_removal(true).await;
     check_removal(false).await;
 }
+
+/// While this node was away, node 3 joined and was removed, and another node got its id. That one is the controller, so
+/// the metadata gets no further without it.
+#[tokio::test]
+async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_id() {
+    let node = Node::new();
+    let mut watch = node.watch();
+    assert!(watch.update_from(member_list(&[1, 2], 3)).await.is_none());
+    let mut members = member_list(&[1, 2, 4], 5).members;
+    members[2].node = 3;
+    let says = Introduction {
+        founded: Some(ClusterView {
+            cluster: CLUSTER,
+            members,
+            next_replica: 5,
+        }),
+        ..about(4, 4)
+    };
+    watch.meet(&says);
+    assert_eq!(node.directories.know(NodeId(3), 4), 4);
+    let behind = member_list(&[1, 2, 3], 4);
+    assert!(watch.update_from(behind).await.is_none());
+    watch.meet(&says);
+    // The cores tell what their metadata says.
+    assert_eq!(node.directories.know(NodeId(3), 3), 4);
+}
