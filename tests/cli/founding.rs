@@ -256,19 +256,21 @@ fn a_node_serves_although_some_partitions_have_no_majority() {
     let partitions = described[0]["partitions"].as_array().unwrap();
     let led = partitions.iter().find(|p| p["leader"].is_i64());
     let led = led.expect("one has its majority")["partition"].to_string();
-    let commands: [(&[&str], &str); 4] = [
-        (&["produce", "two"], "a\nb\n"),
+    let commands: [(&[&str], &str, i32); 4] = [
+        (&["produce", "two"], "a\nb\n", 0),
         (
             &["group", "seek", "g", "--to", "end", "-t", "two", "-p", &led],
             "",
+            0,
         ),
-        (&["group", "describe", "g"], ""),
-        (&["txn", "list", "--hanging"], ""),
+        (&["group", "describe", "g"], "", 0),
+        // Transactions may hang in the offline partitions, so the list is incomplete.
+        (&["txn", "list", "--hanging"], "", 4),
     ];
-    for (arguments, input) in commands {
+    for (arguments, input, expected) in commands {
         let asked = Instant::now();
         let (code, _, error) = run(&brokers, arguments, input);
-        assert_eq!(code, 0, "{arguments:?}: {error}{described}");
+        assert_eq!(code, expected, "{arguments:?}: {error}{described}");
         assert!(asked.elapsed() < Duration::from_secs(15), "{arguments:?}");
     }
 }
