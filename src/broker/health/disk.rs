@@ -23,11 +23,8 @@ pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &
                    retention";
         found.set(DISK_FULL, Subject::Node, Finding::new(why));
     }
-    for (group, Range { start, end }) in repairs.under_way() {
-        let why = format!(
-            "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
-        );
-        found.set(CORRUPT, Subject::Group(group), Finding::new(why));
+    for (group, range) in repairs.under_way() {
+        found.set(CORRUPT, Subject::Group(group), repair(view, group, range));
     }
     for (group, replica) in view.replicas {
         if let Some(finding) = corrupt_segment(view, *group, replica) {
@@ -59,6 +56,22 @@ pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &
             _ => continue,
         };
         found.set(kind, Subject::Group(group), Finding::new(why));
+    }
+}
+
+/// If fetching can't repair it, the replica is rebuilt. That waits until the others are a quorum without it.
+fn repair(view: &View<'_>, group: GroupId, Range { start, end }: &Range<Offset>) -> Finding {
+    let why = format!(
+        "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
+    );
+    let configuration = view.consensus.configuration(group);
+    if configuration.is_none_or(|all| all.has_quorum(|voter| voter.node != view.node)) {
+        return Finding::new(why);
+    }
+    let why = format!("{why}. If this lasts, it must be rebuilt, which needs a third replica");
+    match view.image.nodes().count() {
+        ..3 => Finding::new(format!("{why}: add a third node")),
+        _ => Finding::new(why).with_command("corelog topic alter {topic} --replicas 3"),
     }
 }
 

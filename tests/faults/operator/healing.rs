@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::site::{LOOK_EVERY, Site, UNCHECKED};
+use super::steps::{add_node, alter_replicas};
 use crate::metrics::is_ready;
-use crate::pause;
+use crate::{Run, pause};
 
 const HEALED_WITHIN: Duration = Duration::from_secs(180);
 /// The operator recovers only if health has named the command for so long.
@@ -25,9 +26,13 @@ pub(crate) enum Commands {
 ///
 /// # Errors
 /// What is still wrong after three minutes, or a node has ended that had no reason to.
-pub(crate) async fn heal(site: &mut Site, commands: Commands) -> Result<u64, String> {
+pub(crate) async fn heal(
+    run: &mut Run,
+    site: &mut Site,
+    commands: Commands,
+) -> Result<u64, String> {
     let since = Instant::now();
-    let mut named: Option<Instant> = None;
+    let (mut named, mut third_named) = (None::<Instant>, None::<Instant>);
     let (mut count, mut answer) = (0, String::new());
     loop {
         restart_refusing(site)?;
@@ -37,6 +42,16 @@ pub(crate) async fn heal(site: &mut Site, commands: Commands) -> Result<u64, Str
         };
         if since.elapsed() > HEALED_WITHIN {
             return Err(format!("the cluster does not heal: {trouble} {answer}"));
+        }
+        let needs_third = commands == Commands::ForAll && names_third_replica(&trouble);
+        third_named = needs_third.then(|| third_named.unwrap_or_else(Instant::now));
+        if site.replicas == 2 && third_named.is_some_and(|since| since.elapsed() > NAMED_FOR) {
+            count += 1;
+            if site.nodes() < 3 {
+                add_node(run, site)?;
+                until_ready(site, 2).await?;
+            }
+            alter_replicas(site, 3).await?;
         }
         named = names_recover(&trouble).then(|| named.unwrap_or_else(Instant::now));
         if named.take_if(|since| since.elapsed() > NAMED_FOR).is_some() {
@@ -118,6 +133,13 @@ async fn look(site: &Site) -> Result<(), Value> {
 fn names_recover(health: &Value) -> bool {
     let mut problems = health["problems"].as_array().into_iter().flatten();
     problems.any(|problem| problem["command"] == format!("corelog {RECOVER}"))
+}
+
+/// One of two replicas has lost a file, and can't be rebuilt while the quorum needs it.
+fn names_third_replica(health: &Value) -> bool {
+    let problems = health["problems"].as_array().into_iter().flatten();
+    let mut messages = problems.filter_map(|problem| problem["message"].as_str());
+    messages.any(|message| message.contains("needs a third replica"))
 }
 
 /// The nodes that the listing of `cluster recover` advises to give up. None if the step doesn't permit that for

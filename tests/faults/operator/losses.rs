@@ -110,7 +110,7 @@ pub(super) async fn replace_disks(run: &mut Run, site: &mut Site) -> Result<Comm
 /// Two of five disks are lost at once. The metadata keeps its quorum; a partition with three replicas may not.
 pub(super) async fn lose_two_disks(run: &mut Run, site: &mut Site) -> Result<Commands, String> {
     replicate(run, site, 3).await?;
-    read_each_replica(site).await?;
+    read_each_replica(run, site).await?;
     let first = run.index(site.nodes());
     let second = (first + 1 + run.index(site.nodes() - 1)) % site.nodes();
     replace_disk(run, site, first)?;
@@ -125,7 +125,7 @@ pub(super) async fn lose_two_disks(run: &mut Run, site: &mut Site) -> Result<Com
 /// All machines but one are gone for good, and that one goes on alone by `log recover`.
 pub(super) async fn lose_majority(run: &mut Run, site: &mut Site) -> Result<(), String> {
     replicate(run, site, site.nodes()).await?;
-    read_each_replica(site).await?;
+    read_each_replica(run, site).await?;
     let (notes, left) = (site.notes(), run.index(site.nodes()));
     site.members.iter_mut().for_each(|m| m.node.kill(&notes));
     site.members.swap(0, left);
@@ -149,7 +149,7 @@ async fn replicate(run: &mut Run, site: &mut Site, least: usize) -> Result<Comma
     if site.replicas < least {
         let replicas = least + run.index(site.nodes() - least + 1);
         alter_replicas(site, replicas).await?;
-        heal(site, Commands::ForUnchecked).await?;
+        heal(run, site, Commands::ForUnchecked).await?;
     }
     Ok(match site.replicas {
         2 => Commands::ForAll,

@@ -9,6 +9,7 @@ use corelog_record::{batches, records};
 
 use super::healing::{Commands, heal};
 use super::site::Site;
+use crate::Run;
 use crate::{Bench, Kind, Op, Seen, pause, remove, value_of};
 
 /// A follower counts as in sync a moment before it has the last records. So a short replica is read again.
@@ -31,7 +32,7 @@ struct Replica {
 ///
 /// # Errors
 /// If a node doesn't stop or come back, or its files are corrupt.
-pub(crate) async fn read_each_replica(site: &mut Site) -> Result<u64, String> {
+pub(crate) async fn read_each_replica(run: &mut Run, site: &mut Site) -> Result<u64, String> {
     let mut replicas = Vec::new();
     for tried in 0..TRIES {
         pause(Duration::from_secs(2) * tried).await;
@@ -44,7 +45,7 @@ pub(crate) async fn read_each_replica(site: &mut Site) -> Result<u64, String> {
             salvage(site, at, &mut replicas)?;
         }
         site.start_all()?;
-        heal(site, Commands::ForUnchecked).await?;
+        heal(run, site, Commands::ForUnchecked).await?;
         let end_of = |replica: &Replica| replica.records.last().map_or(0, |seen| seen.offset + 1);
         if replicas.iter().all(|one| end_of(one) == one.end) {
             break;

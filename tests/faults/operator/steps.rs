@@ -156,6 +156,11 @@ pub(super) async fn alter_replicas(site: &mut Site, replicas: usize) -> Result<(
 }
 
 async fn grow(run: &mut Run, site: &mut Site) -> Result<(), String> {
+    add_node(run, site)?;
+    disturb(run, site).await
+}
+
+pub(super) fn add_node(run: &mut Run, site: &mut Site) -> Result<(), String> {
     let at = site.nodes();
     let known = site.members[run.index(at)].setup().name();
     let file = any_file(run);
@@ -166,8 +171,7 @@ async fn grow(run: &mut Run, site: &mut Site) -> Result<(), String> {
     // All addresses are of this machine, so a node that didn't name itself would take the other name for its own.
     let setup = &mut site.members[at].node.setup;
     setup.join = Some(format!("{known},{}", setup.name()));
-    site.start_all()?;
-    disturb(run, site).await
+    site.start_all()
 }
 
 async fn shrink(run: &mut Run, site: &mut Site) -> Result<(), String> {
@@ -263,7 +267,7 @@ async fn alter_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
 /// Then all nodes restart, and so read the old value again.
 async fn lift_retention(run: &mut Run, site: &mut Site) -> Result<(), String> {
     site.create_checked(run, "-c retention.ms=1000").await?;
-    heal(site, Commands::ForUnchecked).await?;
+    heal(run, site, Commands::ForUnchecked).await?;
     let (notes, topic) = (site.notes(), site.topics[site.topics.len() - 1].clone());
     let frozen = (site.nodes() > 2).then(|| run.index(site.nodes()));
     // Commands don't go to it meanwhile.

@@ -66,7 +66,7 @@ fn is_sound(topic: &Bench) -> bool {
 
 async fn epoch(run: &mut Run, site: &mut Site, tally: &mut Tally) -> Result<(), String> {
     site.create_topics(run).await?;
-    heal(site, Commands::ForUnchecked).await?;
+    heal(run, site, Commands::ForUnchecked).await?;
     for _ in 0..ROUNDS_OF_AN_EPOCH.min(run.plan.rounds - run.outcome.rounds) {
         let (step, nodes) = (Step::choose(run, site), site.nodes());
         let what = format!("{step:?} on {nodes} nodes");
@@ -79,7 +79,7 @@ async fn epoch(run: &mut Run, site: &mut Site, tally: &mut Tally) -> Result<(), 
             return Ok(());
         }
     }
-    tally.replicas += read_each_replica(site).await?;
+    tally.replicas += read_each_replica(run, site).await?;
     Ok(())
 }
 
@@ -92,7 +92,7 @@ async fn round(run: &mut Run, site: &mut Site, step: Step) -> Result<u64, String
     }
     pause(run.between(Duration::ZERO, Duration::from_secs(1))).await;
     let commands = step.take(run, site).await?;
-    let commands = heal(site, commands).await?;
+    let commands = heal(run, site, commands).await?;
     site.notes().fault("healthy");
     for load in loads {
         load.stop().await;
