@@ -179,7 +179,7 @@ async fn boot(
         end = monitor => return Err(end.at_start()),
     }
     // Not before the cores listen: a client that is closed now finds them at its next try.
-    status.end();
+    status.end().await;
     board.set_unready(supervisor.unready());
     Ok(())
 }

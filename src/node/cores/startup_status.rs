@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use corelog_cluster::Node;
 use corelog_front::http::Board;
 use corelog_front::{kafka, listen, native};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::cores::plan::Plan;
@@ -25,7 +25,9 @@ const SAY_AGAIN_EVERY: Duration = Duration::from_secs(5);
 
 /// Tells until it is ended or dropped.
 pub(crate) struct StartupStatus {
-    door: JoinHandle<()>,
+    listeners: JoinHandle<()>,
+    /// The listeners close when this is dropped.
+    open: Option<oneshot::Sender<()>>,
     progress: JoinHandle<()>,
 }
 
@@ -36,23 +38,37 @@ impl StartupStatus {
         board: Arc<Board>,
         waits: watch::Receiver<Option<String>>,
     ) -> Self {
+        let (open, ended) = oneshot::channel();
         Self {
-            door: tokio::spawn(answer(Arc::clone(&plan))),
+            listeners: tokio::spawn(answer(Arc::clone(&plan), ended)),
+            open: Some(open),
             progress: tokio::spawn(tell(plan, board, waits)),
         }
     }
 
-    /// The cores listen themselves. Once this returns, `/ready` is not touched any more.
-    pub(crate) fn end(&self) {
-        self.door.abort();
+    /// The cores listen themselves. Once this returns, `/ready` is not touched any more, and no new connection comes
+    /// to a listener that is about to close.
+    pub(crate) async fn end(mut self) {
         self.progress.abort();
+        self.open = None;
+        // It fails only if the task has panicked, which ends the process.
+        let _ = (&mut self.listeners).await;
     }
 }
 
 impl Drop for StartupStatus {
     fn drop(&mut self) {
-        self.end();
+        self.progress.abort();
     }
+}
+
+async fn answer(plan: Arc<Plan>, ended: oneshot::Receiver<()>) {
+    let mut doors = JoinSet::new();
+    tokio::select! {
+        _ = ended => {}
+        () = listen_meanwhile(&plan, &mut doors) => {}
+    }
+    doors.shutdown().await;
 }
 
 /// After a while: whoever waits for a port that opens means a broker that serves, and a connection
@@ -60,13 +76,12 @@ impl Drop for StartupStatus {
 ///
 /// Only a single node answers. In a cluster, a client would take this node's answer for the list of all brokers, and
 /// never try the ones that serve. A refused connection sends it on to them.
-async fn answer(plan: Arc<Plan>) {
+async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
     if plan.voters.len() + plan.learners.len() > 1 {
         return;
     }
     tokio::time::sleep(ANSWER_AFTER).await;
     let wait = plan.door.frame_wait;
-    let mut doors = JoinSet::new();
     for door in &plan.listeners {
         let recovering = kafka::recovering::Recovering {
             cluster: plan.cluster,
@@ -98,7 +113,6 @@ async fn answer(plan: Arc<Plan>) {
             }
         }
     }
-    // Dropped with this task, which ends all of them.
     while doors.join_next().await.is_some() {}
 }
 
