@@ -181,7 +181,7 @@ fn a_seed_replays_identically() {
 /// Its journal has more than a follower's memory may hold, and it doesn't know that any of it is committed.
 #[test]
 fn a_node_that_starts_with_its_memory_full_catches_up() {
-    let report = cluster::run(1150, &cluster::Setting::rotten());
+    let report = cluster::run(1152, &cluster::Setting::rotten());
     assert!(report.harm.power_losses > 0);
 }
 
