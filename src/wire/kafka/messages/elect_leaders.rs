@@ -41,9 +41,9 @@ message! {
         error_message: Option<&'a str> [0..] nullable [0..],
         @tagged {
             /// corelog's own: the number of a [`Prospect`]. Brokers before 0.2.0 leave it out.
-            10_000: corelog_prospect: i8 [0..],
+            10_000: corelog_prospect: i8 [2..],
             /// With it: the nodes whose records an unclean election would give up.
-            10_001: corelog_lost: Array<'a, i32> [0..],
+            10_001: corelog_lost: Array<'a, i32> [2..],
         }
     }
 }
