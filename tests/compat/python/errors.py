@@ -12,11 +12,12 @@ import collections
 import sys
 
 SEEN_IN_GROUPS = {"COORDINATOR_LOAD_IN_PROGRESS", "net.OpError"}
+# Java's share consumer says this of acknowledgements that were on their way when their connection broke.
 SEEN_IN_SHARE_GROUPS = {"UNKNOWN_SERVER_ERROR"}
 SEEN_IN_TRANSACTIONS = {"COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT", "_TRANSPORT"}
-# corelog must not show these, though Kafka does. The first says nothing. The others are requests that ran out of time
-# while Kafka waited for a dead broker's session to end, and corelog elects new leaders at once.
-ONLY_KAFKA = {"UNKNOWN_SERVER_ERROR", "COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT"}
+# corelog must not show these, though Kafka does. They are requests that ran out of time while Kafka waited for a dead
+# broker's session to end, and corelog elects new leaders at once.
+ONLY_KAFKA = {"COORDINATOR_NOT_AVAILABLE", "_INCONSISTENT", "_TIMED_OUT"}
 
 # A group rebalances, because a member comes or goes, or because its coordinator has moved.
 REBALANCE = {
