@@ -2,7 +2,8 @@
 //!
 //! The client runs on tokio. A simulated task gives a tokio runtime its turns, and carries bytes between the client's
 //! streams and simulated sockets. Tokio's clock is the machine's, so none of its timers may ever fire: the client has
-//! long timeouts and tries nothing again. The caller limits the simulated time.
+//! long timeouts and tries nothing again. The caller limits the simulated time. The client still reads that
+//! clock, so on a starved machine a seed that asks these questions may take another course.
 
 use std::io;
 use std::net::SocketAddr;
