@@ -146,7 +146,7 @@ def transactions_are_ended_from_outside(context):
     leave_open("lost")
     # Its coordinator forgets it.
     delete = [context.options.binary, "topic", "delete", "__transaction_state"]
-    run([*delete, "-b", context.bootstrap])
+    run([*delete, "--force", "-b", context.bootstrap])
     context.broker.restart()
     write()
     assert committed(context, topic) == ["after"], "what is after an open transaction was read"
