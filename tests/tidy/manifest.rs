@@ -9,16 +9,21 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("fuzz", &["base"]),
     ("record", &["base"]),
     ("wire", &["base"]),
+    ("tls", &["base"]),
+    ("auth", &["base", "tls"]),
+    ("metrics", &["base"]),
     ("rt", &["base"]),
-    ("log", &["base", "record", "rt"]),
+    ("log", &["metrics", "base", "record", "rt"]),
     ("consensus", &["base"]),
     ("cluster", &["base"]),
-    ("peers", &["base", "rt"]),
+    ("peers", &["tls", "metrics", "base", "rt"]),
     ("partition", &["base", "record"]),
     ("coordinator", &["base", "record", "wire"]),
     (
         "broker",
         &[
+            "tls",
+            "metrics",
             "base",
             "record",
             "rt",
@@ -33,6 +38,9 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "front",
         &[
+            "tls",
+            "auth",
+            "metrics",
             "base",
             "record",
             "rt",
@@ -45,6 +53,9 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "tls",
+            "auth",
+            "metrics",
             "base",
             "record",
             "rt",
@@ -57,18 +68,29 @@ const FLOORS: &[(&str, &[&str])] = &[
             "front",
         ],
     ),
-    ("client", &["base", "record", "wire"]),
-    ("native", &["base", "record", "wire"]),
-    ("bench", &["base", "record", "wire", "client", "native"]),
+    (
+        "client",
+        &["tls", "auth", "metrics", "base", "record", "wire"],
+    ),
+    ("native", &["tls", "auth", "base", "record", "wire"]),
+    (
+        "bench",
+        &["tls", "auth", "base", "record", "wire", "client", "native"],
+    ),
     ("sim", &["base", "rt"]),
     ("history", &["base"]),
     (
         "simkafka",
-        &["sim", "base", "rt", "wire", "broker", "front", "client"],
+        &[
+            "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front", "client",
+        ],
     ),
     (
         "workload",
         &[
+            "tls",
+            "auth",
+            "metrics",
             "sim",
             "simkafka",
             "history",
@@ -87,13 +109,18 @@ const FLOORS: &[(&str, &[&str])] = &[
     // Speaks through sockets, files and the command line.
     (
         "tests/faults",
-        &["base", "client", "history", "record", "wire"],
+        &["tls", "auth", "base", "client", "history", "record", "wire"],
     ),
     (
         "tests/hostile",
-        &["base", "faults", "fuzz", "record", "wire"],
+        &["tls", "auth", "base", "faults", "fuzz", "record", "wire"],
     ),
-    ("cli", &["base", "record", "client", "bench"]),
+    (
+        "cli",
+        &[
+            "tls", "auth", "metrics", "base", "record", "client", "bench",
+        ],
+    ),
     // The binary.
     ("", &["cli", "log", "node"]),
 ];

@@ -1,0 +1,3 @@
+//! Authentication: both sides of each SASL mechanism, and the security settings of clients.
+//!
+//! It never decides what a principal may do.
