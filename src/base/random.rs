@@ -45,8 +45,16 @@ impl Random {
 /// If the kernel has no randomness, which it always has after boot.
 pub fn entropy() -> u64 {
     let mut bytes = [0u8; 8];
-    getrandom::fill(&mut bytes).expect("the kernel gives randomness");
+    fill_with_entropy(&mut bytes);
     u64::from_le_bytes(bytes)
+}
+
+/// Bytes from the operating system that nobody can predict: for nonces, salts and tokens.
+///
+/// # Panics
+/// As [`entropy`].
+pub fn fill_with_entropy(bytes: &mut [u8]) {
+    getrandom::fill(bytes).expect("the kernel gives randomness");
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod cold;
 pub mod conformance;
 mod cores;
 mod cpus;
+mod crypto_thread;
 pub mod glommio;
 pub mod local;
 pub mod mesh;

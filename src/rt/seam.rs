@@ -26,6 +26,10 @@ pub trait Runtime: Clone + 'static {
     fn wall(&self) -> TimestampMs;
     /// From a generator seeded at start: repeatable under simulation.
     fn random(&self) -> u64;
+    /// Bytes that nobody can predict, for nonces and salts. Only a simulation repeats them.
+    fn secret_random(&self, bytes: &mut [u8]) {
+        corelog_base::fill_with_entropy(bytes);
+    }
 
     /// Runs a task on this core until it ends or the runtime shuts down, which drops it. It is not
     /// polled before this call has returned.
@@ -73,6 +77,18 @@ pub trait Runtime: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static;
+
+    /// Runs a step of a TLS handshake or a password check on a thread that does nothing else. Work
+    /// whose future is dropped before its turn is not done.
+    ///
+    /// # Errors
+    /// `WouldBlock` if too much waits already: the work was not done.
+    fn crypto<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        crate::crypto_thread::run(work)
+    }
 
     /// Listens with SO_REUSEPORT, so that each core accepts on its own.
     fn listen(

@@ -223,6 +223,17 @@ impl Runtime for SimRuntime {
     }
 
     /// Here and now: what takes a core's time takes none in this world.
+    fn secret_random(&self, bytes: &mut [u8]) {
+        corelog_base::Random::new(self.random()).fill(bytes);
+    }
+
+    fn crypto<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        self.compute(work)
+    }
+
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -19,6 +19,7 @@ use super::lane::{End, Lane, Pressed};
 use super::options::{ACCEPT_PAUSE_MAX, ACCEPT_PAUSE_MIN, Options, SWEEP_EVERY};
 use super::places::{Admission, Place};
 use super::service::Service;
+use super::session::Session;
 
 /// Clients connect again at once, so the log says only this often that the limit is reached.
 const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
@@ -68,7 +69,7 @@ impl Counters {
 }
 
 /// Makes what a connection's requests are given to.
-pub(crate) type Services = Box<dyn Fn(SocketAddr) -> Box<dyn Service>>;
+pub(crate) type Services = Box<dyn Fn(Session) -> Box<dyn Service>>;
 
 /// One core's listener. Clones share it.
 pub struct Door<R: Runtime>(Rc<Inner<R>>);
@@ -230,7 +231,7 @@ impl<R: Runtime> Inner<R> {
             rt: self.rt.clone(),
             stream: stream.clone(),
             lane: lane.clone(),
-            service: (self.services)(stream.peer_addr()),
+            service: (self.services)(Session::new(stream.peer_addr())),
             counters: self.counters.clone(),
         };
         self.open.with(|open| open.insert(id, (lane, stream)));

@@ -14,6 +14,7 @@ mod options;
 mod places;
 mod pushes;
 mod service;
+mod session;
 
 #[cfg(test)]
 mod connection_test;
@@ -31,3 +32,4 @@ pub(crate) use frames::{Framing, Prefix};
 pub use options::Options;
 pub(crate) use pushes::Pushes;
 pub(crate) use service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
+pub(crate) use session::Session;

@@ -13,7 +13,7 @@ use super::call::{Call, Head};
 use super::context::Context;
 use super::handlers;
 use super::stranded::{Lookups, Verdict};
-use crate::connection::{Frame, Order, Reply, Response, Service, Started, Task};
+use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
 
 /// What begins to answer a call.
 type Start<R> = fn(Call<R>) -> Task<Started>;
@@ -197,14 +197,16 @@ pub(super) fn advertised() -> Vec<ApiVersion> {
 pub(super) struct Requests<R: Runtime> {
     context: Rc<Context<R>>,
     peer: SocketAddr,
+    session: Session,
     lookups: Shared<Lookups>,
 }
 
 impl<R: Runtime> Requests<R> {
-    pub(super) fn new(context: Rc<Context<R>>, peer: SocketAddr) -> Self {
+    pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
         Self {
             context,
-            peer,
+            peer: session.peer(),
+            session,
             lookups: Shared::new(Lookups::default()),
         }
     }
@@ -285,7 +287,7 @@ impl<R: Runtime> Service for Requests<R> {
             }
             Some((head, (place, api))) => {
                 let context = Rc::clone(&self.context);
-                Self::STARTS[place](Call::new(context, self.peer, api, head, frame))
+                Self::STARTS[place](Call::new(context, self.session.clone(), api, head, frame))
             }
             None => Box::pin(ready(Started::Done(self.refuse(head)))),
         }

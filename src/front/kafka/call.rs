@@ -10,7 +10,7 @@ use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
 use super::api::{Api, Estimate};
 use super::context::Context;
-use crate::connection::{Frame, Reply, Response};
+use crate::connection::{Frame, Reply, Response, Session};
 pub(super) use crate::operation::Fault;
 
 /// The body contradicts its format: the connection is closed, as Kafka does.
@@ -28,6 +28,8 @@ pub(super) struct Call<R: Runtime> {
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
+    #[allow(dead_code)]
+    pub(super) session: Session,
     correlation_id: i32,
     frame: BytesMut,
     body_at: usize,
@@ -38,7 +40,7 @@ pub(super) struct Call<R: Runtime> {
 impl<R: Runtime> Call<R> {
     pub(super) fn new(
         context: Rc<Context<R>>,
-        peer: SocketAddr,
+        session: Session,
         api: &'static Api,
         header: Head,
         frame: Frame,
@@ -47,7 +49,8 @@ impl<R: Runtime> Call<R> {
             context,
             api,
             version: header.version,
-            peer,
+            peer: session.peer(),
+            session,
             correlation_id: header.correlation_id,
             frame: frame.bytes,
             body_at: header.body_at,
@@ -75,6 +78,7 @@ impl<R: Runtime> Call<R> {
             api: self.api,
             version: self.version,
             peer: self.peer,
+            session: self.session,
             correlation_id: self.correlation_id,
         };
         (caller, body, self.credit)
@@ -116,6 +120,8 @@ pub(super) struct Caller<R: Runtime> {
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
+    #[allow(dead_code)]
+    pub(super) session: Session,
     correlation_id: i32,
 }
 

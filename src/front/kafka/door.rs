@@ -65,6 +65,6 @@ pub async fn open<R: Runtime>(
         listener,
     });
     let services: Services =
-        Box::new(move |peer| Box::new(Requests::new(Rc::clone(&context), peer)));
+        Box::new(move |session| Box::new(Requests::new(Rc::clone(&context), session)));
     Door::listen(rt, address, options, budget, FRAMING, services).await
 }

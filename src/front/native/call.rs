@@ -10,7 +10,7 @@ use corelog_wire::native::{Header, Outbound, View};
 
 use super::context::Context;
 use super::door::limits;
-use crate::connection::{Frame, Reply, Response};
+use crate::connection::{Frame, Reply, Response, Session};
 
 /// The frame contradicts its format: the connection is closed.
 #[derive(Debug)]
@@ -40,6 +40,8 @@ impl From<corelog_wire::Error> for Malformed {
 pub(super) struct Call<R: Runtime> {
     pub(super) context: Rc<Context<R>>,
     pub(super) peer: SocketAddr,
+    #[allow(dead_code)]
+    pub(super) session: Session,
     pub(super) header: Header,
     frame: BytesMut,
     /// For the frame, as long as it is held.
@@ -49,13 +51,14 @@ pub(super) struct Call<R: Runtime> {
 impl<R: Runtime> Call<R> {
     pub(super) fn new(
         context: Rc<Context<R>>,
-        peer: SocketAddr,
+        session: Session,
         frame: Frame,
     ) -> Result<Self, Malformed> {
         let header = Header::parse(&frame.bytes, limits(context.payload_bytes_max))?;
         Ok(Self {
             context,
-            peer,
+            peer: session.peer(),
+            session,
             header,
             frame: frame.bytes,
             credit: frame.credit,

@@ -12,7 +12,7 @@ use super::context::Context;
 use super::handlers::subscribe::{self, Version};
 use super::handlers::{fetch, hello, init_producer, list_offsets, metadata, produce, topics};
 use super::subscriptions::Subscriptions;
-use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Started, Task};
+use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
 
 /// Where the header has the API's number.
 const API_AT: usize = 4;
@@ -22,21 +22,23 @@ const _: () = assert!(API_AT + 2 <= HEADER_BYTES);
 pub(super) struct Requests<R: Runtime> {
     context: Rc<Context<R>>,
     peer: SocketAddr,
+    session: Session,
     subscriptions: Subscriptions,
 }
 
 impl<R: Runtime> Requests<R> {
-    pub(super) fn new(context: Rc<Context<R>>, peer: SocketAddr) -> Self {
+    pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
         Self {
             subscriptions: Subscriptions::new(context.budget.streams.clone()),
             context,
-            peer,
+            peer: session.peer(),
+            session,
         }
     }
 
     /// None for what is no request.
     fn call(&self, frame: Frame) -> Option<Call<R>> {
-        match Call::new(Rc::clone(&self.context), self.peer, frame) {
+        match Call::new(Rc::clone(&self.context), self.session.clone(), frame) {
             Ok(call) if call.header.flags == 0 => Some(call),
             Ok(_) => {
                 tracing::warn!(peer = %self.peer, "a response where requests are due: closed");
