@@ -1,6 +1,9 @@
 //! What the HTTP listener shows, put there by the node.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use corelog_metrics::Figures;
+use tokio::sync::watch;
 
 /// What the listener shows.
 #[derive(Default)]
@@ -12,6 +15,7 @@ struct Shown {
     unready: Option<String>,
     /// In Prometheus' text format.
     metrics: String,
+    figures: watch::Sender<Arc<Figures>>,
 }
 
 impl Board {
@@ -30,6 +34,16 @@ impl Board {
     /// In Prometheus' text format.
     pub fn set_metrics(&self, text: String) {
         self.with(|shown| shown.metrics = text);
+    }
+
+    /// What the node has measured in the interval that has just ended.
+    pub fn set_figures(&self, figures: Arc<Figures>) {
+        self.with(|shown| drop(shown.figures.send_replace(figures)));
+    }
+
+    /// Changes about once a second while the cores serve. Before that, it has an interval of no length.
+    pub fn figures(&self) -> watch::Receiver<Arc<Figures>> {
+        self.with(|shown| shown.figures.subscribe())
     }
 
     pub(super) fn unready(&self) -> Option<String> {
