@@ -27,6 +27,8 @@ pub struct Figures {
     /// The other nodes, by id.
     pub peers: Vec<PeerFigures>,
     pub cores: Vec<CoreFigures>,
+    /// Of clients, in both protocols.
+    pub connections: u64,
     /// The APIs that were used in the interval.
     pub requests: Vec<RequestFigures>,
     pub disk: DiskFigures,
@@ -120,6 +122,9 @@ pub struct TopicShare {
     pub topic: String,
     /// Of the core's work for partitions, from 0 to 1. It is estimated from batches, reads and bytes.
     pub share: f64,
+    /// Its partition with most of that work, led here or not, and the share of that one.
+    pub partition: i32,
+    pub partition_share: f64,
 }
 
 /// A step on the way of a request.
@@ -232,6 +237,8 @@ pub struct ClientFigures {
     pub principal: String,
     /// Any text that the client has chosen, cut to 128 bytes.
     pub client_id: String,
+    /// The IP address of one of its connections.
+    pub address: String,
     pub requests: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
