@@ -4,6 +4,8 @@
 //! knows no disk, no Raft and no partition, only the broker's operations. What is no protocol's own
 //! is beside them: connections, and what is asked of a broker.
 
+mod access;
+pub mod audit;
 #[cfg(test)]
 mod broker_test;
 mod connection;
@@ -16,5 +18,6 @@ mod operation;
 mod recovering;
 mod socket;
 
+pub use access::Access;
 pub use connection::{Budget, Counters, Door, Options};
 pub use socket::{Socket, SocketListener, connect, listen};

@@ -376,6 +376,7 @@ fn plan(
     let mut log = settings.log.clone();
     log.dir = settings.data.clone();
     let door = corelog_front::Options {
+        access: corelog_front::Access::default(),
         request_bytes_max: broker.request_bytes_max,
         idle_max: broker.connection_idle_max,
         memory_bytes: settings.request_memory(),

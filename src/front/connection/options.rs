@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::access::Access;
+
 /// One connection's own memory for what it reads: half is the chunk into which small requests are
 /// received, half holds small frames, so that these need nothing from the pool.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
@@ -51,6 +53,8 @@ pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// `request_bytes_max` once, while a batch is decompressed to be checked or recompressed.
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// Whether ACLs are enforced, and the audit log.
+    pub access: Access,
     /// `socket.request.max.bytes`: a frame above it closes the connection.
     pub request_bytes_max: u32,
     /// `connections.max.idle.ms`; none keeps idle connections.
@@ -70,6 +74,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            access: Access::default(),
             request_bytes_max: 100 << 20,
             idle_max: Some(Duration::from_secs(600)),
             memory_bytes: 256 << 20,

@@ -1,0 +1,5 @@
+//! Who may do what on this node.
+
+mod settings;
+
+pub use settings::Access;

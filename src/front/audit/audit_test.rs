@@ -1,0 +1,146 @@
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+
+use corelog_base::{Principal, TimestampMs};
+use serde_json::{Value, json};
+
+use super::file::{AuditFile, OLDER_FILES};
+use super::queue::{CHEAP_LINES_MAX, LINES_MAX};
+use super::{Audit, Login};
+
+fn login(audit: &Audit, user: &str, refusal: Option<&str>) {
+    audit.login(Login {
+        time: TimestampMs(1_709_210_096_007),
+        address: ([10, 0, 0, 7], 4711).into(),
+        listener: "SASL_SSL",
+        mechanism: "PLAIN",
+        principal: Some(&Principal::user(user)),
+        refusal,
+    });
+}
+
+fn lines(path: &Path) -> Vec<Value> {
+    let text = fs::read_to_string(path).unwrap();
+    let parse = |line| serde_json::from_str(line).unwrap();
+    text.lines().map(parse).collect()
+}
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o777
+}
+
+#[test]
+fn a_login_is_one_line_whatever_the_client_calls_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let audit = Audit::to_file(&path, 1 << 20).unwrap();
+    let odd = "a\"}\n{\"event\":\"login\"\u{1b}[2J";
+    login(&audit, "billing", None);
+    login(&audit, odd, Some("wrong password"));
+    login(&audit, &"ä".repeat(30_000), Some("no such user"));
+    audit.flush();
+    let found = lines(&path);
+    let first = json!({
+        "time": "2024-02-29T12:34:56.007Z", "event": "login", "principal": "User:billing",
+        "address": "10.0.0.7:4711", "listener": "SASL_SSL", "mechanism": "PLAIN", "verdict": "allowed",
+    });
+    assert_eq!((found.len(), &found[0]), (3, &first));
+    assert_eq!(found[1]["principal"], format!("User:{odd}"));
+    assert_eq!(found[1]["verdict"], "refused");
+    assert_eq!(found[1]["reason"], "wrong password");
+    assert_eq!(found[2]["principal"], format!("User:{}…", "ä".repeat(509)));
+    assert_eq!(mode(&path), 0o600);
+}
+
+#[test]
+fn a_file_that_was_moved_is_opened_again_and_is_private() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, moved) = (dir.path().join("audit.log"), dir.path().join("moved"));
+    let audit = Audit::to_file(&path, 1 << 20).unwrap();
+    login(&audit, "before", None);
+    audit.flush();
+    fs::rename(&path, &moved).unwrap();
+    fs::write(&path, "").unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+    login(&audit, "after", None);
+    audit.flush();
+    assert_eq!(lines(&moved).len(), 1);
+    assert_eq!(lines(&path)[0]["principal"], "User:after");
+    assert_eq!(mode(&path), 0o600);
+}
+
+#[test]
+fn full_files_are_rotated_and_the_oldest_goes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let audit = Audit::to_file(&path, 400).unwrap();
+    for number in 0..20 {
+        login(&audit, &number.to_string(), None);
+        audit.flush();
+    }
+    let files = fs::read_dir(dir.path()).unwrap().count();
+    assert_eq!(files, 1 + OLDER_FILES as usize);
+    let mut users = Vec::new();
+    for suffix in [".4", ".3", ".2", ".1", ""] {
+        let path = dir.path().join(format!("audit.log{suffix}"));
+        assert!(fs::metadata(&path).unwrap().len() <= 400);
+        assert_eq!(mode(&path), 0o600);
+        users.extend(lines(&path).iter().map(|line| line["principal"].clone()));
+    }
+    let newest: Vec<String> = (10..20).map(|number| format!("User:{number}")).collect();
+    assert_eq!(users, newest);
+}
+
+#[test]
+fn a_link_is_not_rotated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, target) = (dir.path().join("stdout"), dir.path().join("target"));
+    symlink(&target, &path).unwrap();
+    let audit = Audit::to_file(&path, 1).unwrap();
+    for _ in 0..3 {
+        login(&audit, "a", None);
+        audit.flush();
+    }
+    assert!(path.is_symlink());
+    assert_eq!(lines(&target).len(), 3);
+}
+
+#[test]
+fn a_flood_of_refusals_is_counted_and_leaves_room_for_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let (audit, reader) = Audit::queue();
+    for _ in 0..LINES_MAX {
+        login(&audit, "flood", Some("wrong password"));
+    }
+    login(&audit, "billing", None);
+    assert_eq!(audit.dropped(), LINES_MAX - CHEAP_LINES_MAX);
+    drop(audit);
+    reader.write_to(AuditFile::open(&path, 1 << 30).unwrap());
+    let found = lines(&path);
+    assert_eq!(found.last().unwrap()["principal"], "User:billing");
+    let told = found.iter().filter(|line| line["event"] == "dropped");
+    let told: Vec<&Value> = told.map(|line| &line["count"]).collect();
+    assert_eq!(told, [LINES_MAX - CHEAP_LINES_MAX]);
+}
+
+#[test]
+fn lines_that_cannot_be_written_are_counted_and_told_later() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = dir.path().join("logs");
+    let path = folder.join("audit.log");
+    assert!(Audit::to_file(&path, 1 << 20).is_err());
+    fs::create_dir(&folder).unwrap();
+    let audit = Audit::to_file(&path, 1 << 20).unwrap();
+    fs::remove_dir_all(&folder).unwrap();
+    login(&audit, "lost", None);
+    audit.flush();
+    assert_eq!(audit.dropped(), 1);
+    fs::create_dir(&folder).unwrap();
+    login(&audit, "kept", None);
+    audit.flush();
+    let found = lines(&path);
+    assert_eq!(found[0]["principal"], "User:kept");
+    assert_eq!((found.len(), &found[1]["count"]), (2, &json!(1)));
+}
