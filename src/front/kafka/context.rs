@@ -11,9 +11,12 @@ use corelog_wire::kafka::NodeEndpoint;
 use super::door::Listener;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
+use crate::access::Access;
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
+    #[allow(dead_code)]
+    pub(super) access: Access,
     pub(super) broker: Broker<R>,
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,

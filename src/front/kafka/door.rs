@@ -56,6 +56,7 @@ pub async fn open<R: Runtime>(
     let rt = broker.runtime().clone();
     let address = listener.at;
     let context = Rc::new(Context {
+        access: options.access.clone(),
         broker,
         sessions: Shared::new(Sessions::default()),
         shares: Shared::new(ShareSessions::default()),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use corelog_broker::Broker;
 use corelog_rt::Runtime;
 
+use crate::access::Access;
 use crate::connection::Budget;
 use crate::operation::Memory;
 
@@ -28,6 +29,8 @@ impl Address {
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
+    #[allow(dead_code)]
+    pub(super) access: Access,
     pub(super) broker: Broker<R>,
     pub(super) budget: Budget,
     pub(super) address: Address,

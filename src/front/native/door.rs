@@ -49,6 +49,7 @@ pub async fn open<R: Runtime>(
 ) -> io::Result<Door<R>> {
     let rt = broker.runtime().clone();
     let context = Rc::new(Context {
+        access: options.access.clone(),
         broker,
         budget: budget.clone(),
         address: told,
