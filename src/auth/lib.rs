@@ -1,3 +1,44 @@
-//! Authentication: both sides of each SASL mechanism, and the security settings of clients.
+//! Authentication: both sides of each SASL mechanism, as state machines without I/O.
 //!
-//! It never decides what a principal may do.
+//! A client runs a [`ClientLogin`] and a listener a [`ServerLogin`]; the caller carries their tokens. Only [`Url`] and
+//! [`TokenEndpoint`] touch files and the network. The crate stores no users, and never decides what a principal may do.
+
+mod bearer;
+mod client;
+mod credential;
+mod error;
+mod fetch;
+mod jaas;
+mod jwt;
+mod key_set;
+mod mechanism;
+mod plain;
+mod scram;
+mod server;
+pub mod testing;
+mod token_endpoint;
+mod users;
+
+#[cfg(test)]
+mod fetch_test;
+#[cfg(test)]
+mod jwt_test;
+#[cfg(test)]
+mod login_test;
+
+pub use client::{ClientLogin, ClientStep, Credentials};
+pub use credential::{
+    Credential, Hash, ITERATIONS_MAX, ITERATIONS_MIN, SALT_BYTES, random_password, random_salt,
+    salted_password,
+};
+pub use error::{Error, ErrorKind};
+pub use fetch::Url;
+pub use jaas::{Jaas, LoginModule};
+pub use jwt::{TokenRules, TokenVerifier};
+pub use key_set::KeySet;
+pub use mechanism::Mechanism;
+pub use scram::NONCE_BYTES;
+pub use secrecy::{ExposeSecret, SecretSlice, SecretString};
+pub use server::{Check, ServerLogin, ServerStep, Verifiers};
+pub use token_endpoint::{Token, TokenEndpoint};
+pub use users::{Identity, Passwords, Users};

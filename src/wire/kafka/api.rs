@@ -22,6 +22,7 @@ macro_rules! with_apis {
             SyncGroup = 14, 0..=5, flexible 4, SyncGroupRequest<'a>, SyncGroupResponse<'a>;
             DescribeGroups = 15, 0..=6, flexible 5, DescribeGroupsRequest<'a>, DescribeGroupsResponse<'a>;
             ListGroups = 16, 0..=5, flexible 3, ListGroupsRequest<'a>, ListGroupsResponse<'a>;
+            SaslHandshake = 17, 0..=1, flexible NEVER, SaslHandshakeRequest<'a>, SaslHandshakeResponse<'a>;
             ApiVersions = 18, 0..=5, flexible 3, ApiVersionsRequest<'a>, ApiVersionsResponse<'a>;
             CreateTopics = 19, 2..=7, flexible 5, CreateTopicsRequest<'a>, CreateTopicsResponse<'a>;
             DeleteTopics = 20, 1..=6, flexible 4, DeleteTopicsRequest<'a>, DeleteTopicsResponse<'a>;
@@ -40,6 +41,7 @@ macro_rules! with_apis {
             AlterConfigs = 33, 0..=2, flexible 2, AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
             AlterReplicaLogDirs = 34, 1..=2, flexible 2, AlterReplicaLogDirsRequest<'a>, AlterReplicaLogDirsResponse<'a>;
             DescribeLogDirs = 35, 1..=5, flexible 2, DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
+            SaslAuthenticate = 36, 0..=2, flexible 2, SaslAuthenticateRequest<'a>, SaslAuthenticateResponse<'a>;
             CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
             DeleteGroups = 42, 0..=3, flexible 2, DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
             ElectLeaders = 43, 0..=2, flexible 2, ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;

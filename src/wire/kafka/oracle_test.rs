@@ -37,6 +37,12 @@ macro_rules! add_tags {
     (OffsetDeleteResponse, $message:ident) => {
         add_tags!(@none $message)
     };
+    (SaslHandshakeRequest, $message:ident) => {
+        add_tags!(@none $message)
+    };
+    (SaslHandshakeResponse, $message:ident) => {
+        add_tags!(@none $message)
+    };
     (@none $message:ident) => {{
         let _ = &mut $message;
         false

@@ -4,6 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u16)]
 pub enum Api {
+    /// Version 2 is the login.
     Hello = 1,
     Metadata = 2,
     CreateTopic = 3,
@@ -49,7 +50,7 @@ impl Api {
     /// What this build speaks.
     pub const fn range(self) -> ApiRange {
         let max = match self {
-            Api::Produce | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
+            Api::Hello | Api::Produce | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
             _ => 1,
         };
         ApiRange {

@@ -113,6 +113,10 @@ fn mutated_requests_are_refused_or_harmless() {
             ranges: ranges.collect(),
         }]
     });
+    read_and_write!(fuzz, v2::LoginRequest, {
+        let (mechanism, token) = (name(), name().into_bytes());
+        vec![v2::LoginRequest { mechanism, token }]
+    });
     read_and_write!(fuzz, v1::MetadataRequest, {
         let some = |topics| v1::MetadataRequest {
             topics,

@@ -160,6 +160,38 @@ fn responses_are_frozen() {
 }
 
 #[test]
+fn the_login_is_frozen() {
+    check!(
+        LoginRequest,
+        LoginRequest {
+            mechanism: "SCRAM-SHA-256".into(),
+            token: b"token".to_vec(),
+        },
+        concat!(
+            "634c0100010002000700000000000000240000001400000000000000ee99ca",
+            "60534352414d2d5348412d323536746f6b656e00008d000000ecfffffff1ff",
+            "ffff05000000000000000000000000000000"
+        )
+    );
+    check!(
+        LoginResponse,
+        LoginResponse {
+            error: 33,
+            message: "no".into(),
+            token: b"token".to_vec(),
+            mechanisms: vec!["PLAIN".into()],
+            lifetime_ms: 3000,
+        },
+        concat!(
+            "634c0101010002000700000000000000380000001000000000000000b08743",
+            "b5746f6b656e000000504c41494effffff210000006e6fffffffffffffe4ff",
+            "ffff05000000e4ffffff0100000000000000b80b0000000000000000000000",
+            "000000"
+        )
+    );
+}
+
+#[test]
 fn sizes_and_alignments_are_frozen() {
     macro_rules! sizes {
         ($($type:ty),*) => {[$((

@@ -18,6 +18,8 @@ macro_rules! messages {
 }
 
 messages! {
+    LoginRequest: Hello 0;
+    LoginResponse: Hello FLAG_RESPONSE;
     ProduceRequest: Produce 0;
     ProduceResponse: Produce FLAG_RESPONSE;
     FetchRequest: Fetch 0;
@@ -32,6 +34,27 @@ messages! {
 pub const UNCOMMITTED: u8 = 0;
 /// Nothing of transactions that are open, and the aborted ones are named.
 pub const COMMITTED: u8 = 1;
+
+/// One step of a SASL login. It comes before the Hello of version 1, and does not replace it.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct LoginRequest {
+    /// The same at each step.
+    pub mechanism: String,
+    /// It may hold a password: never log it.
+    pub token: Vec<u8>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct LoginResponse {
+    pub error: i16,
+    /// In words; empty without an error.
+    pub message: String,
+    pub token: Vec<u8>,
+    /// With error 33: those that the listener accepts.
+    pub mechanisms: Vec<String>,
+    /// At the last step: the connection is closed after this time, unless the client has logged in again. 0 for never.
+    pub lifetime_ms: u64,
+}
 
 /// As in version 1.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]

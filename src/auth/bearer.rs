@@ -1,0 +1,38 @@
+//! The client's message of OAUTHBEARER (RFC 7628): a header as in SCRAM, then pairs that each end with the byte 1.
+
+use secrecy::{ExposeSecret, SecretSlice, SecretString};
+
+use crate::error::Error;
+use crate::scram::Header;
+
+pub(crate) fn message(token: &SecretString, extensions: &[(String, String)]) -> SecretSlice<u8> {
+    let pairs = extensions
+        .iter()
+        .map(|(key, value)| format!("{key}={value}\x01"));
+    let pairs: String = pairs.collect();
+    let parts = [
+        "n,,\x01auth=Bearer ",
+        token.expose_secret(),
+        "\x01",
+        &pairs,
+        "\x01",
+    ];
+    parts.concat().into_bytes().into()
+}
+
+/// The authorization id and the token. Extensions are skipped: nothing vouches for them.
+pub(crate) fn parse(message: &str) -> Result<(Option<String>, SecretString), Error> {
+    let malformed = || Error::malformed("the OAUTHBEARER message has no bearer token");
+    let (header, rest) = Header::split(message)?;
+    let pairs = rest
+        .strip_prefix('\x01')
+        .and_then(|rest| rest.strip_suffix("\x01\x01"));
+    let mut pairs = pairs.ok_or_else(malformed)?.split('\x01');
+    let value = pairs.find_map(|pair| pair.strip_prefix("auth="));
+    match value.and_then(|value| value.split_once(' ')) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => {
+            Ok((header.acts_for, token.trim_start().into()))
+        }
+        _ => Err(malformed()),
+    }
+}

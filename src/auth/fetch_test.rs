@@ -1,0 +1,152 @@
+//! Fetches from servers that the tests start.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::fetch::DOCUMENT_BYTES_MAX;
+use crate::*;
+
+/// Reads a request up to its `end`, answers, and returns the request.
+async fn answer(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    end: &str,
+    status: &str,
+    body: &str,
+) -> String {
+    let mut request = String::new();
+    while !request.ends_with(end) {
+        request.push(stream.read_u8().await.unwrap().into());
+    }
+    let response = format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    // A client that refuses the answer may close within it.
+    if stream.write_all(response.as_bytes()).await.is_ok() {
+        stream.shutdown().await.ok();
+    }
+    request
+}
+
+async fn server(end: &'static str, status: &'static str, body: &str) -> (Url, JoinHandle<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/path?q", listener.local_addr().unwrap());
+    let body = body.to_owned();
+    let served =
+        async move { answer(listener.accept().await.unwrap().0, end, status, &body).await };
+    (url.parse().unwrap(), tokio::spawn(served))
+}
+
+fn endpoint(url: Url) -> TokenEndpoint {
+    TokenEndpoint {
+        url,
+        client_id: "id".into(),
+        client_secret: "hidden".into(),
+        scope: Some("a b".into()),
+        tls: None,
+    }
+}
+
+#[test]
+fn urls_say_whether_the_network_can_change_the_document() {
+    let check = |text: &str, expected: Option<bool>| {
+        assert_eq!(
+            text.parse::<Url>().ok().map(|url| url.is_private()),
+            expected,
+            "{text}"
+        );
+    };
+    for private in [
+        "https://a.test/k",
+        "http://localhost:1",
+        "http://[::1]:1/",
+        "file:///k",
+        "file:k",
+        "/k",
+    ] {
+        check(private, Some(true));
+    }
+    check("http://a.test/k", Some(false));
+    check("http://localhost.a.test/k", Some(false));
+    for wrong in [
+        "",
+        "k",
+        "file:",
+        "ftp://a.test/k",
+        "https://u:p@a.test/",
+        "https://a.test:x/",
+        "http://:1/",
+    ] {
+        check(wrong, None);
+    }
+}
+
+#[tokio::test]
+async fn a_document_is_bounded_and_no_redirect_is_followed() {
+    let (url, request) = server("\r\n\r\n", "200 OK", "keys").await;
+    assert_eq!(url.get(None).await.unwrap(), "keys");
+    assert!(
+        request
+            .await
+            .unwrap()
+            .starts_with("GET /path?q HTTP/1.1\r\nhost: 127.0.0.1:")
+    );
+    let (url, _) = server("\r\n\r\n", "302 Found\r\nlocation: /other", "").await;
+    assert!(url.get(None).await.unwrap_err().to_string().contains("302"));
+    let large = "x".repeat(DOCUMENT_BYTES_MAX + 1);
+    let (url, _) = server("\r\n\r\n", "200 OK", &large).await;
+    assert!(
+        url.get(None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("limit")
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let url: Url = format!("file:{}", file.path().display()).parse().unwrap();
+    std::fs::write(&file, large).unwrap();
+    assert!(
+        url.get(None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("limit")
+    );
+    std::fs::write(&file, "a.b.c\n").unwrap();
+    assert_eq!(
+        endpoint(url).fetch().await.unwrap().value.expose_secret(),
+        "a.b.c"
+    );
+}
+
+#[tokio::test]
+async fn a_token_is_fetched_with_the_clients_credentials() {
+    const FORM: &str = "grant_type=client_credentials&scope=a%20b";
+    let (url, request) = server(FORM, "200 OK", r#"{"access_token":"t","expires_in":60}"#).await;
+    let token = endpoint(url).fetch().await.unwrap();
+    assert_eq!(
+        (token.value.expose_secret(), token.lifetime),
+        ("t", Some(Duration::from_secs(60)))
+    );
+    let request = request.await.unwrap();
+    assert!(
+        request.starts_with("POST ") && request.contains("Basic aWQ6aGlkZGVu\r\n"),
+        "{request}"
+    );
+    let refusal = r#"{"error":"invalid_client","error_description":"hidden is wrong"}"#;
+    for (status, kind) in [
+        ("401 Unauthorized", ErrorKind::Refused),
+        ("503 Busy", ErrorKind::Unavailable),
+        ("200 OK", ErrorKind::Malformed),
+    ] {
+        let (url, _) = server(FORM, status, refusal).await;
+        let error = endpoint(url).fetch().await.unwrap_err();
+        assert!(
+            error.kind == kind && !error.to_string().contains("hidden"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,178 @@
+//! Which tokens pass.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use corelog_base::TimestampMs;
+use serde_json::{Value, json};
+
+use crate::testing::TestIssuer;
+use crate::*;
+
+const NOW: TimestampMs = TimestampMs(1_000_000);
+/// A key and a token for `billing`, made by OpenSSL.
+const MODULUS: &str = "tb6qICvhg0UdndUqaSt6DqorZyJK_TWVqedkivbh0DC1zHhmBFvQTIwbqf1bHi6AExNJqqr7Z1HaQM7VWfp3aTqQ2MjdwUxw\
+    FosboplndxrJihe3VwNbZxGUUO3F3Xa3vG7A_TfohMft_DZ0_dQ-06XQwYXcXjsMD_SYwgZTEhb6iyhHmO0-ieEpKAttThz_\
+    9Rdl7IcB8WKAxTKOaQUr3VPzFMSCb2YPRzQXL8_SSnoyb_bzbVJKk80RVknd3NBgHq5AqOgIoyAotFmNB9DvbCXpDK1XQgbW\
+    4wBe4Q9v6_zKRlKmxCa4gYWaW_LYA47Rc_DD42-604m55PkfY2S9Vw";
+const RS256: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2lzc3Vlci50ZXN0IiwiYXVkIjoiY29yZWxvZyIsInN1YiI6ImJpbGx\
+    pbmciLCJleHAiOjIwMDB9.JoNLJGzfXVpdLeLirR8cU7VCbLf44HdfG-UCWijHH7-wTE6eylld_WoqYBVy1-tmfh5cGG7IKe\
+    2U56VDIUUqGg8JL0fNF1Kd6UfqpaumTLt_XaMIRTm2sS7jJQZu4ZAqGCunhIWZ16KDdmbVzaj2C56gXz__UWW5Wh-CSsJaex\
+    VP-17Jfdas-Q5sB7DyQiZzptQ9tQI9LbMiK0INXFWeVg4RMRFTytRgVgwB_V_e52JJJQQK1X5eGb26c_5dBlcsGurwVVxqiT\
+    hGp7PsDidOjhMyjd-IeSl29fM5J65FrGAEJjpVYsAHk__OgnnYsPFF8jkeMTI_osVb2vCaUCuGBA";
+
+fn verifier(keys: &str) -> TokenVerifier {
+    let verifier = TokenVerifier::new(TokenRules {
+        clock_skew: Duration::from_secs(30),
+        ..TestIssuer::rules()
+    });
+    verifier.set_keys(KeySet::parse(keys.as_bytes()).unwrap());
+    verifier
+}
+
+/// The principal, or why there is none.
+fn check(keys: &str, token: &str, expected: &str) {
+    let found = match verifier(keys).verify(token, NOW) {
+        Ok(identity) => identity.principal.to_string(),
+        Err(error) => error.to_string(),
+    };
+    assert!(found.contains(expected), "{found}, and not {expected}");
+}
+
+fn claims() -> Value {
+    json!({"iss": TestIssuer::ISSUER, "aud": "corelog", "sub": "billing", "exp": 2000})
+}
+
+#[test]
+fn issuer_audience_and_times_are_all_checked() {
+    let issuer = TestIssuer::new(1);
+    for (claim, value, expected) in [
+        ("iss", json!("https://other.test"), "another issuer"),
+        ("iss", Value::Null, "another issuer"),
+        ("aud", json!(["other", "corelog"]), "User:billing"),
+        ("aud", json!("other"), "another audience"),
+        ("aud", json!([]), "another audience"),
+        ("aud", Value::Null, "another audience"),
+        ("exp", json!(970.5), "User:billing"),
+        ("exp", json!(970), "has expired"),
+        ("exp", json!(-1e300), "has expired"),
+        ("exp", json!("2000"), "not a number"),
+        ("exp", Value::Null, "no expiry"),
+        ("nbf", json!(1030), "User:billing"),
+        ("nbf", json!(1031), "not valid yet"),
+        ("sub", json!(""), "a username has"),
+        ("sub", json!(7), "names no user"),
+        ("sub", Value::Null, "names no user"),
+    ] {
+        let mut claims = claims();
+        claims[claim] = value;
+        claims
+            .as_object_mut()
+            .unwrap()
+            .retain(|_, value| !value.is_null());
+        check(
+            &issuer.key_set(),
+            &issuer.sign(&json!({"alg": "EdDSA"}), &claims),
+            expected,
+        );
+    }
+    let identity =
+        verifier(&issuer.key_set()).verify(&issuer.token("a", TimestampMs(2_000_000)), NOW);
+    assert_eq!(identity.unwrap().expires, Some(TimestampMs(2_030_000)));
+}
+
+#[test]
+fn the_key_decides_the_algorithm() {
+    let rsa =
+        |more: &str| format!(r#"{{"keys":[{{"kty":"RSA","n":"{MODULUS}","e":"AQAB"{more}}}]}}"#);
+    check(&rsa(""), RS256, "User:billing");
+    check(&rsa(r#","alg":"RS256","use":"sig""#), RS256, "User:billing");
+    check(&rsa(r#","alg":"PS256""#), RS256, "signature");
+    let claims = URL_SAFE_NO_PAD.encode(claims().to_string());
+    let message = |alg: &str| {
+        format!(
+            "{}.{claims}",
+            URL_SAFE_NO_PAD.encode(json!({"alg": alg}).to_string())
+        )
+    };
+    check(&rsa(""), &format!("{}.", message("none")), "signature");
+    let public = URL_SAFE_NO_PAD.decode(MODULUS).unwrap();
+    let forged = URL_SAFE_NO_PAD.encode(Hash::Sha256.hmac(&public, message("HS256").as_bytes()));
+    check(
+        &rsa(""),
+        &format!("{}.{forged}", message("HS256")),
+        "signature",
+    );
+}
+
+/// RFC 7515, appendix A.3. The issuer is looked at only after the signature has passed.
+#[test]
+fn the_signature_of_the_rfc_passes() {
+    let keys = r#"{"keys":[{"kty":"EC","crv":"P-256","x":"f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
+        "y":"x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
+    let token = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc1\
+        9yb290Ijp0cnVlfQ.DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
+    check(keys, token, "another issuer");
+    check(keys, &token.replace("DtEh", "DtEi"), "signature");
+}
+
+#[tokio::test]
+async fn only_keys_of_the_set_count() {
+    let (ours, other) = (TestIssuer::new(1), TestIssuer::new(2));
+    let keys = ours.key_set();
+    let own_key: Value = serde_json::from_str(&other.key_set()).unwrap();
+    check(
+        &keys,
+        &other.sign(&json!({"alg": "EdDSA", "kid": "key-1"}), &claims()),
+        "signature",
+    );
+    check(
+        &keys,
+        &other.sign(
+            &json!({"alg": "EdDSA", "jwk": own_key["keys"][0]}),
+            &claims(),
+        ),
+        "signature",
+    );
+    check(
+        &keys,
+        &ours.sign(&json!({"alg": "EdDSA", "crit": ["b64"]}), &claims()),
+        "critical",
+    );
+    for token in ["", "a.b", "a.b.c", "a.b.c.d.e"] {
+        check(&keys, token, "not a signed JWT");
+    }
+    let (verifier, token) = (verifier(&keys), other.token("a", TimestampMs(2_000_000)));
+    assert!(verifier.verify(&token, NOW).is_err());
+    verifier.key_missed().await;
+    verifier.set_keys(KeySet::parse(other.key_set().as_bytes()).unwrap());
+    assert!(verifier.verify(&token, NOW).is_ok());
+    assert!(
+        verifier
+            .verify(&ours.token("a", TimestampMs(2_000_000)), NOW)
+            .is_err()
+    );
+}
+
+#[test]
+fn a_key_set_needs_a_public_signing_key() {
+    let rsa = |more: &str| format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{more}}}"#);
+    let useless = [
+        r#"{"kty":"oct","k":"c2VjcmV0"}"#.to_owned(),
+        r#"{"kty":"future"}"#.to_owned(),
+        rsa(r#""use":"enc""#),
+        rsa(r#""alg":"HS256""#),
+        rsa(r#""key_ops":["encrypt"]"#),
+    ]
+    .join(",");
+    let parse = |keys: &str| KeySet::parse(format!(r#"{{"keys":[{keys}]}}"#).as_bytes());
+    assert!(
+        parse(&useless)
+            .unwrap_err()
+            .to_string()
+            .contains("has 0 public")
+    );
+    assert!(parse(&format!("{useless},{}", rsa(r#""kid":"a""#))).is_ok());
+    assert!(KeySet::parse(b"<html>").is_err());
+}

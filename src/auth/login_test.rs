@@ -1,0 +1,406 @@
+//! Both sides of each mechanism: against the examples of the RFCs, and against each other.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use corelog_base::{Random, TimestampMs};
+
+use crate::scram::{ClientFirst, Introduced};
+use crate::testing::TestIssuer;
+use crate::users::Account;
+use crate::*;
+
+const NOW: TimestampMs = TimestampMs(1_000_000);
+/// RFC 7677, section 3.
+const SALT: &str = "W22ZaJ0SNY7soEsUEjb6gQ==";
+const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
+const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+const PROOF: &str = "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
+const SIGNATURE: &str = "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
+
+#[derive(Default)]
+struct Stored(Vec<(&'static str, Hash, Credential)>);
+
+impl Stored {
+    fn with(mut self, name: &'static str, hash: Hash, password: &str) -> Self {
+        let salt = STANDARD.decode(SALT).unwrap();
+        self.0.push((
+            name,
+            hash,
+            Credential::derive(hash, &password.into(), &salt, 4096),
+        ));
+        self
+    }
+}
+
+impl Users for Stored {
+    fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
+        let found = self.0.iter().find(|user| (user.0, user.1) == (name, hash));
+        found.map(|user| user.2.clone())
+    }
+
+    fn example(&self, hash: Hash) -> Option<Credential> {
+        self.0
+            .iter()
+            .find(|user| user.1 == hash)
+            .map(|user| user.2.clone())
+    }
+
+    fn decoy_key(&self) -> [u8; 16] {
+        [3; 16]
+    }
+}
+
+fn scram(hash: Hash, user: &str, password: &str) -> Credentials {
+    let (user, password) = (user.into(), password.into());
+    Credentials::Scram {
+        hash,
+        user,
+        password,
+    }
+}
+
+fn plain(user: &str, password: &str) -> Credentials {
+    let (user, password) = (user.into(), password.into());
+    Credentials::Plain { user, password }
+}
+
+fn login(
+    credentials: &Credentials,
+    users: &Stored,
+    verifiers: &Verifiers,
+) -> Result<Identity, Error> {
+    let mut server = ServerLogin::new(credentials.mechanism(), [1; NONCE_BYTES]);
+    let (mut client, mut token) = ClientLogin::start(credentials);
+    loop {
+        let (identity, answer) = match server.step(token.expose_secret(), users, verifiers)? {
+            ServerStep::Challenge(challenge) => (None, challenge),
+            ServerStep::Check(check) => (Some(check.run(NOW)?), Vec::new()),
+            ServerStep::Done(identity, last) => (Some(identity), last),
+        };
+        match client.step(&answer).unwrap() {
+            ClientStep::Send(next) => token = next,
+            ClientStep::Done => return Ok(identity.unwrap()),
+        }
+    }
+}
+
+/// The server of the RFC's example, given this final message.
+fn finish(hash: Hash, last: &str) -> Result<String, Error> {
+    let users = Stored::default().with("user", hash, "pencil");
+    let first = format!("n,,n=user,r={CLIENT_NONCE}");
+    let first = ClientFirst::parse(&first).unwrap();
+    let (server, challenge) = first.challenge(Account::find(&users, "user", hash), SERVER_NONCE);
+    assert_eq!(
+        challenge,
+        format!("r={CLIENT_NONCE}{SERVER_NONCE},s={SALT},i=4096")
+    );
+    server.verify(last).map(|(_, signature)| signature)
+}
+
+fn client(hash: Hash) -> Introduced {
+    let (client, first) = Introduced::new(hash, "user", "pencil".into(), CLIENT_NONCE.into());
+    assert_eq!(first, format!("n,,n=user,r={CLIENT_NONCE}"));
+    client
+}
+
+#[test]
+fn scram_is_that_of_rfc_7677() {
+    // No RFC has an example of SHA-512. This one is the same exchange, computed by Python's hashlib.
+    let long = (
+        Hash::Sha512,
+        "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",
+        "ZQnYEgWQMFmmsM8aQMF0nDDCy/AgCzkwk8CmMZYcMg0vSVlKDanekLtifDSeVGT4+5ZxXnJq199RVG2rR7N7Zw==",
+    );
+    for (hash, proof, signature) in [(Hash::Sha256, PROOF, SIGNATURE), long] {
+        let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
+        let (client, last) = client(hash)
+            .prove(&format!("r={nonce},s={SALT},i=4096"))
+            .unwrap();
+        assert_eq!(last, format!("c=biws,r={nonce},p={proof}"));
+        let answer = finish(hash, &last).unwrap();
+        assert_eq!(answer, format!("v={signature}"));
+        client.verify(&answer).unwrap();
+    }
+}
+
+/// Each proof is right for its message, so only the nonce decides.
+#[test]
+fn the_server_accepts_its_own_nonce_in_exactly_two_forms() {
+    let check = |nonce: String, proof: &str, expected: Result<(), &str>| {
+        let found = finish(Hash::Sha256, &format!("c=biws,r={nonce},p={proof}"));
+        let found = found.map(drop).map_err(|error| error.to_string());
+        assert_eq!(found, expected.map_err(str::to_owned), "{nonce}");
+    };
+    let (both, foreign) = (
+        format!("{CLIENT_NONCE}{SERVER_NONCE}"),
+        Err("the SCRAM nonce is not the server's"),
+    );
+    check(both.clone(), PROOF, Ok(()));
+    check(
+        format!("{CLIENT_NONCE}{both}"),
+        "1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=",
+        Ok(()),
+    );
+    check(
+        CLIENT_NONCE.into(),
+        "O9uzSubb+3i48FupGqpwHCRwCzqSP7Ka+/+aEQLF0vQ=",
+        foreign,
+    );
+    check(
+        format!("x{both}"),
+        "p7x95cxl15Yv6bKlx4AhGsuqndss3Z8C23UR4HdPPpQ=",
+        foreign,
+    );
+}
+
+#[test]
+fn a_proof_of_another_length_or_header_is_refused() {
+    let right = STANDARD.decode(PROOF).unwrap();
+    let longer = [&right[..], &[0]].concat();
+    for (binding, proof) in [
+        ("biws", &right[..31]),
+        ("biws", &longer[..]),
+        ("biws", &[][..]),
+        ("eSws", &right[..]),
+    ] {
+        let last = format!(
+            "c={binding},r={CLIENT_NONCE}{SERVER_NONCE},p={}",
+            STANDARD.encode(proof)
+        );
+        assert!(finish(Hash::Sha256, &last).is_err(), "{last}");
+    }
+}
+
+#[test]
+fn a_client_believes_no_false_server() {
+    let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
+    for challenge in [
+        format!("r={SERVER_NONCE},s={SALT},i=4096"),
+        format!("r={CLIENT_NONCE},s={SALT},i=4096"),
+        format!("r={nonce},s={SALT},i=1"),
+        format!("r={nonce},s={SALT},i=4000000000"),
+        String::new(),
+    ] {
+        assert!(
+            client(Hash::Sha256).prove(&challenge).is_err(),
+            "{challenge}"
+        );
+    }
+    for last in [
+        format!("v={PROOF}"),
+        "v=".into(),
+        "e=other-error".into(),
+        String::new(),
+    ] {
+        let (client, _) = client(Hash::Sha256)
+            .prove(&format!("r={nonce},s={SALT},i=4096"))
+            .unwrap();
+        assert!(client.verify(&last).is_err(), "{last}");
+    }
+}
+
+#[test]
+fn only_the_right_password_logs_in() {
+    let users =
+        Stored::default()
+            .with("a=,ä", Hash::Sha256, "pä,ss")
+            .with("b", Hash::Sha512, "word");
+    let mut verifiers = Verifiers::default();
+    verifiers.passwords.insert("c", &"listed".into());
+    let check = |credentials: Credentials, expected: Option<&str>| {
+        let found = login(&credentials, &users, &verifiers);
+        let found = found.map(|identity| identity.principal.name().to_owned());
+        let expected = expected.map(str::to_owned).ok_or(Error::wrong_password());
+        assert_eq!(found, expected, "{credentials:?}");
+    };
+    check(scram(Hash::Sha256, "a=,ä", "pä,ss"), Some("a=,ä"));
+    check(scram(Hash::Sha512, "b", "word"), Some("b"));
+    check(plain("a=,ä", "pä,ss"), Some("a=,ä"));
+    check(plain("b", "word"), Some("b"));
+    check(plain("c", "listed"), Some("c"));
+    check(scram(Hash::Sha512, "b", "wor"), None);
+    check(scram(Hash::Sha256, "b", "word"), None);
+    check(scram(Hash::Sha256, "c", "listed"), None);
+    check(scram(Hash::Sha512, "nobody", "word"), None);
+    check(plain("b", "listed"), None);
+    check(plain("c", "word"), None);
+    check(plain("nobody", "word"), None);
+}
+
+#[test]
+fn an_unknown_user_gets_a_challenge_like_a_known_one() {
+    let salt = b"0f3kq9z7x1m2n8b4v6c5l0p1a";
+    let real = Credential::derive(Hash::Sha256, &"x".into(), salt, 8192);
+    let users = Stored(vec![("known", Hash::Sha256, real)]);
+    let challenge = |user: &str| {
+        let mut server = ServerLogin::new(Mechanism::Scram(Hash::Sha256), [1; NONCE_BYTES]);
+        let first = format!("n,,n={user},r=abc");
+        let step = server.step(first.as_bytes(), &users, &Verifiers::default());
+        let Ok(ServerStep::Challenge(challenge)) = step else {
+            panic!("{user} gets no challenge");
+        };
+        String::from_utf8(challenge).unwrap()
+    };
+    let (known, unknown) = (challenge("known"), challenge("unknown"));
+    assert!(
+        unknown.len() == known.len() && unknown.ends_with(",i=8192"),
+        "{unknown}"
+    );
+    assert_eq!(unknown, challenge("unknown"));
+    assert_ne!(unknown, challenge("another"));
+    let decoy = Account::find_any(&users, "unknown");
+    assert_eq!(
+        (decoy.hash, decoy.credential.iterations),
+        (Hash::Sha256, 8192)
+    );
+    assert!(decoy.credential.salt.iter().all(u8::is_ascii_alphanumeric));
+}
+
+#[test]
+fn an_identity_is_revoked_with_its_credential() {
+    let users = |password| Stored::default().with("a", Hash::Sha256, password);
+    let identity = login(&plain("a", "old"), &users("old"), &Verifiers::default()).unwrap();
+    assert!(!identity.is_revoked(&users("old").with("b", Hash::Sha256, "other")));
+    assert!(identity.is_revoked(&users("new")));
+    assert!(identity.is_revoked(&Stored::default()));
+}
+
+#[test]
+fn plain_and_bearer_messages_are_those_of_their_rfcs() {
+    // RFC 4616, section 4.
+    let tim = "\0tim\0tanstaaftanstaaf";
+    let (_, sent) = ClientLogin::start(&plain("tim", "tanstaaftanstaaf"));
+    assert_eq!(sent.expose_secret(), tim.as_bytes());
+    assert_eq!(plain::parse(tim).unwrap().0, "tim");
+    for wrong in ["", "tim", "\0tim", "\0tim\0", "\0\0x", "\0tim\0a\0b"] {
+        assert_eq!(
+            plain::parse(wrong).unwrap_err().kind,
+            ErrorKind::Malformed,
+            "{wrong:?}"
+        );
+    }
+    // RFC 7628, section 4.1.
+    let example = "n,a=user@example.com,\x01host=server.example.com\x01port=143\x01\
+                   auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==\x01\x01";
+    let (acts_for, token) = bearer::parse(example).unwrap();
+    assert_eq!(acts_for.as_deref(), Some("user@example.com"));
+    assert_eq!(
+        token.expose_secret(),
+        "vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg=="
+    );
+    let extensions = vec![("a".into(), "b".into())];
+    let (mut client, sent) = ClientLogin::start(&Credentials::Bearer {
+        token: "t".into(),
+        extensions,
+    });
+    assert_eq!(sent.expose_secret(), b"n,,\x01auth=Bearer t\x01a=b\x01\x01");
+    let refused = client.step(br#"{"status":"invalid_token"}"#).unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Refused);
+}
+
+#[test]
+fn nobody_acts_for_another_user() {
+    let issuer = TestIssuer::new(1);
+    let users = Stored::default().with("kurt", Hash::Sha256, "x");
+    let verifiers = Verifiers {
+        tokens: Some(Arc::new(issuer.verifier())),
+        ..Verifiers::default()
+    };
+    let token = issuer.token("kurt", TimestampMs(2_000_000));
+    for (id, passes) in [("kurt", true), ("admin", false)] {
+        for (mechanism, message) in [
+            (Mechanism::Plain, format!("{id}\0kurt\0x")),
+            (
+                Mechanism::Scram(Hash::Sha256),
+                format!("n,a={id},n=kurt,r=abc"),
+            ),
+            (
+                Mechanism::OAuthBearer,
+                format!("n,a={id},\x01auth=Bearer {token}\x01\x01"),
+            ),
+        ] {
+            let mut server = ServerLogin::new(mechanism, [1; NONCE_BYTES]);
+            let found = match server.step(message.as_bytes(), &users, &verifiers) {
+                Ok(ServerStep::Check(check)) => check.run(NOW).is_ok(),
+                other => other.is_ok(),
+            };
+            assert_eq!(found, passes, "{mechanism} {id}");
+        }
+    }
+}
+
+#[test]
+fn a_token_without_a_key_set_is_refused() {
+    let token = TestIssuer::new(1).token("a", TimestampMs(2_000_000)).into();
+    let credentials = Credentials::Bearer {
+        token,
+        extensions: Vec::new(),
+    };
+    let check = |tokens: Option<TokenVerifier>| {
+        let verifiers = Verifiers {
+            tokens: tokens.map(Arc::new),
+            ..Verifiers::default()
+        };
+        login(&credentials, &Stored::default(), &verifiers)
+            .err()
+            .map(|error| error.kind)
+    };
+    assert_eq!(check(None), Some(ErrorKind::Refused));
+    assert_eq!(
+        check(Some(TokenVerifier::new(TestIssuer::rules()))),
+        Some(ErrorKind::Unavailable)
+    );
+    assert_eq!(check(Some(TestIssuer::new(1).verifier())), None);
+}
+
+#[test]
+fn mutated_messages_never_panic_and_never_log_in() {
+    let users = Stored::default().with("user", Hash::Sha256, "pencil");
+    let verifiers = Verifiers {
+        tokens: Some(Arc::new(TestIssuer::new(1).verifier())),
+        ..Verifiers::default()
+    };
+    let first = format!("n,a=user,n=user,r={CLIENT_NONCE},x=y");
+    let last = format!(
+        "c=bixhPXVzZXIs,r={CLIENT_NONCE}{},p={PROOF}",
+        scram::nonce([1; NONCE_BYTES])
+    );
+    let bearer = format!(
+        "n,,\x01auth=Bearer {}\x01\x01",
+        TestIssuer::new(2).token("a", NOW)
+    );
+    let mut random = Random::new(5);
+    for round in 0..6000 {
+        let (mechanism, before, seed) = [
+            (Mechanism::Scram(Hash::Sha256), None, first.as_str()),
+            (Mechanism::Scram(Hash::Sha256), Some(&first), last.as_str()),
+            (Mechanism::OAuthBearer, None, bearer.as_str()),
+        ][round % 3];
+        let mut server = ServerLogin::new(mechanism, [1; NONCE_BYTES]);
+        if let Some(before) = before {
+            assert!(server.step(before.as_bytes(), &users, &verifiers).is_ok());
+        }
+        let mutant = corelog_fuzz::mutate(&mut random, seed.as_bytes(), "=,ä\x01".as_bytes());
+        match server.step(&mutant, &users, &verifiers) {
+            Ok(ServerStep::Check(check)) => assert!(check.run(NOW).is_err()),
+            step => assert!(!matches!(step, Ok(ServerStep::Done(..)))),
+        }
+    }
+}
+
+#[test]
+fn secrets_never_print() {
+    let mut passwords = Passwords::default();
+    passwords.insert("a", &"hidden".into());
+    let credential = Credential::derive(Hash::Sha256, &"hidden".into(), b"salt", 4096);
+    let shown = format!("{:?} {passwords:?} {credential:?}", plain("a", "hidden"));
+    assert!(
+        !shown.contains("hidden") && !shown.contains("key"),
+        "{shown}"
+    );
+    let (one, other) = (random_password(), random_password());
+    assert_eq!(one.expose_secret().len(), 32);
+    assert_ne!(one.expose_secret(), other.expose_secret());
+}

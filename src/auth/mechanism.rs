@@ -1,0 +1,59 @@
+//! The SASL mechanisms.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::credential::Hash;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Mechanism {
+    /// RFC 4616.
+    Plain,
+    /// RFC 5802 and 7677.
+    Scram(Hash),
+    /// RFC 7628.
+    OAuthBearer,
+}
+
+impl Mechanism {
+    pub const ALL: [Mechanism; 4] = [
+        Mechanism::Scram(Hash::Sha256),
+        Mechanism::Scram(Hash::Sha512),
+        Mechanism::Plain,
+        Mechanism::OAuthBearer,
+    ];
+
+    /// As a handshake spells it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PLAIN",
+            Mechanism::Scram(Hash::Sha256) => "SCRAM-SHA-256",
+            Mechanism::Scram(Hash::Sha512) => "SCRAM-SHA-512",
+            Mechanism::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
+    }
+}
+
+/// For settings: the case doesn't matter.
+impl FromStr for Mechanism {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let mut all = Self::ALL.into_iter();
+        all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(text))
+            .ok_or_else(|| {
+                let what = match text.eq_ignore_ascii_case("GSSAPI") {
+                    true => "GSSAPI (Kerberos) is not supported".to_owned(),
+                    false => format!("there is no mechanism {text:?}"),
+                };
+                format!("{what}: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
+            })
+    }
+}
