@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{
     Admission, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica, NewPartitions,
-    Node, NodeState, Reassignment, Survivor, TopicSpec,
+    Node, NodeState, PolicyRequest, Reassignment, Survivor, TopicSpec,
 };
 
 use crate::Result;
@@ -70,6 +70,8 @@ pub enum AdminRequest {
         level: u16,
         validate_only: bool,
     },
+    /// Users, ACLs or quotas change.
+    Policy(PolicyRequest),
 }
 
 impl AdminRequest {
@@ -88,7 +90,7 @@ impl AdminRequest {
             | Self::Moved { .. }
             | Self::Admit(_) => 3,
             Self::Force(_) | Self::Finalize { .. } => 4,
-            Self::ReportFile(_) => 5,
+            Self::ReportFile(_) | Self::Policy(_) => 5,
         }
     }
 }

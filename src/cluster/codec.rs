@@ -12,7 +12,7 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The (kind, version) pair selects a type of `v1` to `v4`, which are frozen. A snapshot is written in
+//! The (kind, version) pair selects a type of `v1` to `v5`, which are frozen. A snapshot is written in
 //! the version that belongs to the cluster's level, so that every node can read it; each other kind in its
 //! newest version. Integrity is the log's matter: every entry has a CRC.
 
@@ -33,7 +33,8 @@ use crate::v1::{
 use crate::v2::{GroupConfiguredV1, NodeV2, SnapshotV2, VotersV1};
 use crate::v3::{AdmittedV1, MovedV1, MovingV1, NodeRemovedV1, SnapshotV3};
 use crate::v4::{NodeFileV1, SettingsV1, SnapshotV4, TopicPinnedV1};
-use crate::{ClusterId, Error, Kind};
+use crate::v5::{PolicyChangeV1, PolicyRequestV1, SnapshotV5};
+use crate::{ClusterId, Error, Kind, PolicyRequest};
 
 const FORMAT: u16 = 1;
 const HEADER_BYTES: usize = 8;
@@ -58,6 +59,7 @@ mod kind {
     pub(super) const NODE_FILE: u16 = 17;
     pub(super) const CLUSTER_SETTINGS: u16 = 18;
     pub(super) const TOPIC_PINNED: u16 = 19;
+    pub(super) const POLICY: u16 = 20;
 }
 
 /// The data of one entry.
@@ -142,13 +144,11 @@ fn archive(record: &Record) -> (u16, u16, AlignedVec) {
             (kind::PRODUCER_IDS, 1, bytes!(&next))
         }
         Record::Feature { name, level } => {
-            let feature = FeatureV1 {
-                name: name.clone(),
-                level: *level,
-            };
-            (kind::FEATURE, 1, bytes!(&feature))
+            let (name, level) = (name.clone(), *level);
+            (kind::FEATURE, 1, bytes!(&FeatureV1 { name, level }))
         }
         Record::Snapshot(image) => archive_snapshot(image),
+        Record::Policy(change) => (kind::POLICY, 1, bytes!(&PolicyChangeV1::from(change))),
     }
 }
 
@@ -167,7 +167,7 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
 
 fn archive_snapshot(image: &Snapshot) -> (u16, u16, AlignedVec) {
     match image.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
-        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 4, bytes!(&SnapshotV4::from(image))),
+        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(image))),
         LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(image))),
         _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(image))),
     }
@@ -214,9 +214,7 @@ fn header(data: &[u8]) -> Result<([u16; 4], &[u8]), Error> {
 }
 
 fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
-    // The log hands out slices of any alignment.
-    let mut aligned = AlignedVec::<16>::with_capacity(archive.len());
-    aligned.extend_from_slice(archive);
+    let aligned = aligned(archive);
     /// Validated access, then an owned value.
     macro_rules! value {
         ($type:ty) => {
@@ -273,8 +271,30 @@ fn record(kind: u16, version: u16, archive: &[u8]) -> Result<Record, Error> {
         (kind::SNAPSHOT, 2) => snapshot(Snapshot::try_from(value!(SnapshotV2))?)?,
         (kind::SNAPSHOT, 3) => snapshot(Snapshot::try_from(value!(SnapshotV3))?)?,
         (kind::SNAPSHOT, 4) => snapshot(Snapshot::try_from(value!(SnapshotV4))?)?,
+        (kind::SNAPSHOT, 5) => snapshot(Snapshot::try_from(value!(SnapshotV5))?)?,
+        (kind::POLICY, 1) => Record::Policy(value!(PolicyChangeV1).try_into()?),
         _ => return Err(unknown(kind, version)),
     })
+}
+
+/// A request as one node sends it to the controller on another.
+pub fn encode_policy_request(request: &PolicyRequest) -> Bytes {
+    bytes!(&PolicyRequestV1::from(request)).into_vec().into()
+}
+
+/// # Errors
+/// `Malformed` if the bytes are no such request.
+pub fn decode_policy_request(archive: &[u8]) -> Result<PolicyRequest, Error> {
+    let request = rkyv::from_bytes::<PolicyRequestV1, rancor::Error>(&aligned(archive));
+    let request = request.map_err(|error| malformed(format!("a request: {error}")))?;
+    request.try_into()
+}
+
+/// The log and the network hand out slices of any alignment.
+fn aligned(archive: &[u8]) -> AlignedVec<16> {
+    let mut aligned = AlignedVec::with_capacity(archive.len());
+    aligned.extend_from_slice(archive);
+    aligned
 }
 
 fn unknown(kind: u16, version: u16) -> Error {

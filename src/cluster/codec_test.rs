@@ -5,6 +5,10 @@ use corelog_fuzz::{Counting, Fuzz, Seed};
 
 use super::*;
 use crate::ClusterId;
+use crate::policy::{
+    Acl, AclOperation, Credential, PatternType, Permission, Policy, PolicyChange, QuotaEntity,
+    QuotaKind, QuotaName, ResourceType, ScramMechanism, SecurityEntry,
+};
 use crate::record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, ListenerAddress, MoveReason, Moving, Node,
     NodeFile, NodeState, Partition, Snapshot, TopicCreated,
@@ -103,6 +107,7 @@ fn samples() -> Vec<Record> {
         changes: 0,
         members_epoch: 0,
         next_producer: 1000,
+        policy: Policy::default(),
     };
     let mut all = samples_of_level_3(&topic, snapshot.clone());
     all.extend(samples_of_level_5(snapshot.clone()));
@@ -145,11 +150,39 @@ fn samples_of_level_5(mut snapshot: Snapshot) -> Vec<Record> {
     let topic = snapshot.topics[0].id;
     snapshot.pinned = vec![topic];
     let is_pinned = true;
-    vec![
+    snapshot.policy = Policy::restore(&policy_changes(), [9, 8, 7, 6]);
+    let mut all = vec![
         Record::TopicPinned { topic, is_pinned },
         Record::NodeFile(file),
         Record::ClusterSettings(settings),
         Record::Snapshot(Box::new(snapshot)),
+    ];
+    all.extend(policy_changes().into_iter().map(Record::Policy));
+    all
+}
+
+fn policy_changes() -> Vec<PolicyChange> {
+    let credential = Credential::new(ScramMechanism::Sha256, 4096, b"salt", &[1; 32], &[2; 32]);
+    let acl = |permission| Acl {
+        resource_type: ResourceType::Group,
+        pattern_type: PatternType::Prefixed,
+        name: "billing-".into(),
+        principal: "User:ann".into(),
+        host: "192.0.2.0/24".into(),
+        operation: AclOperation::Read,
+        permission,
+    };
+    let entity = QuotaEntity {
+        user: Some(QuotaName::Named("ann".into())),
+        client_id: Some(QuotaName::Default),
+    };
+    let (key, value) = ("stage".into(), Some(vec![3]));
+    vec![
+        PolicyChange::User("ann".into(), vec![credential]),
+        PolicyChange::AclCreated(acl(Permission::Allow)),
+        PolicyChange::AclDeleted(acl(Permission::Deny)),
+        PolicyChange::Quotas(entity, [(QuotaKind::Request, 12.5)].into()),
+        PolicyChange::Entry(SecurityEntry { key, value }),
     ]
 }
 

@@ -25,6 +25,14 @@ pub enum Kind {
     NothingMoves,
     /// `delete.topic.enable` is false.
     DeletionDisabled,
+    /// The cluster's upgrade is not finalized far enough.
+    LevelTooLow,
+    /// A user's name, iterations, salt or keys.
+    UnacceptableCredential,
+    /// The user has no credential for this mechanism.
+    UnknownCredential,
+    /// A value is not the one that the request expected.
+    Conflict,
     /// Bytes that are no metadata of a version known here.
     Malformed,
 }

@@ -1,5 +1,6 @@
 //! The metadata as it stands: all records so far, applied.
 
+mod change;
 mod configs;
 mod cordons;
 mod dead_letters;
@@ -7,6 +8,7 @@ mod describe;
 mod doubts;
 mod files;
 mod members;
+mod policy;
 mod recovery;
 mod snapshot;
 
@@ -15,46 +17,17 @@ use std::sync::Arc;
 
 use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 
+pub use self::change::Change;
 use self::configs::keep_durable;
 pub use self::describe::{ConfigSynonym, DescribedConfig};
 use crate::config::{Configs, Layers, Local};
 use crate::load::Load;
 use crate::names::collision_key;
+use crate::policy::Policy;
 use crate::record::{
     Admitted, LEVEL_FEATURE, Moving, Node, NodeFile, Partition, Record, TopicCreated,
 };
 use crate::{BrokerSettings, ClusterId, GroupSettings, TopicSettings};
-
-/// What a record changed, for whoever keeps groups, logs and connections.
-#[must_use]
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
-    /// A snapshot: look at everything again.
-    Everything,
-    TopicCreated {
-        topic: TopicId,
-    },
-    PartitionsAdded {
-        topic: TopicId,
-    },
-    /// A partition's members shall be others, or are.
-    PartitionMoved {
-        topic: TopicId,
-        partition: PartitionIndex,
-    },
-    /// The groups that went with it.
-    TopicDeleted {
-        topic: TopicId,
-        groups: Vec<(PartitionIndex, GroupId)>,
-    },
-    TopicConfigured {
-        topic: TopicId,
-    },
-    /// Configurations of brokers: every topic's settings may be others now.
-    BrokersConfigured,
-    /// Nothing that a group depends on.
-    Nothing,
-}
 
 /// A topic, its partitions, and its settings resolved through all layers of configuration.
 #[derive(Clone, PartialEq, Debug)]
@@ -141,6 +114,7 @@ pub struct Image {
     members_epoch: u32,
     next_producer: i64,
     partition_count: u64,
+    policy: Policy,
 }
 
 impl Default for Image {
@@ -180,6 +154,7 @@ impl Image {
             members_epoch: 0,
             next_producer: 0,
             partition_count: 0,
+            policy: Policy::default(),
         };
         image.settings = BrokerSettings::resolve(&image.layers());
         image
@@ -413,6 +388,10 @@ impl Image {
             }
             Record::Feature { name, level } => {
                 self.features.insert(name.clone(), *level);
+                Change::Nothing
+            }
+            Record::Policy(change) => {
+                self.policy.apply(change);
                 Change::Nothing
             }
             Record::Snapshot(snapshot) => {

@@ -22,6 +22,7 @@ mod names;
 mod observed;
 mod placement;
 mod plan;
+mod policy;
 mod record;
 mod settings;
 mod space;
@@ -32,8 +33,9 @@ mod v1;
 mod v2;
 mod v3;
 mod v4;
+mod v5;
 
-pub use codec::{decode, encode};
+pub use codec::{decode, decode_policy_request, encode, encode_policy_request};
 pub use config::{
     Access, Check, ConfigSource, ConfigType, Definition, Local, ShareStart, broker_definitions,
     group_definitions, nearest, topic_definitions,
@@ -48,10 +50,17 @@ pub use observed::{DiskUsage, Observed, ReplicaSize};
 pub use plan::{
     Admission, ConfigChange, ConfigOperation, ConfigResource, FileReport, MetadataReplica,
     NewPartitions, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_A_BLOCK, Reassignment,
-    Survivor, TopicSpec, drains_without_space, plan_add_partitions, plan_admit, plan_bootstrap,
-    plan_configs, plan_create_topic, plan_delete_topic, plan_file, plan_finalize,
-    plan_force_reconfigure, plan_level, plan_moved, plan_node_state, plan_producer_ids,
-    plan_reassign, plan_register_node, plan_replication_factor, plan_steps, repeated,
+    Survivor, TopicSpec, check_policy_level, drains_without_space, plan_add_partitions, plan_admit,
+    plan_bootstrap, plan_configs, plan_create_topic, plan_delete_topic, plan_file, plan_finalize,
+    plan_force_reconfigure, plan_level, plan_moved, plan_node_state, plan_policy,
+    plan_producer_ids, plan_reassign, plan_register_node, plan_replication_factor, plan_steps,
+    repeated,
+};
+pub use policy::{
+    Acl, AclFilter, AclOperation, Acls, CLUSTER_RESOURCE, Credential, Decision, POLICY_PARTS_MAX,
+    PatternFilter, PatternType, Permission, Policy, PolicyChange, PolicyRequest, Quota,
+    QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas, Requester, ResourceType,
+    SCRAM_ITERATIONS, ScramMechanism, SecurityEntries, SecurityEntry, UserChange, Users,
 };
 pub use record::{
     Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES,

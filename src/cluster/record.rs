@@ -8,6 +8,7 @@ use std::str::FromStr;
 use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 
 use crate::ClusterId;
+use crate::policy::{Policy, PolicyChange};
 
 /// One change of the metadata, or all of it. Applied by [`Image::apply`](crate::Image::apply).
 #[derive(Clone, PartialEq, Debug)]
@@ -64,6 +65,8 @@ pub enum Record {
     },
     /// The whole image; what was before does not count.
     Snapshot(Box<Snapshot>),
+    /// A user, an ACL or a quota changes. From level 5 on.
+    Policy(PolicyChange),
 }
 
 /// The feature whose level says which records and peer messages the cluster may use.
@@ -84,6 +87,9 @@ pub(crate) const LEVEL_OF_SURVIVORS: u16 = 4;
 
 /// From this level on, all nodes keep the rules of `docs/reliability.md` that need records or messages of their own.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
+
+/// From this level on, a cluster has users, ACLs and quotas.
+pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.
@@ -351,4 +357,5 @@ pub struct Snapshot {
     /// Since which of these times the metadata's group has its present voters and learners.
     pub members_epoch: u32,
     pub next_producer: i64,
+    pub policy: Policy,
 }

@@ -6,6 +6,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, Member, NodeId, PartitionIndex, TopicId};
 
+use crate::policy::Policy;
 use crate::record::{ConfigScope, ConfigsChanged, Node, Partition, Snapshot, TopicCreated};
 use crate::{ClusterId, Error, Kind};
 
@@ -283,6 +284,7 @@ impl From<SnapshotV1> for Snapshot {
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: BTreeMap::new(),
             pinned: Vec::new(),
+            policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,
             features: image

@@ -8,6 +8,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{GroupId, Member, NodeId};
 
+use crate::policy::Policy;
 use crate::record::{
     ConfigScope, ConfigsChanged, Endpoint, ListenerAddress, Node, NodeState, Snapshot, TopicCreated,
 };
@@ -246,6 +247,7 @@ impl TryFrom<SnapshotV2> for Snapshot {
             broker: image.broker.into_iter().map(Into::into).collect(),
             groups: image.groups.into_iter().map(group).collect(),
             pinned: Vec::new(),
+            policy: Policy::default(),
             files: Vec::new(),
             cluster_settings: None,
             features: features.collect(),

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
+use corelog_cluster::{PolicyRequest, check_policy_level};
 use corelog_rt::Runtime;
 
 use super::file;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
 use crate::core::{controller, wait_for_permit};
-use crate::{Broker, Result};
+use crate::{Broker, Error, Outcomes, Result};
 
 /// How long a block of producer ids may take to commit.
 const IDS_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -26,11 +27,33 @@ impl<R: Runtime> Broker<R> {
             }
             _ => None,
         };
+        if matches!(request, AdminRequest::Policy(_)) {
+            self.check_policy_level().await?;
+        }
         let reply = controller::admin(&self.0, request, limit).await?;
         if let Some(incarnation) = own {
             file::report(&self.0, incarnation).await;
         }
         Ok(reply)
+    }
+
+    /// [`Broker::admin`] for users, ACLs and quotas. It gives one outcome per part of the request.
+    pub async fn change_policy(&self, request: PolicyRequest, limit: Duration) -> Outcomes<()> {
+        let count = request.part_count();
+        match self.admin(AdminRequest::Policy(request), limit).await {
+            Ok(AdminReply::Done(outcomes)) => outcomes,
+            Ok(_) => unreachable!("changes are answered as done"),
+            Err(error) => vec![Err(error); count],
+        }
+    }
+
+    /// The controller may run a version that can't read the request, so this node refuses it.
+    async fn check_policy_level(&self) -> Result<()> {
+        if self.image(check_policy_level).is_err() {
+            // The upgrade may just have been finalized through another node.
+            self.catch_up_metadata().await;
+        }
+        self.image(check_policy_level).map_err(Error::Cluster)
     }
 
     /// The metadata's replicas, as their leader sees them.

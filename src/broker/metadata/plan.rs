@@ -2,10 +2,11 @@
 
 use corelog_base::{Member, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, Error as PlanError, Image, Kind, Observed, Record, TopicSpec, plan_add_partitions,
-    plan_admit, plan_bootstrap, plan_configs, plan_create_topic, plan_delete_topic, plan_file,
-    plan_finalize, plan_force_reconfigure, plan_level, plan_moved, plan_node_state,
-    plan_producer_ids, plan_reassign, plan_register_node, plan_replication_factor,
+    Admission, Error as PlanError, Image, Kind, Observed, PolicyRequest, Record, TopicSpec,
+    plan_add_partitions, plan_admit, plan_bootstrap, plan_configs, plan_create_topic,
+    plan_delete_topic, plan_file, plan_finalize, plan_force_reconfigure, plan_level, plan_moved,
+    plan_node_state, plan_policy, plan_producer_ids, plan_reassign, plan_register_node,
+    plan_replication_factor,
 };
 
 use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
@@ -42,6 +43,17 @@ fn admitted(image: &Image, incarnation: u64) -> AdminReply {
     }
 }
 
+fn is_trial(request: &AdminRequest) -> bool {
+    match request {
+        AdminRequest::CreateTopics { validate_only, .. }
+        | AdminRequest::AddPartitions { validate_only, .. }
+        | AdminRequest::AlterConfigs { validate_only, .. }
+        | AdminRequest::Finalize { validate_only, .. }
+        | AdminRequest::Policy(PolicyRequest::AlterQuotas { validate_only, .. }) => *validate_only,
+        _ => false,
+    }
+}
+
 impl<'a> Planner<'a> {
     /// Plans against `planned`, which holds the plan afterwards. `voters` found a new cluster; `observed` says which
     /// nodes are not heard.
@@ -51,14 +63,7 @@ impl<'a> Planner<'a> {
         (voters, observed): (&[Member], &Observed),
         random: &'a dyn Fn() -> u64,
     ) -> Planned {
-        let is_trial = match &request {
-            AdminRequest::CreateTopics { validate_only, .. }
-            | AdminRequest::AddPartitions { validate_only, .. }
-            | AdminRequest::AlterConfigs { validate_only, .. }
-            | AdminRequest::Finalize { validate_only, .. } => *validate_only,
-            _ => false,
-        };
-        let mut planner = Planner::new(planned, random, is_trial);
+        let mut planner = Planner::new(planned, random, is_trial(&request));
         match request {
             AdminRequest::CreateTopics { topics, .. } => planner.create_all(observed, &topics),
             AdminRequest::DeleteTopics(ids) => {
@@ -110,6 +115,10 @@ impl<'a> Planner<'a> {
             AdminRequest::Admit(asked) => planner.admit(&asked),
             AdminRequest::Finalize { level, .. } => {
                 planner.each(&[level], |i, level| plan_finalize(i, observed, *level))
+            }
+            AdminRequest::Policy(request) => {
+                let parts: Vec<usize> = (0..request.part_count()).collect();
+                planner.each(&parts, |i, part| plan_policy(i, &request, *part))
             }
         }
     }

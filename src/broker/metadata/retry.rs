@@ -2,7 +2,7 @@
 //! done itself.
 
 use corelog_base::PartitionIndex;
-use corelog_cluster::{Image, Kind, NodeState, Survivor, TopicSpec};
+use corelog_cluster::{Image, Kind, NodeState, PolicyRequest, Survivor, TopicSpec, UserChange};
 
 use crate::admin::{AdminReply, AdminRequest, CreatedTopic};
 use crate::{Error, Result};
@@ -26,6 +26,13 @@ pub(crate) fn open_parts(request: &AdminRequest, image: &Image) -> Vec<bool> {
         AdminRequest::Reassign { partitions, .. } => vec![true; partitions.len()],
         AdminRequest::SetNodeState { node, .. } => vec![image.node(*node).is_some()],
         AdminRequest::Force(asked) => vec![!goes_on(image, asked)],
+        AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) => {
+            let is_there = |change: &UserChange| {
+                let mut deleted = change.delete.iter();
+                deleted.all(|m| image.users().credential(&change.name, *m).is_some())
+            };
+            changes.iter().map(is_there).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -61,6 +68,7 @@ pub(crate) fn judge(
                     state: NodeState::Leaving,
                 } => image.node(*node).is_none(),
                 AdminRequest::Force(asked) => goes_on(image, asked),
+                AdminRequest::Policy(_) => is(error, Kind::UnknownCredential),
                 _ => false,
             };
             let each = outcomes.into_iter().enumerate();

@@ -8,10 +8,12 @@
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
 //!
-//! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer.
+//! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer. Kind 21 asks the controller to
+//! change users, ACLs or quotas.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
+use corelog_cluster::{decode_policy_request, encode_policy_request};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
 use rkyv::api::high::{HighDeserializer, HighValidator};
@@ -53,6 +55,7 @@ const ASK_REPORT: u8 = 10;
 const REPORT: u8 = 11;
 const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
+const POLICY: u8 = 21;
 const WITNESS: u8 = 40;
 const TESTIMONY: u8 = 41;
 const INSPECT: u8 = 30;
@@ -159,6 +162,25 @@ impl Question {
             Self::Forwarded(_) | Self::Inspect(..) => 5,
         }
     }
+
+    /// The kind of its frame, and the body.
+    fn encode(&self) -> (u8, Bytes) {
+        if let Some(report) = FileReportV1::of(self) {
+            (FILE_REPORT, archive(&report))
+        } else if let Self::Admin(AdminRequest::Policy(request)) = self {
+            (POLICY, encode_policy_request(request))
+        } else if let Some(question) = QuestionV3::of(self) {
+            (QUESTION_3, archive(&question))
+        } else if let Self::Forwarded(forwarded) = self {
+            (FORWARDED, archive(&ForwardedV1::from(forwarded)))
+        } else if let Self::Inspect(group, what) = self {
+            (INSPECT, archive(&InspectV1::new(*group, *what)))
+        } else if let Some(question) = QuestionV2::of(self) {
+            (QUESTION_2, archive(&question))
+        } else {
+            (QUESTION, archive(&QuestionV1::from(self)))
+        }
+    }
 }
 
 impl Frame {
@@ -173,24 +195,8 @@ impl Frame {
                 question,
             } => {
                 sender = u64::from(core.0);
-                if let Some(report) = FileReportV1::of(question) {
-                    (FILE_REPORT, *slot, vec![archive(&report)])
-                } else if let Some(question) = QuestionV3::of(question) {
-                    (QUESTION_3, *slot, vec![archive(&question)])
-                } else if let Question::Forwarded(forwarded) = question {
-                    let body = archive(&ForwardedV1::from(forwarded));
-                    (FORWARDED, *slot, vec![body])
-                } else if let Question::Inspect(group, what) = question {
-                    (
-                        INSPECT,
-                        *slot,
-                        vec![archive(&InspectV1::new(*group, *what))],
-                    )
-                } else if let Some(question) = QuestionV2::of(question) {
-                    (QUESTION_2, *slot, vec![archive(&question)])
-                } else {
-                    (QUESTION, *slot, vec![archive(&QuestionV1::from(question))])
-                }
+                let (kind, body) = question.encode();
+                (kind, *slot, vec![body])
             }
             Frame::Answer { slot, answer } => {
                 if let Answer::Quorum(_, Some(clock)) = answer {
@@ -261,6 +267,7 @@ impl Frame {
             QUESTION_2 => asks(read::<QuestionV2>(&bytes)?.try_into()?),
             QUESTION_3 => asks(read::<QuestionV3>(&bytes)?.into()),
             FILE_REPORT => asks(read::<FileReportV1>(&bytes)?.into()),
+            POLICY => asks(policy_question(&bytes)?),
             ANSWER_3 => Ok(Frame::Answer {
                 slot,
                 answer: read::<AnswerV3>(&bytes)?.try_into()?,
@@ -305,6 +312,11 @@ impl Frame {
             _ => Err(FrameError),
         }
     }
+}
+
+fn policy_question(bytes: &[u8]) -> std::result::Result<Question, FrameError> {
+    let request = decode_policy_request(bytes).map_err(|_| FrameError)?;
+    Ok(Question::Admin(AdminRequest::Policy(request)))
 }
 
 fn header(kind: u8, sender: u64, slot: u64) -> Bytes {

@@ -6,7 +6,8 @@ use corelog_base::{
 };
 use corelog_cluster::{
     Admission, ClusterId, ConfigChange, ConfigOperation, ConfigResource, FileReport, Kind,
-    MetadataReplica, NewPartitions, Node, NodeState, Reassignment, Survivor, TopicSpec,
+    MetadataReplica, NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor,
+    TopicSpec,
 };
 
 use corelog_consensus::Configuration;
@@ -156,6 +157,7 @@ fn changes_of_members() -> Vec<AdminRequest> {
             incarnation: 77,
             values: [("log.retention.ms".into(), "-1".into())].into(),
         }),
+        AdminRequest::Policy(PolicyRequest::set_entry("stage", None, Some(vec![1]))),
         AdminRequest::Finalize {
             level: 4,
             validate_only: true,

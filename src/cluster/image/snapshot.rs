@@ -41,6 +41,7 @@ impl Image {
             changes: self.changes,
             members_epoch: self.members_epoch,
             next_producer: self.next_producer,
+            policy: self.policy.clone(),
         }
     }
 
@@ -87,6 +88,7 @@ impl Image {
         image.next_group = snapshot.next_group;
         image.next_replica = snapshot.next_replica;
         image.next_producer = snapshot.next_producer;
+        image.policy = snapshot.policy.clone();
         *self = image;
     }
 }

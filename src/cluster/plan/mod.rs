@@ -17,6 +17,7 @@ mod moves;
 mod partitions;
 mod pins;
 mod planner;
+mod policy;
 mod quorum;
 mod racks;
 mod recovery;
@@ -36,6 +37,7 @@ pub use membership::plan_node_state;
 pub use moves::{Reassignment, plan_moved, plan_reassign};
 pub use partitions::{NewPartitions, plan_add_partitions};
 pub use planner::plan_steps;
+pub use policy::{check_policy_level, plan_policy};
 pub use recovery::{Survivor, plan_force_reconfigure};
 pub use replication::plan_replication_factor;
 pub use topics::{

@@ -63,6 +63,10 @@ fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
         Kind::PolicyViolation => ErrorCode::POLICY_VIOLATION,
         Kind::NothingMoves => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
         Kind::DeletionDisabled => ErrorCode::TOPIC_DELETION_DISABLED,
+        Kind::LevelTooLow => ErrorCode::UNSUPPORTED_VERSION,
+        Kind::UnacceptableCredential => ErrorCode::UNACCEPTABLE_CREDENTIAL,
+        Kind::UnknownCredential => ErrorCode::RESOURCE_NOT_FOUND,
+        Kind::Conflict => ErrorCode::INVALID_UPDATE_VERSION,
         Kind::Malformed => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }

@@ -50,7 +50,9 @@ macro_rules! with_apis {
             ListPartitionReassignments = 46, 0..=0, flexible 0, ListPartitionReassignmentsRequest<'a>, ListPartitionReassignmentsResponse<'a>;
             OffsetDelete = 47, 0..=0, flexible NEVER, OffsetDeleteRequest<'a>, OffsetDeleteResponse<'a>;
             DescribeClientQuotas = 48, 0..=1, flexible 1, DescribeClientQuotasRequest<'a>, DescribeClientQuotasResponse<'a>;
+            AlterClientQuotas = 49, 0..=1, flexible 1, AlterClientQuotasRequest<'a>, AlterClientQuotasResponse<'a>;
             DescribeUserScramCredentials = 50, 0..=0, flexible 0, DescribeUserScramCredentialsRequest<'a>, DescribeUserScramCredentialsResponse<'a>;
+            AlterUserScramCredentials = 51, 0..=0, flexible 0, AlterUserScramCredentialsRequest<'a>, AlterUserScramCredentialsResponse<'a>;
             DescribeQuorum = 55, 0..=2, flexible 0, DescribeQuorumRequest<'a>, DescribeQuorumResponse<'a>;
             UpdateFeatures = 57, 0..=2, flexible 0, UpdateFeaturesRequest<'a>, UpdateFeaturesResponse<'a>;
             DescribeCluster = 60, 0..=2, flexible 0, DescribeClusterRequest, DescribeClusterResponse<'a>;

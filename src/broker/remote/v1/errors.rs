@@ -19,7 +19,7 @@ pub(in crate::remote) struct ErrorV1 {
 }
 
 /// The kinds of refused changes by their number: frozen, new ones follow at the end.
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 17] = [
     Kind::InvalidTopic,
     Kind::TopicExists,
     Kind::UnknownTopic,
@@ -33,6 +33,10 @@ const KINDS: [Kind; 13] = [
     Kind::DeletionDisabled,
     Kind::Malformed,
     Kind::NothingMoves,
+    Kind::LevelTooLow,
+    Kind::UnacceptableCredential,
+    Kind::UnknownCredential,
+    Kind::Conflict,
 ];
 
 /// Errors without content, by their number: frozen, new ones follow at the end. Those with content

@@ -260,6 +260,7 @@ impl From<&AdminRequest> for QuestionV1 {
             | AdminRequest::Admit(_)
             | AdminRequest::Force(_)
             | AdminRequest::ReportFile(_)
+            | AdminRequest::Policy(_)
             | AdminRequest::Finalize { .. } => unreachable!("later versions have these questions"),
         }
     }

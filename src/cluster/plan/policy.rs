@@ -1,0 +1,39 @@
+//! Changes of users, ACLs and quotas.
+
+use crate::record::{LEVEL_OF_POLICY, Record};
+use crate::{Error, Image, Kind, PolicyRequest};
+
+/// The records for one part of a request.
+///
+/// # Errors
+/// `LevelTooLow`; `PolicyViolation` at a bound of the cluster; what the part's own checks say.
+///
+/// # Panics
+/// If the request has no such part.
+pub fn plan_policy(
+    image: &Image,
+    request: &PolicyRequest,
+    part: usize,
+) -> Result<Vec<Record>, Error> {
+    check_policy_level(image)?;
+    let changes = request.plan(image.policy(), part)?;
+    Ok(changes.into_iter().map(Record::Policy).collect())
+}
+
+/// # Errors
+/// `LevelTooLow` while a node may run a version that knows neither users nor ACLs nor quotas.
+pub fn check_policy_level(image: &Image) -> Result<(), Error> {
+    if image.level() >= LEVEL_OF_POLICY {
+        return Ok(());
+    }
+    let why = format!(
+        "users, ACLs and quotas need feature level {LEVEL_OF_POLICY}, and the cluster has feature level {}: start \
+         this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
+        image.level()
+    );
+    Err(Error::new(Kind::LevelTooLow, why))
+}
+
+#[cfg(test)]
+#[path = "policy_test.rs"]
+mod tests;

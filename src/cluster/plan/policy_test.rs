@@ -1,0 +1,223 @@
+//! Users, ACLs and quotas from the request to the image, and through snapshots.
+
+use super::*;
+use crate::testing::{apply, cluster, voter};
+use crate::{
+    Acl, AclOperation, ClusterId, Credential, LEVEL_FEATURE, PatternType, Permission, QuotaChange,
+    QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange, decode,
+    decode_policy_request, encode, encode_policy_request,
+};
+
+/// The request travels as between nodes, and its records as through the log. Says how many records there were.
+fn ask(image: &mut Image, request: PolicyRequest) -> Result<usize, Kind> {
+    let came = decode_policy_request(&encode_policy_request(&request)).unwrap();
+    assert_eq!(format!("{came:?}"), format!("{request:?}"));
+    let records = plan_policy(image, &came, 0).map_err(|error| error.kind)?;
+    assert_eq!(plan_policy(image, &request, 0).unwrap(), records);
+    assert_eq!(decode(&encode(&records)).unwrap(), records);
+    let _ = apply(image, &records);
+    Ok(records.len())
+}
+
+fn credential(mechanism: ScramMechanism, iterations: u32) -> Credential {
+    let [stored, server] = [171, 205].map(|byte| vec![byte; mechanism.key_bytes()]);
+    Credential::new(mechanism, iterations, &[239], &stored, &server)
+}
+
+fn user(name: &str, set: &[Credential], delete: &[ScramMechanism]) -> PolicyRequest {
+    PolicyRequest::AlterUsers(vec![UserChange {
+        name: name.into(),
+        set: set.to_vec(),
+        delete: delete.to_vec(),
+    }])
+}
+
+fn acl(name: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Prefixed,
+        name: name.into(),
+        principal: "User:ann".into(),
+        host: "192.0.2.0/24".into(),
+        operation: AclOperation::Read,
+        permission: Permission::Allow,
+    }
+}
+
+fn first_user() -> PolicyRequest {
+    PolicyRequest::FirstUser {
+        name: "admin".into(),
+        credentials: ScramMechanism::ALL.map(|m| credential(m, 4096)).to_vec(),
+        acls: vec![acl("a")],
+    }
+}
+
+/// `-` is no name, and `*` is the default.
+fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest {
+    let [user, client_id] = names.map(|name| match name {
+        "-" => None,
+        "*" => Some(QuotaName::Default),
+        _ => Some(QuotaName::Named(name.into())),
+    });
+    PolicyRequest::AlterQuotas {
+        changes: vec![QuotaChange {
+            entity: QuotaEntity { user, client_id },
+            values: vec![(kind, value)],
+        }],
+        validate_only: false,
+    }
+}
+
+#[test]
+fn a_lower_level_is_refused_with_what_to_do() {
+    let mut image = cluster(1);
+    let (name, level) = (LEVEL_FEATURE.into(), 4);
+    let _ = image.apply(&Record::Feature { name, level });
+    let error = plan_policy(&image, &first_user(), 0).unwrap_err();
+    assert_eq!(error.kind, Kind::LevelTooLow);
+    assert!(error.message.contains("cluster upgrade finalize"));
+}
+
+#[test]
+fn a_user_exists_while_it_has_a_credential() {
+    use ScramMechanism::{Sha256, Sha512};
+    let image = &mut cluster(1);
+    let (short, long) = ([credential(Sha256, 4096)], [credential(Sha512, 16384)]);
+    for refused in [
+        user("", &short, &[]),
+        user(&"n".repeat(256), &short, &[]),
+        user("ann", &[credential(Sha256, 4095)], &[]),
+        user("ann", &[credential(Sha256, 16385)], &[]),
+        user(
+            "ann",
+            &[Credential::new(Sha256, 4096, b"s", b"k", b"k")],
+            &[],
+        ),
+    ] {
+        assert_eq!(ask(image, refused), Err(Kind::UnacceptableCredential));
+    }
+    assert!(!image.users().has_ever_had_user());
+    assert_eq!(ask(image, user("ann", &long, &[])), Ok(1));
+    assert_eq!(ask(image, user("ann", &long, &[])), Ok(0));
+    let missing = ask(image, user("ann", &short, &[Sha256]));
+    assert_eq!(missing, Err(Kind::UnknownCredential));
+    assert_eq!(ask(image, user("ann", &short, &[])), Ok(1));
+    assert_eq!(ask(image, user("ann", &[], &[Sha512])), Ok(1));
+    assert_eq!(image.users().of("ann"), short);
+    assert_eq!(ask(image, user("ann", &[], &[Sha256])), Ok(1));
+    assert_eq!(image.users().iter().len(), 0);
+    // Neither the deletion nor a snapshot brings the first administrator back.
+    let mut restored = Image::default();
+    let _ = apply(
+        &mut restored,
+        &decode(&encode(&[image.snapshot()])).unwrap(),
+    );
+    assert_eq!(ask(&mut restored, first_user()), Ok(0));
+}
+
+#[test]
+fn acls_are_created_and_deleted_once() {
+    let image = &mut cluster(1);
+    let create = |acl| PolicyRequest::CreateAcls(vec![acl]);
+    let delete = |acl| PolicyRequest::DeleteAcls(vec![acl]);
+    let from = |host: &str| Acl {
+        host: host.into(),
+        ..acl("a")
+    };
+    let hosts = ["", "192.0.2.0/33", "a/8", "::ffff:192.0.2.0/120"].map(from);
+    for refused in [acl(""), acl(&"n".repeat(2049))].into_iter().chain(hosts) {
+        assert_eq!(ask(image, create(refused)), Err(Kind::InvalidRequest));
+    }
+    for (request, records, revision) in [
+        (create(acl("a")), 1, 1),
+        (create(acl("a")), 0, 1),
+        (delete(acl("b")), 0, 1),
+        (delete(acl("a")), 1, 2),
+    ] {
+        assert_eq!(ask(image, request), Ok(records));
+        assert_eq!(image.acls().revision(), revision);
+    }
+    assert!(image.acls().is_empty());
+}
+
+#[test]
+fn the_most_specific_quota_of_each_kind_applies() {
+    let image = &mut cluster(1);
+    let entities = ["ann", "*", "-"].map(|user| ["app", "*", "-"].map(|client| [user, client]));
+    let entities = || entities.as_flattened()[..8].iter().zip(1..);
+    for (names, limit) in entities() {
+        let set = quota(*names, QuotaKind::Fetch, Some(f64::from(limit)));
+        assert_eq!(ask(image, set), Ok(1));
+    }
+    let other_kind = quota(["-", "*"], QuotaKind::Request, Some(0.5));
+    assert_eq!(ask(image, other_kind), Ok(1));
+    for (names, limit) in entities() {
+        let [None, Some(fetch), Some(request), None] = image.quotas().resolve("ann", "app") else {
+            panic!("two kinds are set");
+        };
+        assert_eq!((fetch.limit, request.limit), (f64::from(limit), 0.5));
+        let shared = [fetch.is_per_user, fetch.is_per_client_id];
+        assert_eq!(shared, names.map(|name| name != "-"));
+        assert_eq!(ask(image, quota(*names, QuotaKind::Fetch, None)), Ok(1));
+    }
+    assert_eq!(image.quotas().iter().count(), 1);
+    for wrong in [0.0, -1.0, 1.5, 1e19, f64::NAN, f64::INFINITY] {
+        let set = quota(["ann", "-"], QuotaKind::Produce, Some(wrong));
+        assert_eq!(ask(image, set), Err(Kind::InvalidRequest));
+    }
+}
+
+#[test]
+fn an_entry_is_compared_and_set() {
+    let image = &mut cluster(1);
+    let set = |expected: Option<u8>, value: Option<u8>| {
+        PolicyRequest::set_entry("k", expected.map(|b| vec![b]), value.map(|b| vec![b]))
+    };
+    assert_eq!(ask(image, set(None, Some(1))), Ok(1));
+    assert_eq!(ask(image, set(None, Some(1))), Ok(0));
+    assert_eq!(ask(image, set(None, Some(2))), Err(Kind::Conflict));
+    assert_eq!(ask(image, set(Some(1), None)), Ok(1));
+    let large = PolicyRequest::set_entry("k", None, Some(vec![0; 64 << 10]));
+    assert_eq!(ask(image, large), Err(Kind::PolicyViolation));
+}
+
+#[test]
+fn users_and_quotas_are_bounded() {
+    let one = [credential(ScramMechanism::Sha256, 4096)];
+    let users = |name: &str| user(name, &one, &[]);
+    let quotas = |name: &str| quota([name, "-"], QuotaKind::Fetch, Some(1.0));
+    for request in [&users as &dyn Fn(&str) -> PolicyRequest, &quotas] {
+        let mut image = cluster(1);
+        for n in 0..10_000 {
+            let records = plan_policy(&image, &request(&n.to_string()), 0);
+            let _ = apply(&mut image, &records.unwrap());
+        }
+        assert_eq!(ask(&mut image, request("more")), Err(Kind::PolicyViolation));
+        assert_eq!(ask(&mut image, request("7")), Ok(0));
+    }
+}
+
+#[test]
+fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
+    let mut image = cluster(3);
+    for request in [
+        first_user(),
+        PolicyRequest::CreateAcls(vec![acl("b")]),
+        PolicyRequest::DeleteAcls(vec![acl("b")]),
+        quota(["ann", "*"], QuotaKind::Mutation, Some(0.25)),
+        PolicyRequest::set_entry("token", None, Some(vec![171])),
+    ] {
+        let text = format!("{request:?}");
+        assert!(!text.contains("171"), "{text}");
+        assert!(ask(&mut image, request).unwrap() > 0);
+    }
+    let alone = image.alone(ClusterId([6; 16]), voter(0), 0, |_| None);
+    for record in [image.snapshot(), alone] {
+        let mut restored = Image::default();
+        let _ = apply(&mut restored, &decode(&encode(&[record])).unwrap());
+        assert_eq!(restored.policy(), image.policy());
+        assert_eq!(restored.acls().revision(), 3);
+    }
+    let text = format!("{:?}", image.policy());
+    assert!(["171", "205", "239"].iter().all(|b| !text.contains(b)));
+}

@@ -1,0 +1,187 @@
+//! Kafka's rules by examples, and the index against a search through all ACLs.
+
+use corelog_base::Random;
+
+use super::*;
+use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+
+/// Reads what an ACL displays, such as `allow User:ann from * to Read Topic orders-*`.
+fn acl(text: &str) -> Acl {
+    let words: Vec<&str> = text.split(' ').collect();
+    let prefix = words[7].strip_suffix('*').filter(|name| !name.is_empty());
+    let acl = Acl {
+        resource_type: *ResourceType::ALL
+            .iter()
+            .find(|t| t.name() == words[6])
+            .unwrap(),
+        pattern_type: prefix.map_or(PatternType::Literal, |_| PatternType::Prefixed),
+        name: prefix.unwrap_or(words[7]).into(),
+        principal: words[1].into(),
+        host: words[3].into(),
+        operation: *AclOperation::ALL
+            .iter()
+            .find(|o| o.name() == words[5])
+            .unwrap(),
+        permission: match words[0] {
+            "allow" => Permission::Allow,
+            _ => Permission::Deny,
+        },
+    };
+    assert_eq!(acl.to_string(), text);
+    acl
+}
+
+fn acls(texts: &[&str]) -> Acls {
+    let mut all = Acls::default();
+    texts.iter().for_each(|text| all.insert(&acl(text)));
+    all
+}
+
+fn from<'a>(principal: &'a Principal, address: &str) -> Requester<'a> {
+    let address = address.parse().unwrap();
+    Requester { principal, address }
+}
+
+fn may(acls: &Acls, operation: AclOperation, topic: &str) -> bool {
+    let ann = Principal::user("ann");
+    let decision = acls.authorize(from(&ann, "::1"), operation, ResourceType::Topic, topic);
+    decision.is_allowed()
+}
+
+#[test]
+fn a_deny_wins_and_the_decision_names_its_acl() {
+    let texts = [
+        "allow User:ann from * to All Topic orders-*",
+        "deny User:* from * to Write Topic orders-eu",
+        "allow User:ann from * to Read Group *",
+        "allow User:bob from * to Read Topic *",
+    ];
+    let (all, ann) = (acls(&texts), Principal::user("ann"));
+    let ask = |op, name| all.authorize(from(&ann, "::1"), op, ResourceType::Topic, name);
+    assert_eq!(ask(Write, "orders-us"), Decision::Allowed(&acl(texts[0])));
+    assert_eq!(ask(Write, "orders-eu"), Decision::Denied(&acl(texts[1])));
+    assert_eq!(ask(Read, "orders-eu"), Decision::Allowed(&acl(texts[0])));
+    assert_eq!(ask(Read, "orders"), Decision::NoAcl);
+}
+
+#[test]
+fn only_an_allow_implies_other_operations() {
+    for own in AclOperation::ALL.iter().copied() {
+        let allow = format!("allow User:ann from * to {} Topic t", own.name());
+        let allowed = acls(&[&allow]);
+        let deny = allow.replace("allow", "deny");
+        let denied = acls(&[&deny, "allow User:ann from * to All Topic *"]);
+        for asked in AclOperation::ALL.iter().copied() {
+            let is_named = own == asked || own == All;
+            let is_implied = asked == Describe && [Read, Write, Delete, Alter].contains(&own)
+                || (own, asked) == (AlterConfigs, DescribeConfigs);
+            assert_eq!(may(&allowed, asked, "t"), is_named || is_implied);
+            assert_eq!(may(&denied, asked, "t"), !is_named);
+        }
+    }
+}
+
+#[test]
+fn hosts_are_addresses_or_ranges() {
+    let ann = Principal::user("ann");
+    for (host, address, expected) in [
+        ("192.0.2.1", "192.0.2.1", true),
+        ("192.0.2.1", "::ffff:192.0.2.1", true),
+        ("192.0.2.1", "192.0.2.10", false),
+        ("192.0.2.7/24", "192.0.2.255", true),
+        ("192.0.2.0/24", "::ffff:192.0.2.9", true),
+        ("192.0.2.0/24", "192.0.3.0", false),
+        ("0:0:0:0:0:0:0:1", "::1", true),
+        ("2001:db8::/32", "2001:db8:1::1", true),
+        ("::/0", "192.0.2.1", false),
+        ("localhost", "127.0.0.1", false),
+    ] {
+        let all = acls(&[&format!("allow User:ann from {host} to Read Topic t")]);
+        let decision = all.authorize(from(&ann, address), Read, ResourceType::Topic, "t");
+        assert_eq!(decision.is_allowed(), expected, "{host} {address}");
+    }
+}
+
+#[test]
+fn any_topic_needs_a_name_that_no_deny_covers() {
+    let ann = Principal::user("ann");
+    for (allowed, denied, expected) in [
+        ("ab", "other", true),
+        ("ab", "ab", false),
+        ("ab", "a*", false),
+        ("ab", "*", false),
+        ("ab*", "ab", true),
+        ("ab*", "abc*", true),
+        ("ab*", "ab*", false),
+        ("*", "a*", true),
+        ("*", "*", false),
+    ] {
+        let all = acls(&[
+            &format!("allow User:ann from * to Write Topic {allowed}"),
+            &format!("deny User:* from * to All Topic {denied}"),
+            "allow User:ann from * to Read Topic *",
+            "allow User:ann from * to Write Group *",
+        ]);
+        let decision = all.authorize_any(from(&ann, "::1"), Write, ResourceType::Topic);
+        assert_eq!(decision.is_allowed(), expected, "{allowed} {denied}");
+        assert!(decision.acl().is_some());
+    }
+}
+
+#[test]
+fn the_index_decides_as_a_search_through_all_acls() {
+    let mut random = Random::new(1);
+    let mut pick = |all: &[&'static str]| all[(random.next_u64() % all.len() as u64) as usize];
+    let names = [
+        "a", "aa", "aab", "ab", "aba", "abb", "b", "ba", "ä", "äb", "ö",
+    ];
+    let (mut all, mut allowed) = (Acls::default(), 0);
+    for _ in 0..1000 {
+        let one = acl(&format!(
+            "{} User:{} from * to {} {} {}{}",
+            pick(&["allow", "allow", "deny"]),
+            pick(&["ann", "bob", "*"]),
+            pick(&["Read", "Write"]),
+            pick(&["Topic", "Topic", "Group"]),
+            pick(&names),
+            pick(&["", "*"]),
+        ));
+        all.insert(&one);
+        if all.len() > 40 {
+            let gone: Vec<Acl> = all.iter().step_by(3).cloned().collect();
+            gone.iter().for_each(|gone| all.remove(gone));
+        }
+        assert_eq!(all.len(), all.iter().count());
+        for name in names {
+            let has = |permission| {
+                all.iter().any(|acl| {
+                    (acl.permission, acl.operation) == (permission, Read)
+                        && acl.resource_type == ResourceType::Topic
+                        && acl.principal != "User:bob"
+                        && acl.covers(name)
+                })
+            };
+            let expected = has(Permission::Allow) && !has(Permission::Deny);
+            assert_eq!(may(&all, Read, name), expected, "{name}");
+            allowed += u32::from(expected);
+        }
+    }
+    assert!(allowed > 1000, "{allowed}");
+}
+
+#[test]
+fn a_decision_among_the_most_acls_allocates_nothing() {
+    let mut all = Acls::default();
+    let mut one = acl("allow User:ann from * to Read Topic t*");
+    while all.check_space(&one).is_ok() {
+        one.name = format!("t{:05}-", all.len());
+        all.insert(&one);
+    }
+    assert_eq!(all.len(), ACLS_MAX);
+    let ann = Principal::user("ann");
+    let who = from(&ann, "::1");
+    let ask = |name| all.authorize(who, Read, ResourceType::Topic, name);
+    let (found, usage) = corelog_fuzz::measure(|| [ask("t31234-eu"), ask("t31234")]);
+    assert_eq!(found.map(Decision::is_allowed), [true, false]);
+    assert_eq!(usage.allocations, 0);
+}

@@ -1,0 +1,360 @@
+//! Users, ACLs and quotas on disk and between nodes, from level 5 on. Frozen: a change is a new version beside it.
+//!
+//! Mechanisms and the enumerations of ACLs have Kafka's numbers. Kinds of quotas have those of [`QuotaKind`].
+
+use rkyv::{Archive, Deserialize, Serialize};
+use secrecy::ExposeSecret;
+
+use crate::policy::{
+    Acl, AclOperation, Credential, PatternType, Permission, Policy, PolicyChange, PolicyRequest,
+    QuotaChange, QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, SecurityEntry,
+    UserChange,
+};
+use crate::record::Snapshot;
+use crate::v4::SnapshotV4;
+use crate::{Error, Kind};
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) enum PolicyChangeV1 {
+    User(String, Vec<CredentialV1>),
+    AclCreated(AclV1),
+    AclDeleted(AclV1),
+    Quotas(EntityV1, Vec<(u8, f64)>),
+    Entry(EntryV1),
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct SnapshotV5 {
+    before: SnapshotV4,
+    /// Applied to nothing, they make the users, ACLs, quotas and security entries.
+    policy: Vec<PolicyChangeV1>,
+    /// Of these four parts.
+    revisions: [u64; 4],
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) enum PolicyRequestV1 {
+    AlterUsers(Vec<UserChangeV1>),
+    FirstUser(String, Vec<CredentialV1>, Vec<AclV1>),
+    CreateAcls(Vec<AclV1>),
+    DeleteAcls(Vec<AclV1>),
+    AlterQuotas {
+        changes: Vec<QuotaChangeV1>,
+        validate_only: bool,
+    },
+    SetEntry {
+        expected: EntryV1,
+        new: EntryV1,
+    },
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct CredentialV1 {
+    mechanism: i8,
+    iterations: u32,
+    salt: Vec<u8>,
+    stored_key: Vec<u8>,
+    server_key: Vec<u8>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct UserChangeV1 {
+    name: String,
+    set: Vec<CredentialV1>,
+    delete: Vec<i8>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct AclV1 {
+    resource_type: i8,
+    pattern_type: i8,
+    operation: i8,
+    permission: i8,
+    name: String,
+    principal: String,
+    host: String,
+}
+
+/// The outer None: the entity lacks this type. The inner None: the default.
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct EntityV1 {
+    user: Option<Option<String>>,
+    client_id: Option<Option<String>>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct QuotaChangeV1 {
+    entity: EntityV1,
+    values: Vec<(u8, Option<f64>)>,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct EntryV1 {
+    key: String,
+    value: Option<Vec<u8>>,
+}
+
+impl From<&PolicyChange> for PolicyChangeV1 {
+    fn from(change: &PolicyChange) -> Self {
+        match change {
+            PolicyChange::User(name, credentials) => Self::User(name.clone(), all_out(credentials)),
+            PolicyChange::AclCreated(acl) => Self::AclCreated(acl.into()),
+            PolicyChange::AclDeleted(acl) => Self::AclDeleted(acl.into()),
+            PolicyChange::Quotas(entity, limits) => {
+                let limits = limits.iter().map(|(kind, limit)| (kind.number(), *limit));
+                Self::Quotas(entity.into(), limits.collect())
+            }
+            PolicyChange::Entry(entry) => Self::Entry(entry.into()),
+        }
+    }
+}
+
+impl TryFrom<PolicyChangeV1> for PolicyChange {
+    type Error = Error;
+
+    fn try_from(change: PolicyChangeV1) -> Result<Self, Error> {
+        Ok(match change {
+            PolicyChangeV1::User(name, credentials) => Self::User(name, all_in(credentials)?),
+            PolicyChangeV1::AclCreated(acl) => Self::AclCreated(acl.try_into()?),
+            PolicyChangeV1::AclDeleted(acl) => Self::AclDeleted(acl.try_into()?),
+            PolicyChangeV1::Quotas(entity, limits) => {
+                let limits = limits.into_iter().map(by_kind);
+                Self::Quotas(entity.into(), limits.collect::<Result<_, _>>()?)
+            }
+            PolicyChangeV1::Entry(entry) => Self::Entry(entry.into()),
+        })
+    }
+}
+
+impl From<&Snapshot> for SnapshotV5 {
+    fn from(image: &Snapshot) -> Self {
+        let changes = image.policy.changes();
+        Self {
+            before: SnapshotV4::from(image),
+            policy: changes
+                .map(|change| PolicyChangeV1::from(&change))
+                .collect(),
+            revisions: image.policy.revisions(),
+        }
+    }
+}
+
+impl TryFrom<SnapshotV5> for Snapshot {
+    type Error = Error;
+
+    fn try_from(image: SnapshotV5) -> Result<Self, Error> {
+        let changes: Vec<PolicyChange> = all_in(image.policy)?;
+        Ok(Self {
+            policy: Policy::restore(&changes, image.revisions),
+            ..Self::try_from(image.before)?
+        })
+    }
+}
+
+impl From<&PolicyRequest> for PolicyRequestV1 {
+    fn from(request: &PolicyRequest) -> Self {
+        match request {
+            PolicyRequest::AlterUsers(changes) => Self::AlterUsers(all_out(changes)),
+            PolicyRequest::FirstUser {
+                name,
+                credentials,
+                acls,
+            } => Self::FirstUser(name.clone(), all_out(credentials), all_out(acls)),
+            PolicyRequest::CreateAcls(acls) => Self::CreateAcls(all_out(acls)),
+            PolicyRequest::DeleteAcls(acls) => Self::DeleteAcls(all_out(acls)),
+            PolicyRequest::AlterQuotas {
+                changes,
+                validate_only,
+            } => Self::AlterQuotas {
+                changes: all_out(changes),
+                validate_only: *validate_only,
+            },
+            PolicyRequest::SetEntry { expected, new } => Self::SetEntry {
+                expected: expected.into(),
+                new: new.into(),
+            },
+        }
+    }
+}
+
+impl TryFrom<PolicyRequestV1> for PolicyRequest {
+    type Error = Error;
+
+    fn try_from(request: PolicyRequestV1) -> Result<Self, Error> {
+        Ok(match request {
+            PolicyRequestV1::AlterUsers(changes) => Self::AlterUsers(all_in(changes)?),
+            PolicyRequestV1::FirstUser(name, credentials, acls) => Self::FirstUser {
+                name,
+                credentials: all_in(credentials)?,
+                acls: all_in(acls)?,
+            },
+            PolicyRequestV1::CreateAcls(acls) => Self::CreateAcls(all_in(acls)?),
+            PolicyRequestV1::DeleteAcls(acls) => Self::DeleteAcls(all_in(acls)?),
+            PolicyRequestV1::AlterQuotas {
+                changes,
+                validate_only,
+            } => Self::AlterQuotas {
+                changes: all_in(changes)?,
+                validate_only,
+            },
+            PolicyRequestV1::SetEntry { expected, new } => Self::SetEntry {
+                expected: expected.into(),
+                new: new.into(),
+            },
+        })
+    }
+}
+
+impl From<&Credential> for CredentialV1 {
+    fn from(credential: &Credential) -> Self {
+        Self {
+            mechanism: credential.mechanism().number(),
+            iterations: credential.iterations(),
+            salt: credential.salt().to_vec(),
+            stored_key: credential.stored_key().expose_secret().to_vec(),
+            server_key: credential.server_key().expose_secret().to_vec(),
+        }
+    }
+}
+
+impl TryFrom<CredentialV1> for Credential {
+    type Error = Error;
+
+    fn try_from(stored: CredentialV1) -> Result<Self, Error> {
+        Ok(Self::new(
+            known(ScramMechanism::of_number(stored.mechanism))?,
+            stored.iterations,
+            &stored.salt,
+            &stored.stored_key,
+            &stored.server_key,
+        ))
+    }
+}
+
+impl From<&UserChange> for UserChangeV1 {
+    fn from(change: &UserChange) -> Self {
+        Self {
+            name: change.name.clone(),
+            set: all_out(&change.set),
+            delete: change.delete.iter().map(|m| m.number()).collect(),
+        }
+    }
+}
+
+impl TryFrom<UserChangeV1> for UserChange {
+    type Error = Error;
+
+    fn try_from(change: UserChangeV1) -> Result<Self, Error> {
+        let delete = change.delete.into_iter().map(ScramMechanism::of_number);
+        Ok(Self {
+            name: change.name,
+            set: all_in(change.set)?,
+            delete: known(delete.collect())?,
+        })
+    }
+}
+
+impl From<&Acl> for AclV1 {
+    fn from(acl: &Acl) -> Self {
+        Self {
+            resource_type: acl.resource_type.number(),
+            pattern_type: acl.pattern_type.number(),
+            operation: acl.operation.number(),
+            permission: acl.permission.number(),
+            name: acl.name.clone(),
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+        }
+    }
+}
+
+impl TryFrom<AclV1> for Acl {
+    type Error = Error;
+
+    fn try_from(acl: AclV1) -> Result<Self, Error> {
+        Ok(Self {
+            resource_type: known(ResourceType::of_number(acl.resource_type))?,
+            pattern_type: known(PatternType::of_number(acl.pattern_type))?,
+            operation: known(AclOperation::of_number(acl.operation))?,
+            permission: known(Permission::of_number(acl.permission))?,
+            name: acl.name,
+            principal: acl.principal,
+            host: acl.host,
+        })
+    }
+}
+
+impl From<&QuotaEntity> for EntityV1 {
+    fn from(entity: &QuotaEntity) -> Self {
+        let name = |name: &QuotaName| name.as_str().map(str::to_owned);
+        Self {
+            user: entity.user.as_ref().map(name),
+            client_id: entity.client_id.as_ref().map(name),
+        }
+    }
+}
+
+impl From<EntityV1> for QuotaEntity {
+    fn from(entity: EntityV1) -> Self {
+        let name = |name: Option<String>| name.map_or(QuotaName::Default, QuotaName::Named);
+        Self {
+            user: entity.user.map(name),
+            client_id: entity.client_id.map(name),
+        }
+    }
+}
+
+impl From<&QuotaChange> for QuotaChangeV1 {
+    fn from(change: &QuotaChange) -> Self {
+        let values = change.values.iter();
+        Self {
+            entity: EntityV1::from(&change.entity),
+            values: values.map(|(kind, v)| (kind.number(), *v)).collect(),
+        }
+    }
+}
+
+impl TryFrom<QuotaChangeV1> for QuotaChange {
+    type Error = Error;
+
+    fn try_from(change: QuotaChangeV1) -> Result<Self, Error> {
+        let values = change.values.into_iter().map(by_kind);
+        Ok(Self {
+            entity: change.entity.into(),
+            values: values.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl From<&SecurityEntry> for EntryV1 {
+    fn from(entry: &SecurityEntry) -> Self {
+        let SecurityEntry { key, value } = entry.clone();
+        Self { key, value }
+    }
+}
+
+impl From<EntryV1> for SecurityEntry {
+    fn from(EntryV1 { key, value }: EntryV1) -> Self {
+        Self { key, value }
+    }
+}
+
+fn all_out<'a, T, V: From<&'a T>>(all: &'a [T]) -> Vec<V> {
+    all.iter().map(V::from).collect()
+}
+
+fn all_in<V, T: TryFrom<V, Error = Error>>(all: Vec<V>) -> Result<Vec<T>, Error> {
+    all.into_iter().map(T::try_from).collect()
+}
+
+fn by_kind<T>((number, value): (u8, T)) -> Result<(QuotaKind, T), Error> {
+    Ok((
+        known(QuotaKind::ALL.get(usize::from(number)).copied())?,
+        value,
+    ))
+}
+
+fn known<T>(value: Option<T>) -> Result<T, Error> {
+    let why = "a user, an ACL or a quota has a number that this version of corelog doesn't know";
+    value.ok_or_else(|| Error::new(Kind::Malformed, why))
+}
