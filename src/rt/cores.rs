@@ -134,6 +134,7 @@ pub(crate) fn launch<B>(plans: Vec<CorePlan>, body: B) -> io::Result<Cores>
 where
     B: Fn(CorePlan, Ready, Pulse) + Send + Sync + 'static,
 {
+    crate::crypto_thread::keep_off(plans.iter().filter_map(|plan| plan.cpu));
     let body = Arc::new(body);
     let beats = Heartbeats(plans.iter().map(|p| (p.core, Beat::default())).collect());
     let (report, reports) = mpsc::channel();

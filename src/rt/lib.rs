@@ -36,6 +36,7 @@ pub use buffer::AlignedBuf;
 pub use cold::{oversized_physical_block, space, unshare};
 pub use cores::{CommitMode, CorePlan, Cores, Heartbeats, Options};
 pub use cpus::{allowed_cpus, cpus_in_time};
+pub use crypto_thread::on_crypto_thread;
 pub use local::{
     Credit, Credits, Elapsed, Gate, GatePass, Notify, Shared, WeakShared, oneshot, timeout,
 };

@@ -87,7 +87,7 @@ pub trait Runtime: Clone + 'static {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        crate::crypto_thread::run(work)
+        crate::crypto_thread::on_crypto_thread(work)
     }
 
     /// Listens with SO_REUSEPORT, so that each core accepts on its own.

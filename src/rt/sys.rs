@@ -50,6 +50,45 @@ fn clock(id: libc::clockid_t) -> libc::timespec {
     time
 }
 
+/// Makes the calling thread one that never preempts another when it wakes, and so much nicer than the main thread.
+pub(crate) fn lower_priority(steps: libc::c_int) -> io::Result<()> {
+    // SAFETY: the parameters are integers, for which zero is valid, and the pointer is to a live local. On Linux, 0 is
+    // the calling thread, and the id of the process is its main thread.
+    unsafe {
+        let nice = libc::getpriority(libc::PRIO_PROCESS, std::process::id());
+        let lowered = check(libc::setpriority(libc::PRIO_PROCESS, 0, nice + steps));
+        let parameters: libc::sched_param = zeroed();
+        check(libc::sched_setscheduler(
+            0,
+            libc::SCHED_BATCH,
+            &raw const parameters,
+        ))
+        .and(lowered)?;
+    }
+    Ok(())
+}
+
+/// Lets the calling thread run on the CPUs of the main thread: without those of `avoided`, if that leaves any.
+pub(crate) fn run_beside(avoided: &[usize]) -> io::Result<()> {
+    const BYTES: usize = size_of::<libc::cpu_set_t>();
+    // SAFETY: a set is an array of integers, the pointers are to live locals of that size, and each CPU is within it.
+    unsafe {
+        let mut all: libc::cpu_set_t = zeroed();
+        check(libc::sched_getaffinity(libc::getpid(), BYTES, &raw mut all))?;
+        let mut spare = all;
+        for cpu in avoided.iter().filter(|cpu| **cpu < 8 * BYTES) {
+            libc::CPU_CLR(*cpu, &mut spare);
+        }
+        let chosen = if libc::CPU_COUNT(&spare) > 0 {
+            spare
+        } else {
+            all
+        };
+        check(libc::sched_setaffinity(0, BYTES, &raw const chosen))?;
+    }
+    Ok(())
+}
+
 /// Lets another thread of this CPU run.
 pub(crate) fn yield_cpu() {
     // SAFETY: takes nothing and cannot fail on Linux.
