@@ -13,10 +13,11 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("auth", &["base", "tls"]),
     ("metrics", &["base"]),
     ("rt", &["base"]),
+    ("tls-stream", &["base", "rt", "tls"]),
     ("log", &["metrics", "base", "record", "rt"]),
     ("consensus", &["base"]),
     ("cluster", &["base"]),
-    ("peers", &["tls", "metrics", "base", "rt"]),
+    ("peers", &["tls", "tls-stream", "metrics", "base", "rt"]),
     ("partition", &["base", "record"]),
     ("coordinator", &["base", "record", "wire"]),
     (
@@ -39,6 +40,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "front",
         &[
             "tls",
+            "tls-stream",
             "auth",
             "metrics",
             "base",
@@ -54,6 +56,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "node",
         &[
             "tls",
+            "tls-stream",
             "auth",
             "metrics",
             "base",
@@ -89,6 +92,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "workload",
         &[
             "tls",
+            "tls-stream",
             "auth",
             "metrics",
             "sim",

@@ -1,0 +1,219 @@
+//! What a certificate says. Nothing here checks a signature.
+
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use corelog_base::TimestampMs;
+use x509_cert::attr::AttributeTypeAndValue;
+use x509_cert::der::{DateTime, Decode, Encode, Tag, Tagged};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::Name;
+use x509_cert::time::Time;
+
+use crate::error::{Error, ErrorKind};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Certificate {
+    /// In the form of RFC 2253, as Java prints it. So ACLs that were written for Kafka name the same client.
+    pub subject: String,
+    pub issuer: String,
+    pub not_before: TimestampMs,
+    /// Inclusive.
+    pub not_after: TimestampMs,
+    pub dns_names: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+    pub uris: Vec<String>,
+    pub(crate) is_version_1: bool,
+    /// SubjectPublicKeyInfo, in DER.
+    pub(crate) public_key: Vec<u8>,
+}
+
+impl Certificate {
+    /// # Errors
+    /// The bytes are no certificate.
+    pub fn parse(der: &[u8]) -> Result<Self, Error> {
+        Self::decode(der).map_err(|why| Error::format(format!("a certificate is corrupt ({why})")))
+    }
+
+    /// # Errors
+    /// It is not valid at that time.
+    pub fn check_valid(&self, now: TimestampMs) -> Result<(), Error> {
+        let why = if now > self.not_after {
+            format!("expired on {}: renew it", date(self.not_after))
+        } else if now < self.not_before {
+            let start = date(self.not_before);
+            format!("is not valid before {start}: check this host's clock")
+        } else {
+            return Ok(());
+        };
+        let text = format!("the certificate of {} {why}", self.subject);
+        Err(Error::new(ErrorKind::Expired, text))
+    }
+
+    fn decode(der: &[u8]) -> x509_cert::der::Result<Self> {
+        let whole = x509_cert::Certificate::from_der(der)?;
+        let signed = whole.tbs_certificate();
+        let at = |time: Time| timestamp(time.to_unix_duration());
+        let mut certificate = Self {
+            subject: rfc2253(signed.subject())?,
+            issuer: rfc2253(signed.issuer())?,
+            not_before: at(signed.validity().not_before),
+            not_after: at(signed.validity().not_after),
+            dns_names: Vec::new(),
+            addresses: Vec::new(),
+            uris: Vec::new(),
+            is_version_1: signed.version() != x509_cert::Version::V3,
+            public_key: signed.subject_public_key_info().to_der()?,
+        };
+        let names = signed.get_extension::<SubjectAltName>()?;
+        for name in names.into_iter().flat_map(|(_, names)| names.0) {
+            match name {
+                GeneralName::DnsName(name) => certificate.dns_names.push(name.to_string()),
+                GeneralName::UniformResourceIdentifier(uri) => {
+                    certificate.uris.push(uri.to_string());
+                }
+                GeneralName::IpAddress(octets) => {
+                    certificate.addresses.extend(address(octets.as_bytes()));
+                }
+                _ => {}
+            }
+        }
+        Ok(certificate)
+    }
+}
+
+/// The host's clock.
+pub fn now() -> TimestampMs {
+    timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+/// Such as `2027-01-31 12:00:00 UTC`.
+pub fn date(at: TimestampMs) -> String {
+    let seconds = u64::try_from(at.0 / 1000).unwrap_or(0);
+    let time = DateTime::from_unix_duration(Duration::from_secs(seconds));
+    let text = time.unwrap_or(DateTime::INFINITY).to_string();
+    text.replace('T', " ").replace('Z', " UTC")
+}
+
+fn timestamp(since_1970: Duration) -> TimestampMs {
+    TimestampMs(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
+}
+
+fn address(octets: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
+        .ok()
+}
+
+/// As `X500Principal.getName()`. The library's own form differs in keywords and escapes.
+fn rfc2253(name: &Name) -> x509_cert::der::Result<String> {
+    let mut parts = Vec::new();
+    for part in name.iter_rdn() {
+        let attributes: Result<Vec<String>, _> = part.iter().map(attribute).collect();
+        parts.push(attributes?.join("+"));
+    }
+    parts.reverse();
+    Ok(parts.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result<String> {
+    const KEYWORDS: [(&str, &str); 9] = [
+        ("2.5.4.3", "CN"),
+        ("2.5.4.6", "C"),
+        ("2.5.4.7", "L"),
+        ("2.5.4.8", "ST"),
+        ("2.5.4.9", "STREET"),
+        ("2.5.4.10", "O"),
+        ("2.5.4.11", "OU"),
+        ("0.9.2342.19200300.100.1.1", "UID"),
+        ("0.9.2342.19200300.100.1.25", "DC"),
+    ];
+    let oid = attribute.oid.to_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid);
+    let keyword = keyword.map(|(_, keyword)| *keyword);
+    let value = &attribute.value;
+    if let (Some(keyword), Some(text)) = (keyword, text(value.tag(), value.value())) {
+        return Ok(format!("{keyword}={}", escaped(&text)));
+    }
+    let mut text = format!("{}=#", keyword.unwrap_or(&oid));
+    for byte in value.to_der()? {
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(text)
+}
+
+/// None for what is no text. A lossy conversion would give two subjects the same name.
+fn text(tag: Tag, bytes: &[u8]) -> Option<String> {
+    match tag {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => {
+            String::from_utf8(bytes.to_vec()).ok()
+        }
+        Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (units, rest) = bytes.as_chunks::<2>();
+            let units: Vec<u16> = units.iter().copied().map(u16::from_be_bytes).collect();
+            String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+        }
+        _ => None,
+    }
+}
+
+fn escaped(text: &str) -> String {
+    const BLANKS: [char; 2] = [' ', '\r'];
+    let inner =
+        text.len() - text.trim_start_matches(BLANKS).len()..text.trim_end_matches(BLANKS).len();
+    let mut escaped = String::new();
+    for (position, letter) in text.char_indices() {
+        if letter == '\0' {
+            escaped.push_str("\\00");
+            continue;
+        }
+        if ",=+<>#;\"\\".contains(letter) || !inner.contains(&position) {
+            escaped.push('\\');
+        }
+        escaped.push(letter);
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject;
+
+    use super::*;
+
+    fn names() -> Certificate {
+        let der = CertificateDer::from_pem_slice(include_bytes!("fixtures/names.pem"));
+        Certificate::parse(&der.unwrap()).unwrap()
+    }
+
+    /// The expected text is what Java 17 prints for this certificate.
+    #[test]
+    fn a_subject_is_written_as_java_writes_it() {
+        let java = r#"1.2.840.113549.1.9.1=#160d61406578616d706c652e6f7267,CN=\ two \<words\>\ ,2.5.4.5=#130137,OU=x\=y+UID=\#1,O=A\, B \+ \"C\",STREET=a\;b,ST=Köln,C=DE,DC=org"#;
+        let certificate = names();
+        assert_eq!(certificate.subject, java);
+        assert_eq!(certificate.issuer, "CN=middle");
+        assert_eq!(certificate.dns_names, ["localhost"]);
+        assert_eq!(certificate.addresses, [IpAddr::from([127, 0, 0, 1])]);
+    }
+
+    #[test]
+    fn a_certificate_is_valid_between_its_dates() {
+        let certificate = names();
+        let check = |at: i64| certificate.check_valid(TimestampMs(at));
+        let (first, last) = (certificate.not_before.0, certificate.not_after.0);
+        assert_eq!((check(first), check(last)), (Ok(()), Ok(())));
+        assert!(check(first - 1).unwrap_err().to_string().contains("clock"));
+        assert!(
+            check(last + 1)
+                .unwrap_err()
+                .to_string()
+                .contains("expired on 21")
+        );
+        assert_eq!(date(TimestampMs(86_401_500)), "1970-01-02 00:00:01 UTC");
+    }
+}

@@ -1,0 +1,78 @@
+//! JKS, Java's older format: entries, then a SHA-1 of the password and the entries.
+
+use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
+use jks::Entry;
+use jks::decoder::Decoder;
+use rustls::pki_types::PrivateKeyDer;
+use secrecy::ExposeSecret;
+
+use super::contents::{Contents, Request};
+use crate::error::Error;
+
+pub(super) const CONVERT: &str = "convert it with `keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype pkcs12`";
+
+pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error> {
+    let corrupt = || Error::format("the JKS file is cut short or corrupt");
+    let (body, digest) = bytes
+        .split_last_chunk::<SHA1_OUTPUT_LEN>()
+        .ok_or_else(corrupt)?;
+    // The library trusts the lengths in a file, so the digest is checked first. As in Java, certificates are also read
+    // without a password.
+    let is_open = match request.store_password() {
+        Some(password) => digest_of(body, password.expose_secret()) == digest,
+        None => !request.wants_keys(),
+    };
+    if !is_open {
+        return Err(request.store_is_locked());
+    }
+    let mut contents = Contents::default();
+    for entry in entries(body).map_err(|_| corrupt())? {
+        let certificates = match entry {
+            Entry::TrustedCertificate(entry) => vec![entry.certificate],
+            Entry::PrivateKey(entry) if request.wants_keys() => {
+                contents.keys.push(decrypt(&entry.private_key, request)?);
+                entry.certificate_chain
+            }
+            // Java trusts the first certificate of a key, and not its authorities.
+            Entry::PrivateKey(entry) => entry.certificate_chain.into_iter().take(1).collect(),
+        };
+        let certificates = certificates.into_iter().map(|one| one.content.into());
+        contents.certificates.extend(certificates);
+    }
+    Ok(contents)
+}
+
+fn entries(mut body: &[u8]) -> jks::Result<Vec<Entry>> {
+    let mut decoder = Decoder::new(&mut body);
+    let (_magic, version) = (decoder.read_u32()?, decoder.read_u32()?);
+    let mut entries = Vec::new();
+    for _ in 0..decoder.read_u32()? {
+        let (_alias, entry) = decoder.read_entry(version)?;
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+fn decrypt(encrypted: &[u8], request: Request<'_>) -> Result<PrivateKeyDer<'static>, Error> {
+    let password = request.key_password().map_or("", |p| p.expose_secret());
+    match jks::keyprotector::decrypt(encrypted, &utf16(password), <[u8]>::to_vec) {
+        Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.into())),
+        Err(jks::KeyStoreError::InvalidDigest) => Err(request.key_is_locked()),
+        Err(why) => Err(Error::format(format!(
+            "its key can't be read ({why}): {CONVERT}"
+        ))),
+    }
+}
+
+fn digest_of(body: &[u8], password: &str) -> Vec<u8> {
+    let mut digest = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    digest.update(&utf16(password));
+    // The format prescribes these words.
+    digest.update(b"Mighty Aphrodite");
+    digest.update(body);
+    digest.finish().as_ref().to_vec()
+}
+
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}

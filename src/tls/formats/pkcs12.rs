@@ -1,0 +1,30 @@
+//! PKCS12, as openssl and keytool write it.
+
+use p12_keystore::Pkcs12Archive;
+use p12_keystore::error::Error as Refusal;
+use rustls::pki_types::PrivateKeyDer;
+use secrecy::ExposeSecret;
+
+use super::contents::{Contents, Request};
+use crate::error::Error;
+
+pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error> {
+    let password = request.store_password().map_or("", |p| p.expose_secret());
+    let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|why| match why {
+        Refusal::MacError(_) | Refusal::UnpadError => request.store_is_locked(),
+        why => Error::format(format!(
+            "it is cut short, or a kind of PKCS12 that is not supported ({why}): convert it with \
+             `openssl pkcs12 -in OLD.p12 -out NEW.pem -noenc`"
+        )),
+    })?;
+    let keys = archive.keys.iter().filter(|_| request.wants_keys());
+    let certificates = archive.certs.iter();
+    Ok(Contents {
+        keys: keys
+            .map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))
+            .collect(),
+        certificates: certificates
+            .map(|bag| bag.cert.as_der().to_vec().into())
+            .collect(),
+    })
+}

@@ -1,0 +1,210 @@
+//! Stores that openssl and keytool have made: see `fixtures/make.sh`.
+
+use super::*;
+use crate::testing::TestAuthority;
+
+const STORE: (&str, &str) = ("ssl.keystore.password", "store-secret");
+const KEY: (&str, &str) = ("ssl.key.password", "key-secret");
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("fixtures")
+        .join(name)
+}
+
+fn text(names: &[&str]) -> String {
+    let read = |name: &&str| std::fs::read_to_string(fixture(name)).unwrap();
+    names.iter().map(read).collect()
+}
+
+/// A location is the name of a fixture.
+fn stores(settings: &[(&str, &str)]) -> Stores {
+    let mut stores = Stores::default();
+    for (name, value) in settings {
+        let value = match name.ends_with(".location") {
+            true => fixture(value).display().to_string(),
+            false => (*value).to_owned(),
+        };
+        assert_eq!(stores.set(name, &value), Ok(true), "{name}");
+    }
+    stores
+}
+
+fn check_identity(settings: &[(&str, &str)]) {
+    let identity = stores(settings).identity().unwrap().unwrap();
+    let subjects: Vec<&str> = identity
+        .certificates()
+        .iter()
+        .map(|c| &*c.subject)
+        .collect();
+    assert_eq!(
+        subjects,
+        ["CN=broker,O=Example", "CN=middle"],
+        "{settings:?}"
+    );
+}
+
+fn check_refused(settings: &[(&str, &str)], kind: ErrorKind, remedy: &str) {
+    let stores = stores(settings);
+    let error = stores.identity().and(stores.trust()).unwrap_err();
+    let said = format!("{error} {stores:?}");
+    assert!(error.kind() == kind && said.contains(remedy), "{error:?}");
+    assert!(
+        !said.contains("-secret") && !said.contains("PRIVATE"),
+        "{said}"
+    );
+}
+
+#[test]
+fn key_stores_are_told_by_their_content() {
+    for name in ["openssl.p12", "legacy.p12", "keytool.p12"] {
+        check_identity(&[
+            ("ssl.keystore.location", name),
+            ("ssl.keystore.type", "jks"),
+            STORE,
+        ]);
+    }
+    check_identity(&[("ssl.keystore.location", "keytool.jks"), STORE, KEY]);
+}
+
+#[test]
+fn pem_is_read_in_any_order_and_from_one_line() {
+    let chain = text(&["middle.pem", "leaf.pem"]);
+    for key in ["key.pem", "key-sec1.pem", "key-aes.pem"] {
+        check_identity(&[
+            ("ssl.certificate.pem", &chain),
+            ("ssl.key.location", key),
+            KEY,
+        ]);
+    }
+    for line_end in [" ", "", "\\n", "\r\n"] {
+        check_identity(&[
+            (
+                "ssl.keystore.certificate.chain",
+                &chain.replace('\n', line_end),
+            ),
+            (
+                "ssl.keystore.key",
+                &text(&["key.pem"]).replace('\n', line_end),
+            ),
+        ]);
+    }
+}
+
+#[test]
+fn trust_stores_are_told_by_their_content() {
+    let password = ("ssl.truststore.password", "store-secret");
+    for settings in [
+        &[("ssl.truststore.location", "root.pem")][..],
+        &[("ssl.ca.location", "root.der")],
+        &[("ssl.truststore.location", "trust.p12"), password],
+        &[("ssl.truststore.location", "trust.jks"), password],
+        &[("ssl.truststore.location", "trust.jks")],
+        &[(
+            "ssl.truststore.certificates",
+            &text(&["root.pem", "key-aes.pem"]),
+        )],
+    ] {
+        let trust = stores(settings).trust().unwrap().unwrap();
+        let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
+        assert_eq!(subjects, ["CN=root"], "{settings:?}");
+    }
+    let none = Stores::default();
+    assert!(none.trust().unwrap().is_none() && none.identity().unwrap().is_none());
+}
+
+#[test]
+fn a_missing_or_wrong_password_names_its_setting() {
+    let check =
+        |settings: &[(&str, &str)], remedy| check_refused(settings, ErrorKind::Password, remedy);
+    for name in ["openssl.p12", "keytool.jks"] {
+        let store = ("ssl.keystore.location", name);
+        check(&[store], "set ssl.keystore.password");
+        check(
+            &[store, (STORE.0, "other-secret")],
+            "check ssl.keystore.password",
+        );
+    }
+    check(
+        &[("ssl.keystore.location", "keytool.jks"), STORE],
+        "check ssl.key.password",
+    );
+    let key = ("ssl.key.location", "key-aes.pem");
+    check(&[key], "set ssl.key.password");
+    check(&[key, (KEY.0, "other-secret")], "check ssl.key.password");
+    check(
+        &[("ssl.truststore.location", "trust.p12")],
+        "set ssl.truststore.password",
+    );
+}
+
+#[test]
+fn what_cannot_be_used_is_refused_with_the_remedy() {
+    let (leaf, key) = (
+        ("ssl.keystore.location", "leaf.pem"),
+        ("ssl.key.location", "key.pem"),
+    );
+    let foreign = TestAuthority::new("other").issue("other", &[]).key_pem;
+    check_refused(
+        &[leaf, ("ssl.keystore.key", &foreign)],
+        ErrorKind::KeyMismatch,
+        "leaf.pem and ssl.keystore.key: the key does not match",
+    );
+    check_refused(
+        &[(leaf.0, "version1.pem"), key],
+        ErrorKind::Version1,
+        "-extfile",
+    );
+    check_refused(&[leaf], ErrorKind::Format, "no private key");
+    check_refused(&[key], ErrorKind::Format, "no certificate");
+    check_refused(
+        &[("ssl.ca.location", "key.pem")],
+        ErrorKind::Format,
+        "no certificate",
+    );
+    for old in ["key-pbes1.pem", "key-traditional.pem"] {
+        check_refused(
+            &[leaf, (key.0, old), KEY],
+            ErrorKind::Format,
+            "openssl pkcs8 -topk8",
+        );
+    }
+    check_refused(&[(leaf.0, "make.sh")], ErrorKind::Format, "neither PEM");
+    check_refused(
+        &[(leaf.0, "missing.pem")],
+        ErrorKind::Unreadable,
+        "missing.pem",
+    );
+    let misplaced = stores(&[(key.0, &foreign)]).identity().unwrap_err();
+    assert!(!misplaced.to_string().contains("PRIVATE"), "{misplaced}");
+    assert!(
+        Stores::default()
+            .set("ssl.keystore.type", "PKCS11")
+            .is_err()
+    );
+}
+
+#[test]
+fn a_store_that_is_cut_short_is_refused() {
+    let (store, key) = (SecretString::from(STORE.1), SecretString::from(KEY.1));
+    let keys = Request::Keys {
+        store_password: Some(&store),
+        key_password: Some(&key),
+    };
+    let certificates = Request::Certificates { password: None };
+    for (name, request) in [
+        ("keytool.jks", keys),
+        ("openssl.p12", keys),
+        ("key.pem", keys),
+        ("trust.jks", certificates),
+        ("root.der", certificates),
+    ] {
+        let bytes = std::fs::read(fixture(name)).unwrap();
+        for length in 0..bytes.len() - 1 {
+            assert!(
+                formats::read(&bytes[..length], request).is_err(),
+                "{name} {length}"
+            );
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Certificates for tests and simulations. Keys are Ed25519, whose handshakes have a constant length.
+
+use std::time::Duration;
+
+use corelog_base::TimestampMs;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
+    PKCS_ED25519, date_time_ymd,
+};
+
+use crate::identity::Identity;
+use crate::trust::Trust;
+
+/// Valid from 1970 to 4096, so under any clock.
+pub struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
+
+/// For a server or a client.
+#[derive(Clone)]
+pub struct Issued {
+    pub chain_pem: String,
+    pub key_pem: String,
+}
+
+impl TestAuthority {
+    pub fn new(name: &str) -> Self {
+        let mut parameters = parameters(name, &[]);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self(CertifiedIssuer::self_signed(parameters, key()).expect("sign an authority"))
+    }
+
+    pub fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    pub fn trust(&self) -> Trust {
+        Trust::from_pem(self.pem().as_bytes()).expect("read an authority")
+    }
+
+    /// The subject is `CN=` and the name. `hosts` are names or addresses.
+    pub fn issue(&self, common_name: &str, hosts: &[&str]) -> Issued {
+        self.sign(&parameters(common_name, hosts))
+    }
+
+    /// Valid since 1970.
+    pub fn issue_until(&self, common_name: &str, hosts: &[&str], not_after: TimestampMs) -> Issued {
+        let mut parameters = parameters(common_name, hosts);
+        let seconds = not_after.0.unsigned_abs() / 1000;
+        parameters.not_after = parameters.not_before + Duration::from_secs(seconds);
+        self.sign(&parameters)
+    }
+
+    fn sign(&self, parameters: &CertificateParams) -> Issued {
+        let key = key();
+        let certificate = parameters.signed_by(&key, &self.0);
+        Issued {
+            chain_pem: certificate.expect("sign a certificate").pem(),
+            key_pem: key.serialize_pem(),
+        }
+    }
+}
+
+impl Issued {
+    /// A key store: the key and the certificate.
+    pub fn pem(&self) -> String {
+        format!("{}{}", self.key_pem, self.chain_pem)
+    }
+
+    pub fn identity(&self) -> Identity {
+        Identity::from_pem(self.pem().as_bytes(), None).expect("read an issued certificate")
+    }
+}
+
+fn key() -> KeyPair {
+    KeyPair::generate_for(&PKCS_ED25519).expect("generate a key")
+}
+
+fn parameters(common_name: &str, hosts: &[&str]) -> CertificateParams {
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let mut parameters = CertificateParams::new(hosts).expect("hosts are ASCII");
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
+    parameters.not_before = date_time_ymd(1970, 1, 1);
+    parameters.is_ca = IsCa::ExplicitNoCa;
+    // One that is derived from the key would sometimes be a byte shorter.
+    parameters.serial_number = Some(1.into());
+    parameters
+}
