@@ -135,8 +135,7 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     }
 }
 
-/// Each try stops the leader's compaction for half a minute. A full disk that tried again and again would so fill the
-/// disks of the other replicas.
+/// A full disk would fetch the same segments again and again, and each try delays the leader's compaction.
 async fn wait_for_disk(core: &impl Driver, job: &InstallSnapshotJob) {
     let until = core.rt().now() + STUCK_RETRY;
     let asks_for_segments = job.beginning.start.offset < job.beginning.next_offset;

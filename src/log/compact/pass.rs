@@ -202,8 +202,7 @@ async fn create<R: Runtime>(
 ) -> Result<R::File, Error> {
     let log = worker.log.clone();
     let hold = worker.pace.away(log.hold(plan.group)).await;
-    let clock = log.rt.now();
-    let known = log.with(|c| c.still_there(plan.group, parts, clock));
+    let known = log.with(|c| c.still_there(plan.group, parts));
     let made = match known {
         Ok(()) => worker
             .pace

@@ -13,7 +13,7 @@ impl<R: Runtime> Log<R> {
     /// at or above `upto` may belong to open transactions. If there is a start, the leader moves
     /// the log's index there first, for consensus could still ask for what lies before it: with
     /// [`Log::set_start`], and asks again later.
-    /// None while another replica copies the log's segments.
+    /// None while the pass waits for another replica that copies the log's segments.
     pub fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart> {
         self.roll_if_due(group, now);
         match self.compaction_due(group, now, upto)? {
@@ -33,9 +33,14 @@ impl<R: Runtime> Log<R> {
     fn compaction_due(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<Due> {
         let clock = self.rt.now();
         self.with(|c| {
-            let state = c.groups.get(&group)?;
-            let is_free = state.segments.repair.lent_until <= clock;
-            is_free.then(|| state.compaction_due(group, &c.options.dir, now, upto))
+            let state = c.groups.get_mut(&group)?;
+            let due = state.compaction_due(group, &c.options.dir, now, upto);
+            if matches!(due, Due::Nothing | Due::Ends) || c.disk.is_short() {
+                return Some(due);
+            }
+            let bytes = state.segments.list.iter().map(|s| s.bytes).sum();
+            let waits = state.segments.repair.loan.holds_back_pass(clock, bytes);
+            (!waits).then_some(due)
         })
     }
 
@@ -71,7 +76,12 @@ impl<R: Runtime> Log<R> {
             return;
         };
         match pass::run(self, &plan).await {
-            Ok(()) => self.with(|c| c.stats.compaction.passes += 1),
+            Ok(()) => self.with(|c| {
+                c.stats.compaction.passes += 1;
+                if let Some(state) = c.groups.get_mut(&group) {
+                    state.segments.repair.loan.note_pass();
+                }
+            }),
             Err(error) => {
                 self.with(|c| c.stats.compaction.given_up += 1);
                 match error.kind {

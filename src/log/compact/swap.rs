@@ -1,6 +1,6 @@
 //! Puts a compacted segment in the place of those that it was made of.
 
-use corelog_base::{GroupId, Monotonic};
+use corelog_base::GroupId;
 use corelog_rt::Runtime;
 
 use super::plan::Plan;
@@ -34,8 +34,7 @@ async fn replace_held<R: Runtime>(
     mut map: SegmentMap,
     pace: &mut TimeSlice<R>,
 ) -> Result<(), Error> {
-    let clock = log.rt.now();
-    log.with(|c| c.still_there(plan.group, parts, clock))?;
+    log.with(|c| c.still_there(plan.group, parts))?;
     let path = map_path(&plan.folder, map.base_offset);
     let folder = pace.away(log.rt.sync_dir(&plan.folder)).await;
     folder.map_err(|e| Error::io("flush folder", &plan.folder, e))?;
@@ -63,13 +62,12 @@ async fn replace_held<R: Runtime>(
 }
 
 impl<F: Clone> Core<F> {
-    /// Whether these are neighbours in the group's list, as they were, and nobody copies them. A group that
+    /// Whether these are neighbours in the group's list, as they were. A group that
     /// was created again has others of the same name.
     pub(super) fn still_there(
         &self,
         group: GroupId,
         parts: &[SegmentMeta],
-        clock: Monotonic,
     ) -> Result<(), Error> {
         let state = self.group(group)?;
         let list = &state.segments.list;
@@ -80,7 +78,7 @@ impl<F: Clone> Core<F> {
             let found = list.get(at..at + parts.len()).unwrap_or_default();
             at + parts.len() < list.len() && found == parts
         });
-        match there && state.segments.repair.lent_until <= clock {
+        match there {
             true => Ok(()),
             false => Err(Error::new(Kind::OutOfRange, "replace segments").group(group)),
         }

@@ -3,8 +3,6 @@
 //! Consensus sends entries from the log's start index on. What compaction has left of those before it lies
 //! in whole segments. They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_rt::{AlignedBuf, File, Runtime};
@@ -25,9 +23,6 @@ use crate::{Error, Kind, Log, Position};
 
 /// What a copied map is padded to.
 const MAP_BLOCK: u32 = 4096;
-/// How long compaction leaves a log alone after another replica has asked for a part of it. Otherwise each
-/// segment that it replaces would restart the copy.
-const LENT: Duration = Duration::from_secs(30);
 
 /// A sealed segment that another replica may copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -159,10 +154,10 @@ impl<R: Runtime> Log<R> {
 
     /// Keeps a group's compacted segments as they are for a while: another replica is about to ask for them.
     pub fn lend(&self, group: GroupId) {
-        let until = self.rt.now() + LENT;
+        let now = self.rt.now();
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.repair.lent_until = until;
+                state.segments.repair.loan.renew(now);
             }
         });
     }

@@ -12,6 +12,7 @@ pub(crate) mod frames;
 pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod holds;
+mod loan;
 mod reports;
 pub(crate) mod segments;
 mod settle_queue;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use corelog_base::{LogIndex, Monotonic, Offset};
+use corelog_base::{LogIndex, Offset};
 
 use super::group::Group;
+use super::loan::Loan;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::{SegmentMeta, compacted_upto};
 use crate::{Position, TermStart};
@@ -59,8 +60,8 @@ pub(crate) struct Repair {
     pub copied: Option<Copied>,
     /// The log that this one has followed may still be there, for other replicas.
     pub may_have_former: bool,
-    /// Another replica copies segments of this log: compaction leaves them alone until then.
-    pub lent_until: Monotonic,
+    /// Another replica may be copying segments of this log.
+    pub loan: Loan,
 }
 
 impl Segments {
