@@ -85,7 +85,20 @@ impl View<'_> {
             .replicas
             .get(&group)
             .map(|replica| replica.assigned.key);
-        key.map_or_else(|| format!("group {group}"), |key| label(self.image, key))
+        match key {
+            Some(key) => label(self.image, key),
+            None if group == GroupId::METADATA => "metadata".to_owned(),
+            None => self.label_from_image(group),
+        }
+    }
+
+    /// Slow, and rare: the replica has left this core.
+    fn label_from_image(&self, group: GroupId) -> String {
+        let found = self.image.topics().find_map(|topic| {
+            let at = topic.partitions().iter().position(|p| p.group == group)?;
+            Some(format!("{}-{at}", topic.name))
+        });
+        found.unwrap_or_else(|| "deleted".to_owned())
     }
 
     pub(crate) fn cluster_health(&self) -> ClusterHealth {

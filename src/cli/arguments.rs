@@ -45,12 +45,7 @@ enum Command<L: Local> {
 
 /// Runs what the command line says. Bad usage ends the process with code 2.
 pub fn run<L: Local>() -> ExitCode {
-    tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
-        .with_target(false)
-        // It would panic where nobody reads the log any more.
-        .log_internal_errors(false)
-        .init();
+    corelog_logging::install();
     match Arguments::<L>::parse().command {
         Command::Local(local) => local.run(),
         Command::Topic(topic) => topic.run(),

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::common::{Common, Failure, LEADERS_WAIT, print, print_json, run, say, table};
 use super::drain::{Drain, Remove, Undrain};
 use super::health::Health;
+use super::log_level::LogLevel;
 use super::may_stop::MayStop;
 use super::moves::Moves;
 use super::recover::Recover;
@@ -40,6 +41,7 @@ enum Command {
     Remove(Remove),
     Recover(Recover),
     Upgrade(Upgrade),
+    LogLevel(LogLevel),
 }
 
 #[derive(Args)]
@@ -60,6 +62,7 @@ impl Cluster {
             Command::Remove(remove) => run(remove.run()),
             Command::Recover(recover) => run(recover.run()),
             Command::Upgrade(upgrade) => run(upgrade.run()),
+            Command::LogLevel(level) => run(level.run()),
         }
     }
 }

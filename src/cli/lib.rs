@@ -27,6 +27,7 @@ mod json;
 mod leaving;
 mod listing;
 mod load;
+mod log_level;
 mod may_stop;
 mod member;
 mod moment;

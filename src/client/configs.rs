@@ -25,6 +25,8 @@ const TOPICS_MAX: usize = 1_000;
 pub enum ConfigResource {
     Topic(String),
     Broker(NodeId),
+    /// The log levels of a running broker.
+    BrokerLogger(NodeId),
 }
 
 impl ConfigResource {
@@ -33,6 +35,7 @@ impl ConfigResource {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
             Self::Broker(node) => (4, node.to_string()),
+            Self::BrokerLogger(node) => (8, node.to_string()),
         }
     }
 }
@@ -148,7 +151,7 @@ impl Client {
     ) -> Result<Reply, Error> {
         match resource {
             ConfigResource::Topic(_) => self.call_any(request).await,
-            ConfigResource::Broker(node) => {
+            ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                 self.call_node(*node, ANY_VERSION, request, Duration::ZERO)
                     .await
             }
@@ -179,7 +182,7 @@ impl Client {
         loop {
             let asked = match resource {
                 ConfigResource::Topic(_) => self.call_controller(&request, Duration::ZERO).await,
-                ConfigResource::Broker(node) => {
+                ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                     self.call_node(*node, ANY_VERSION, &request, Duration::ZERO)
                         .await
                 }

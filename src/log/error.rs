@@ -140,15 +140,13 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Includes the system's error, because log lines and the fence keep only this text.
+/// Includes the system's error, because log lines and the fence keep only this text. The caller names the
+/// partition: a group's number means nothing to an operator.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.context)?;
         if let Some(path) = &self.path {
             write!(f, " {}", path.display())?;
-        }
-        if let Some(group) = self.group {
-            write!(f, ", group {group}")?;
         }
         if let Some(range) = &self.range {
             write!(f, ", offsets {}..{}", range.start, range.end)?;

@@ -63,6 +63,7 @@ const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
 /// Why it has ended by itself, or what failed.
 pub fn serve(settings: &Settings) -> Result<(), End> {
     settings.check()?;
+    corelog_logging::configure(settings.log_level, settings.log_format);
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
@@ -77,6 +78,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     let served = runtime.block_on(run(settings.clone(), descriptors));
     // A start that was stopped may leave work on files behind. Nobody waits for its end.
     runtime.shutdown_background();
+    corelog_logging::flush_repeats();
     served
 }
 
@@ -154,6 +156,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let booted = boot(&mut supervisor, &board, (rendezvous, found), &mut watching);
     signals.unless(booted).await??;
     let _ = print_banner(settings, &plan, own.as_ref(), started.elapsed());
+    tracing::info!(cluster = %plan.cluster, "node {} has started: corelog {}", identity.node, env!("CARGO_PKG_VERSION"));
     systemd::ready();
     let ended = tokio::select! {
         ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
@@ -225,12 +228,16 @@ async fn drain(
     supervisor: &mut Supervisor,
     board: &Board,
 ) -> Result<(), String> {
+    let node = supervisor.plan().node.id;
+    tracing::info!("node {node} is stopping");
     board.set_unready(Some("stopping".into()));
     let drained = tokio::select! {
         drained = tokio::time::timeout(DRAIN_MAX, supervisor.stop()) => drained,
         () = signals.next() => std::process::exit(1),
     };
-    drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))?
+    drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))??;
+    tracing::info!("node {node} has stopped");
+    Ok(())
 }
 
 /// Takes all ports for this process. A node that nobody has told to listen for others does so where it can.

@@ -130,7 +130,9 @@ impl Node {
     pub(super) fn stop(&mut self) {
         self.signal("-TERM");
         assert_eq!(self.ends(), Some(0));
-        let wrong: Vec<String> = self.lines.iter().filter(|l| l.contains("ERROR")).collect();
+        // Tests take the other nodes away on purpose.
+        let is_wrong = |line: &String| line.contains("ERROR") && !line.contains("quorum is lost");
+        let wrong: Vec<String> = self.lines.iter().filter(is_wrong).collect();
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 

@@ -12,6 +12,7 @@ mod health;
 mod joining;
 mod kafka_cluster;
 mod lagging;
+mod logging;
 mod lost;
 mod lost_state;
 mod members;

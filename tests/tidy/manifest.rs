@@ -7,6 +7,7 @@ use crate::{Finding, check};
 const FLOORS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("fuzz", &["base"]),
+    ("logging", &[]),
     ("record", &["base"]),
     ("wire", &["base"]),
     ("tls", &["base"]),
@@ -45,6 +46,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "metrics",
             "base",
             "record",
+            "logging",
             "rt",
             "wire",
             "broker",
@@ -61,6 +63,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "metrics",
             "base",
             "record",
+            "logging",
             "rt",
             "log",
             "consensus",
@@ -122,7 +125,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "tls", "auth", "metrics", "base", "record", "client", "bench",
+            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench",
         ],
     ),
     // The binary.

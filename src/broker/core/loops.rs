@@ -9,6 +9,7 @@ use corelog_rt::{Runtime, timeout};
 use super::core::Core;
 use super::{announce, controller, disk_report, permit, witness};
 use crate::health::cluster::level_warning;
+use crate::health::outages::Outages;
 use crate::message::METADATA_CORE;
 use crate::repair::kept;
 use crate::replication::{Driver, REPORT_EVERY, transfer};
@@ -75,8 +76,12 @@ async fn ticks<R: Runtime>(here: Rc<Core<R>>) {
 }
 
 async fn upkeep<R: Runtime>(here: Rc<Core<R>>) {
+    let mut outages = Outages::default();
     loop {
         here.rt.sleep(UPKEEP).await;
+        if here.rt.core() == METADATA_CORE {
+            here.view(|view| outages.log_changes(view));
+        }
         let due = here.run(timers::upkeep);
         permit::renew(&here, due);
         here.run(timers::look_after_cluster);

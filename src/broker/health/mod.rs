@@ -5,6 +5,7 @@
 pub(crate) mod cluster;
 mod disk;
 pub(crate) mod drains;
+pub(crate) mod outages;
 pub(crate) mod own;
 mod reassignments;
 mod replicas;

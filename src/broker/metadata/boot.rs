@@ -180,11 +180,11 @@ impl Boot {
         self.complete_at.get_or_insert(image.next_replica());
         let unknown = self.stashed.split_off(&image.next_group());
         let deleted = std::mem::replace(&mut self.stashed, unknown);
-        for (id, Stashed { found, .. }) in &self.stashed {
+        for Stashed { found, .. } in self.stashed.values() {
             tracing::warn!(
-                group = id.0,
-                topic = %found.topic,
-                "this group is not in the metadata: its files are kept"
+                topic_id = %found.topic,
+                partition = %found.partition,
+                "this partition is not in the metadata: its files are kept"
             );
         }
         let files = deleted

@@ -170,6 +170,9 @@ pub(crate) fn open_replica<R: Runtime>(
             Restored::begun(deleted.partition(name), failure.or(corruption))
         }
     };
+    if let Some(topic) = image.topic(key.topic) {
+        log.set_name(*group, format!("{}-{}", topic.name, key.partition));
+    }
     // A log without an id passes for any replica's: also for that of a later one, which a recovery has given another
     // history. The log of a survivor gets its new id with the forced configuration.
     if found.is_none() || !placed.survives() {

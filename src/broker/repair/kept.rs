@@ -14,6 +14,7 @@ use corelog_rt::Runtime;
 
 use super::cx::{Driver, News};
 use crate::api::{Inspection, PartitionKey};
+use crate::coordinators::label;
 
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::job::RemoveJob;
@@ -53,7 +54,8 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
         };
         let why = error.to_string();
         if why != told {
-            tracing::warn!(group = group.0, "remove a partition's files: {why}");
+            let partition = core.repair(|cx| label(cx.view.image, key));
+            tracing::warn!(partition, "remove a partition's files: {why}");
             told = why;
         }
         // The next start does it.

@@ -76,7 +76,8 @@ impl Replica {
 
     /// Its log or its engine failed: it takes no appends, and every waiting request is told.
     pub(crate) fn fail(&mut self, why: String, cx: &mut Cx<'_>) {
-        tracing::error!(group = self.assigned.group.0, "partition failed: {why}");
+        let partition = super::uncommitted::label(self, cx);
+        tracing::error!(partition, "partition failed: {why}");
         suspend(self, why, cx);
     }
 

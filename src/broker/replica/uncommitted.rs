@@ -111,7 +111,7 @@ pub(super) fn refuse_if_overdue(replica: &mut Replica, cx: &mut Cx<'_>) {
     }
 }
 
-fn label(replica: &Replica, cx: &Cx<'_>) -> String {
+pub(super) fn label(replica: &Replica, cx: &Cx<'_>) -> String {
     let key = replica.assigned.key;
     match cx.image.topic(key.topic) {
         Some(topic) => format!("{}-{}", topic.name, key.partition),

@@ -16,6 +16,7 @@ use super::rescue;
 use super::shard::Shard;
 use crate::Error;
 use crate::api::PartitionKey;
+use crate::coordinators::label;
 use crate::effects::Effects;
 use crate::job::Job;
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
@@ -385,7 +386,8 @@ pub(super) fn start_replica<R: Runtime>(
         && replica.assigned.is_lone()
     {
         // No consensus can go on over a hole, and nobody has what is lost.
-        tracing::error!(group = group.0, "partition is read only: {why}");
+        let partition = label(&shard.image, placed.key);
+        tracing::error!(partition, "partition is read only: {why}");
         let wall = shard.site.rt.wall();
         let leadership = lead_read_only(&mut replica, found, node, wall);
         shard.replicas.insert(group, Box::new(replica));

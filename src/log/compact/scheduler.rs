@@ -87,7 +87,10 @@ impl<R: Runtime> Log<R> {
                 match error.kind {
                     // The group was trimmed or removed, or the log ends.
                     Kind::OutOfRange | Kind::NoSuchGroup | Kind::Closed | Kind::Fenced => {}
-                    _ => tracing::warn!("compact group {group}: {error}"),
+                    _ => tracing::warn!(
+                        partition = self.name(group),
+                        "compaction has failed: {error}"
+                    ),
                 }
             }
         }

@@ -64,11 +64,7 @@ async fn replace_held<R: Runtime>(
 impl<F: Clone> Core<F> {
     /// Whether these are neighbours in the group's list, as they were. A group that
     /// was created again has others of the same name.
-    pub(super) fn still_there(
-        &self,
-        group: GroupId,
-        parts: &[SegmentMeta],
-    ) -> Result<(), Error> {
+    pub(super) fn still_there(&self, group: GroupId, parts: &[SegmentMeta]) -> Result<(), Error> {
         let state = self.group(group)?;
         let list = &state.segments.list;
         let first = parts.first().map(|p| p.base_offset);

@@ -18,7 +18,7 @@ impl<R: Runtime> Log<R> {
         let log = self.clone();
         self.start(async move {
             if let Err(error) = log.load_ends(group).await {
-                tracing::warn!("look at old segments of group {group}: {error}");
+                tracing::warn!(partition = log.name(group), "look at old segments: {error}");
             }
             log.with(|c| {
                 if let Some(state) = c.groups.get_mut(&group) {

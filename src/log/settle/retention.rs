@@ -246,7 +246,7 @@ impl<R: Runtime> Log<R> {
 
     async fn unlink_below(&self, id: GroupId) {
         if let Err(error) = self.load_ends(id).await {
-            tracing::warn!("look at old segments of group {id}: {error}");
+            tracing::warn!(partition = self.name(id), "look at old segments: {error}");
         }
         let Some((folder, below)) = self.with(|c| {
             let state = c.groups.get(&id)?;

@@ -46,6 +46,8 @@ pub(crate) struct Journaled {
 }
 
 pub(crate) struct Group {
+    /// For log lines, once the owner has told it.
+    pub name: Option<Box<str>>,
     pub topic: TopicId,
     pub partition: PartitionIndex,
     pub config: GroupConfig,
@@ -119,6 +121,7 @@ pub(crate) fn memory_of(entry: &Entry) -> u64 {
 impl Group {
     pub(crate) fn new(topic: TopicId, partition: PartitionIndex, config: GroupConfig) -> Self {
         Self {
+            name: None,
             topic,
             partition,
             config,

@@ -13,6 +13,7 @@ pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod holds;
 mod loan;
+mod names;
 mod reports;
 pub(crate) mod segments;
 mod settle_queue;

@@ -66,6 +66,8 @@ pub struct Settings {
     /// How long a connection may go without a response.
     pub http_wait: Duration,
     pub log: corelog_log::Options,
+    pub log_level: corelog_logging::Level,
+    pub log_format: corelog_logging::Format,
     /// Kafka's broker configurations, by Kafka's names.
     pub broker: BTreeMap<String, String>,
 }
@@ -131,6 +133,8 @@ impl Default for Settings {
             http_listen: SocketAddr::new(loopback, 9644),
             http_wait: Duration::from_secs(60),
             log: corelog_log::Options::default(),
+            log_level: corelog_logging::Level::default(),
+            log_format: corelog_logging::Format::default(),
             broker: BTreeMap::new(),
         }
     }

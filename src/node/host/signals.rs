@@ -33,15 +33,16 @@ impl Signals {
     pub(crate) async fn next(&mut self) {
         let heard = loop {
             tokio::select! {
-                heard = self.terminate.recv() => break heard,
-                heard = self.interrupt.recv() => break heard,
+                heard = self.terminate.recv() => break heard.map(|()| "SIGTERM"),
+                heard = self.interrupt.recv() => break heard.map(|()| "SIGINT"),
                 Some(()) = self.hang_up.recv() => {
                     tracing::info!("SIGHUP changes nothing: settings are read at the start");
                 }
             }
         };
-        if heard.is_none() {
-            pending::<()>().await;
+        match heard {
+            Some(signal) => tracing::info!("{signal} asks this node to stop"),
+            None => pending().await,
         }
     }
 }

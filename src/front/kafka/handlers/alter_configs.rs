@@ -15,6 +15,7 @@ use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done};
 use super::describe_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC, broker, unknown_kind};
 use super::describe_log_dirs::directory;
+use super::logger::{LevelChange, check_node};
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
@@ -117,8 +118,10 @@ async fn alter<R: Runtime>(
     validate_only: bool,
 ) -> Vec<Result<(), Fault>> {
     let repeated = repeated(asked.iter().map(|asked| (asked.kind, asked.name)));
+    // A log level is this node's own, and the controller has no part in it.
     let parts: Vec<_> = asked
         .iter()
+        .filter(|asked| asked.kind != BROKER_LOGGER)
         .map(|asked| {
             if repeated.contains(&(asked.kind, asked.name)) {
                 let why = "the resource is named twice";
@@ -136,7 +139,27 @@ async fn alter<R: Runtime>(
         replace,
         validate_only,
     };
-    merge(parts, admin(call, request, WAIT_MAX, count, done).await)
+    let mut outcomes = merge(parts, admin(call, request, WAIT_MAX, count, done).await).into_iter();
+    let outcome = |asked: &Asked<'_>| match asked.kind {
+        BROKER_LOGGER => Some(change_level(call, asked, validate_only)),
+        _ => outcomes.next(),
+    };
+    asked.iter().filter_map(outcome).collect()
+}
+
+fn change_level<R: Runtime>(
+    call: &Call<R>,
+    asked: &Asked<'_>,
+    validate_only: bool,
+) -> Result<(), Fault> {
+    check_node(asked.name, call.context.broker.node())?;
+    let changes = asked.changes.clone()?;
+    let changes = changes.iter().map(LevelChange::of);
+    let changes = changes.collect::<Result<Vec<_>, _>>()?;
+    if !validate_only {
+        changes.iter().for_each(LevelChange::apply);
+    }
+    Ok(())
 }
 
 /// Only a broker itself knows its data directory. Kafka's admin client sends a broker's settings to that broker.
@@ -187,10 +210,6 @@ fn resource<R: Runtime>(call: &Call<R>, asked: &Asked<'_>) -> Result<ConfigResou
             Ok(ConfigResource::Broker(node))
         }
         (GROUP, name) => Ok(ConfigResource::Group(name.to_owned())),
-        (BROKER_LOGGER, _) => {
-            let why = "the log level can only be set at the start";
-            Err(Fault::new(ErrorCode::INVALID_REQUEST, why))
-        }
         (kind, _) => Err(unknown_kind(kind)),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use corelog_base::NodeId;
-use corelog_cluster::{ConfigSource, ConfigType, DescribedConfig, Image};
+use corelog_cluster::{ConfigType, DescribedConfig, Image};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -11,6 +11,7 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Fault, Malformed};
+use super::logger;
 use crate::connection::Reply;
 use crate::operation::source_number;
 
@@ -36,6 +37,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
+    let own = call.context.broker.node();
     let mut seen = BTreeSet::new();
     let resources = request.resources.iter();
     let is_new: Vec<bool> = resources
@@ -48,7 +50,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let described: Vec<Result<Vec<DescribedConfig>, Fault>> = call.context.broker.image(|image| {
         let resources = request.resources.iter().zip(&is_new);
         let described = resources.map(|(resource, is_new)| match is_new {
-            true => describe(image, &resource),
+            true => describe(image, own, &resource),
             false => Err(Fault::new(
                 ErrorCode::INVALID_REQUEST,
                 "the resource is named twice",
@@ -87,6 +89,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 
 fn describe(
     image: &Image,
+    own: NodeId,
     resource: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<DescribedConfig>, Fault> {
     let name = resource.resource_name;
@@ -105,8 +108,8 @@ fn describe(
         }
         (GROUP, group) => image.describe_group(group),
         (BROKER_LOGGER, name) => {
-            broker(image, name)?;
-            vec![logger()]
+            logger::check_node(name, own)?;
+            vec![logger::describe()]
         }
         (kind, _) => return Err(unknown_kind(kind)),
     };
@@ -117,20 +120,6 @@ fn describe(
         configs.retain(|config| wanted.contains(&config.name));
     }
     Ok(configs)
-}
-
-/// All that the process logs, as one logger. Its level is that of `tracing`'s standard output.
-fn logger() -> DescribedConfig {
-    DescribedConfig {
-        name: "root",
-        value: Some("INFO".to_owned()),
-        source: ConfigSource::DynamicBrokerLogger,
-        kind: ConfigType::String,
-        read_only: true,
-        sensitive: false,
-        synonyms: Vec::new(),
-        documentation: "What is logged: this level and those above.",
-    }
 }
 
 /// A broker that is registered, from the name of a resource.

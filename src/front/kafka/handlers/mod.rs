@@ -33,6 +33,7 @@ pub(super) mod list_config_resources;
 pub(super) mod list_groups;
 pub(super) mod list_offsets;
 pub(super) mod list_transactions;
+mod logger;
 pub(super) mod metadata;
 mod nearest;
 pub(super) mod offset_commit;

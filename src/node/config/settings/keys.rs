@@ -210,6 +210,16 @@ pub const KEYS: &[Key] = &[
         }
     ),
     key!(
+        "log.level",
+        "lines on standard error: error, warn, info, debug or trace (info)",
+        |s, v| v.parse().map(|level| s.log_level = level)
+    ),
+    key!(
+        "log.format",
+        "of those lines: text or json (text)",
+        |s, v| v.parse().map(|format| s.log_format = format)
+    ),
+    key!(
         "log.journal_file_bytes",
         "a journal file (256 MiB)",
         |s, v| {

@@ -1,0 +1,174 @@
+//! One line of the log, as text and as JSON.
+
+use std::fmt::{self, Write};
+use std::str::FromStr;
+
+use serde_json::Value;
+use tracing::field::{Field, Visit};
+
+use crate::Level;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Format {
+    #[default]
+    Text,
+    /// One object per line.
+    Json,
+}
+
+/// Who reads standard error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reader {
+    /// It takes a line's priority from its start, and notes the time itself.
+    Journald,
+    Other,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Line {
+    pub(crate) level: Level,
+    pub(crate) message: String,
+    /// Each with its value as text, and as JSON.
+    fields: Vec<(&'static str, String, Value)>,
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim().to_lowercase().as_str() {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err("is text or json".into()),
+        }
+    }
+}
+
+impl Line {
+    pub(crate) fn new(level: Level, message: &str) -> Self {
+        Self {
+            level,
+            message: message.to_owned(),
+            fields: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with_count(mut self, name: &'static str, count: u64) -> Self {
+        self.fields.push((name, count.to_string(), count.into()));
+        self
+    }
+
+    /// With its line end.
+    pub(crate) fn render(&self, format: Format, reader: Reader, time: &str) -> String {
+        let mut out = match reader {
+            Reader::Journald => format!("<{}>", self.level.priority()),
+            Reader::Other => String::new(),
+        };
+        match (format, reader) {
+            (Format::Json, _) => spell_out(&self.json(time), &mut out),
+            (Format::Text, Reader::Journald) => spell_out(&self.text(), &mut out),
+            (Format::Text, Reader::Other) => {
+                spell_out(
+                    &format!("{time} {:>5} {}", self.level, self.text()),
+                    &mut out,
+                );
+            }
+        }
+        out + "\n"
+    }
+
+    fn text(&self) -> String {
+        let fields = self.fields.iter();
+        let fields = fields.map(|(name, text, _)| format!(" {name}={text}"));
+        fields.fold(self.message.clone(), |line, field| line + &field)
+    }
+
+    fn json(&self, time: &str) -> String {
+        let own = [
+            ("time", Value::from(time)),
+            ("level", self.level.to_string().into()),
+            ("message", self.message.as_str().into()),
+        ];
+        let fields = self.fields.iter().map(|(name, _, value)| {
+            let is_taken = own.iter().any(|(taken, _)| taken == name);
+            format!("\"{name}{}\":{value}", if is_taken { "_" } else { "" })
+        });
+        let all = own
+            .iter()
+            .map(|(name, value)| format!("\"{name}\":{value}"));
+        format!("{{{}}}", all.chain(fields).collect::<Vec<_>>().join(","))
+    }
+
+    fn push(&mut self, field: &Field, text: String, value: Value) {
+        self.fields.push((field.name(), text, value));
+    }
+}
+
+/// Clients choose names, so a name could forge a line or command a terminal. JSON stays the same JSON.
+fn spell_out(text: &str, out: &mut String) {
+    for c in text.chars() {
+        let is_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match c {
+            '\n' => out.push_str("\\n"),
+            _ if c.is_control() || is_layout => {
+                write!(out, "\\u{:04x}", u32::from(c)).expect("a string takes everything");
+            }
+            _ => out.push(c),
+        }
+    }
+}
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let text = format!("{value:?}");
+        match field.name() {
+            "message" => self.message = text,
+            _ => self.push(field, text.clone(), text.into()),
+        }
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.push(field, format!("{value:?}"), value.into());
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.push(field, value.to_string(), value.into());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.push(field, value.to_string(), value.into());
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.push(field, value.to_string(), value.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reader_gets_its_form() {
+        let line = Line::new(Level::Warn, "lost").with_count("node", 3);
+        let check = |format, reader, expected: &str| {
+            assert_eq!(line.render(format, reader, "T"), format!("{expected}\n"));
+        };
+        let json = r#"{"time":"T","level":"WARN","message":"lost","node":3}"#;
+        check(Format::Text, Reader::Other, "T  WARN lost node=3");
+        check(Format::Text, Reader::Journald, "<4>lost node=3");
+        check(Format::Json, Reader::Other, json);
+        check(Format::Json, Reader::Journald, &format!("<4>{json}"));
+    }
+
+    #[test]
+    fn a_name_forges_no_line() {
+        let name = "a\n<3>b\x1b[31m\u{9b}\u{202e}\"grün";
+        let line = Line::new(Level::Info, name).with_count("level", 5);
+        let text = line.render(Format::Text, Reader::Journald, "T");
+        assert_eq!(text, "<6>a\\n<3>b\\u001b[31m\\u009b\\u202e\"grün level=5\n");
+        let json = line.render(Format::Json, Reader::Other, "T");
+        let read: Value = serde_json::from_str(&json).unwrap();
+        assert_eq!([&read["message"], &read["level"]], [name, "INFO"]);
+    }
+}
