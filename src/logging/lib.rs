@@ -9,4 +9,4 @@ mod sink;
 
 pub use level::{Level, level, reset_level, set_level};
 pub use line::Format;
-pub use sink::{configure, flush_repeats, install};
+pub use sink::{configure, flush_repeats, install, log_due_repeats};

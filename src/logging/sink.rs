@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{LazyLock, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Metadata, Subscriber};
@@ -15,9 +15,6 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use crate::level::{Level, configure_level, level};
 use crate::line::{Format, Line, Reader};
 use crate::repeats::Repeats;
-
-/// How often counts are looked at when no line comes.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 static SINK: LazyLock<Mutex<Sink>> = LazyLock::new(|| {
     Mutex::new(Sink {
@@ -41,24 +38,18 @@ pub fn install() {
     tracing::subscriber::set_global_default(subscriber).ok();
 }
 
-/// Applies a broker's settings. Call it once: it starts the thread that logs the counts of repeats in time.
+/// Applies a broker's settings.
 pub fn configure(level: Level, format: Format) {
     write(|sink| {
         sink.format = format;
         Vec::new()
     });
     configure_level(level);
-    let look = || {
-        loop {
-            std::thread::sleep(LOOK_EVERY);
-            write(|sink| sink.repeats.due(Instant::now()));
-        }
-    };
-    // Without the thread, a count waits for the next line.
-    std::thread::Builder::new()
-        .name("log".into())
-        .spawn(look)
-        .ok();
+}
+
+/// Logs the counts that are due. Call it now and then, or else a count waits for the next line.
+pub fn log_due_repeats() {
+    write(|sink| sink.repeats.due(Instant::now()));
 }
 
 /// Logs all counts, before the process ends.

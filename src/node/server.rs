@@ -321,6 +321,7 @@ async fn serve_until(
             () = signals.next() => return Ok(()),
             report = supervisor.next() => return report.map(|_| ()),
             _ = looks.tick() => {
+                corelog_logging::log_due_repeats();
                 let alive = watchdog.look(Instant::now());
                 let stuck = alive.iter().position(|alive| !alive);
                 let why = stuck.map(|core| format!("core {core} makes no progress"));

@@ -29,6 +29,9 @@ const ENTRIES_MAX: u64 = 20_000;
 /// So long the entries before a snapshot stay for a member that lags. They may be corrupt, and then only the snapshot
 /// brings that member on. It is one record, so a longer wait would save little.
 const START_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Changes that wait for their commit. A connection asks for one at a time, so only those whose askers have given up
+/// can fill this.
+const PROPOSED_MAX: usize = 16_384;
 
 pub(crate) struct Controller {
     node: NodeId,
@@ -208,6 +211,10 @@ impl Controller {
         }
         if !self.leads || !self.ready {
             return fx.reply(to, Reply::Admin(Err(self.not_controller())));
+        }
+        if self.proposed.len() >= PROPOSED_MAX {
+            tracing::warn!("a change of the metadata is refused: {PROPOSED_MAX} earlier ones wait for their commit");
+            return fx.reply(to, Reply::Admin(Err(Error::TimedOut)));
         }
         // The partitions that moved make room for the next ones.
         self.is_due |= matches!(

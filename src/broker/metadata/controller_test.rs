@@ -261,3 +261,14 @@ fn a_damaged_log_begins_anew_with_what_is_in_memory() {
     controller.shorten_log(&mut fx);
     assert!(controller.snapshot_proposed && !fx.inputs.is_empty());
 }
+
+#[test]
+fn changes_do_not_pile_up_while_nothing_commits() {
+    let mut controller = leader(3);
+    for slot in 0..PROPOSED_MAX as u64 {
+        assert!(ask(&mut controller, slot).is_empty());
+    }
+    let planned = controller.planned.clone();
+    assert_eq!(ask(&mut controller, 0), [(0, Some(Error::TimedOut))]);
+    assert_eq!(controller.planned, planned);
+}

@@ -23,6 +23,9 @@ pub(super) const SPREADING_MAX: Duration = Duration::from_secs(1);
 /// So long the files below a committed log start stay for other replicas. One that keeps up needs milliseconds.
 const START_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// DeleteRecords requests that wait for one partition. They outlast their timeouts while it commits nothing.
+pub(super) const TRIMS_MAX: usize = 1024;
+
 impl Replica {
     pub(crate) fn committed(&mut self, entries: &[Entry], is_durable: bool, cx: &mut Cx<'_>) {
         let Some(last) = entries.last() else {
@@ -57,6 +60,9 @@ impl Replica {
     pub(crate) fn trim(&mut self, trim: ItemId, before: Option<Offset>, cx: &mut Cx<'_>) {
         match trim_target(self, before, cx) {
             Ok(start) if start > self.partition.log_start() => {
+                if self.trims.len() >= TRIMS_MAX {
+                    return cx.tell(News::Trimmed(trim, Err(Error::NotEnoughReplicas)));
+                }
                 self.trims.push(TrimWait { start, trim });
                 propose_start(self, start, cx);
             }

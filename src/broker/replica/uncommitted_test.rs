@@ -90,3 +90,15 @@ fn batches_that_wait_for_a_barrier_have_the_same_bounds() {
     bench.append(batch(2, 5, 0));
     assert_eq!(told(bench.commit()), [(item(2), Ok(Offset(0)))]);
 }
+
+#[test]
+fn deletions_do_not_pile_up_while_nothing_commits() {
+    let mut bench = given_four(3);
+    bench.commit();
+    let mut trim = || bench.step(|replica, cx| replica.trim(ItemId::new(2, 0), None, cx));
+    for _ in 0..super::super::commit::TRIMS_MAX {
+        assert!(trim().is_empty());
+    }
+    let refused = trim();
+    assert!(matches!(refused[..], [News::Trimmed(_, Err(Error::NotEnoughReplicas))]));
+}

@@ -61,8 +61,11 @@ fn decide(
         }
         _ if nodes().all(|node| node != here.node) => None,
         Some(leader) => (!is_in_sync(&here.node)).then_some(Redirect::Away(leader)),
-        // Another replica leads, follows the leader, or knows where to go.
-        None if here.is_cut_off => nodes().find(|node| *node != here.node).map(Redirect::Away),
+        // Another replica leads, follows the leader, or knows where to go. One that is known to be up comes first.
+        None if here.is_cut_off => {
+            let others = nodes().filter(|node| *node != here.node);
+            others.min_by_key(|node| route.offline.contains(node)).map(Redirect::Away)
+        }
         None => None,
     }
 }
@@ -87,7 +90,7 @@ mod tests {
                 epoch: LeaderEpoch(1),
             },
             out_of_sync: out_of_sync.iter().copied().map(NodeId).collect(),
-            offline: Vec::new(),
+            offline: out_of_sync.iter().copied().map(NodeId).collect(),
         };
         let replicas = [1, 2, 3].map(|node| Member {
             node: NodeId(node),
@@ -113,6 +116,7 @@ mod tests {
             Some(Redirect::Away(NodeId(2)))
         );
         assert_eq!(ask(3, None, &[], true), Some(Redirect::Away(NodeId(1))));
+        assert_eq!(ask(3, None, &[1], true), Some(Redirect::Away(NodeId(2))));
         // An election is short, and a node without a replica names the leader with its error.
         assert_eq!(ask(3, None, &[], false), None);
         assert_eq!(ask(4, Some(1), &[4], false), None);
