@@ -27,7 +27,7 @@ pub(super) struct LogLevel {
 }
 
 fn level(text: &str) -> Result<Level, String> {
-    text.parse().map_err(|why| format!("a level {why}"))
+    text.parse().map_err(|why| format!("the log level {why}"))
 }
 
 impl LogLevel {

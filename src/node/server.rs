@@ -155,9 +155,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     ));
     let booted = boot(&mut supervisor, &board, (rendezvous, found), &mut watching);
     signals.unless(booted).await??;
-    let _ = print_banner(settings, &plan, own.as_ref(), started.elapsed());
-    tracing::info!(cluster = %plan.cluster, "node {} has started: corelog {}", identity.node, env!("CARGO_PKG_VERSION"));
-    systemd::ready();
+    announce(settings, &plan, own.as_ref(), started.elapsed());
     let ended = tokio::select! {
         ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
         end = watching => Err(end),
@@ -165,6 +163,14 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let drained = drain(&mut signals, &mut supervisor, &board).await;
     door.abort();
     ended.and(drained.map_err(End::Failed))
+}
+
+/// Tells the terminal, the log and systemd that clients are served.
+fn announce(settings: &Settings, plan: &Plan, own: Option<&PeerAddress>, took: Duration) {
+    let _ = print_banner(settings, plan, own, took);
+    let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
+    tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
+    systemd::ready();
 }
 
 /// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.

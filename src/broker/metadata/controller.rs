@@ -213,7 +213,9 @@ impl Controller {
             return fx.reply(to, Reply::Admin(Err(self.not_controller())));
         }
         if self.proposed.len() >= PROPOSED_MAX {
-            tracing::warn!("a change of the metadata is refused: {PROPOSED_MAX} earlier ones wait for their commit");
+            tracing::warn!(
+                "a change of the metadata is refused: {PROPOSED_MAX} earlier ones wait for their commit"
+            );
             return fx.reply(to, Reply::Admin(Err(Error::TimedOut)));
         }
         // The partitions that moved make room for the next ones.

@@ -100,5 +100,8 @@ fn deletions_do_not_pile_up_while_nothing_commits() {
         assert!(trim().is_empty());
     }
     let refused = trim();
-    assert!(matches!(refused[..], [News::Trimmed(_, Err(Error::NotEnoughReplicas))]));
+    assert!(matches!(
+        refused[..],
+        [News::Trimmed(_, Err(Error::NotEnoughReplicas))]
+    ));
 }

@@ -64,7 +64,9 @@ fn decide(
         // Another replica leads, follows the leader, or knows where to go. One that is known to be up comes first.
         None if here.is_cut_off => {
             let others = nodes().filter(|node| *node != here.node);
-            others.min_by_key(|node| route.offline.contains(node)).map(Redirect::Away)
+            others
+                .min_by_key(|node| route.offline.contains(node))
+                .map(Redirect::Away)
         }
         None => None,
     }
