@@ -17,6 +17,7 @@ use super::Replay;
 use super::news::{Fresh, Published};
 use super::observer::Observer;
 use super::plan::{Planned, Planner};
+use super::step_log::log_step;
 use crate::Error;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, Quorum};
@@ -273,7 +274,7 @@ impl Controller {
             return;
         }
         for record in &records {
-            tell(record);
+            log_step(record);
             // Nobody brings up groups for a plan: only what is committed counts.
             let _ = self.planned.apply(record);
         }
@@ -474,19 +475,6 @@ impl Controller {
             let records = [self.planned.snapshot()];
             self.propose(&records, fx);
         }
-    }
-}
-
-/// Members of the cluster change seldom, and people want to know when.
-fn tell(record: &Record) {
-    match record {
-        Record::Voters(voters) => {
-            let nodes: Vec<i32> = voters.iter().map(|voter| voter.node.0).collect();
-            tracing::info!("the controller quorum changes to nodes {nodes:?}");
-        }
-        Record::NodeRemoved(node) => tracing::info!("node {node} leaves the cluster"),
-        Record::Feature { name, level } => tracing::info!("{name} rises to feature level {level}"),
-        _ => {}
     }
 }
 

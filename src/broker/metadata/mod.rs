@@ -13,6 +13,7 @@ pub(crate) mod quorum_read;
 mod replay;
 pub(crate) mod retry;
 mod start_case;
+mod step_log;
 
 pub(crate) use boot::{Boot, Lost, replica_count_in_log, voters_elsewhere};
 pub(crate) use controller::{Controller, not_controller};
