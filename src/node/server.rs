@@ -206,7 +206,7 @@ async fn cores_of_others(
     let Some(others @ 1..) = member.all().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
-    let answers = duplicate::check(identity, member, &settings.secret()).await?;
+    let answers = duplicate::check(identity, member, &settings.credentials()).await?;
     let known = answers.iter().map(|says| says.cores);
     Ok(known.chain(std::iter::repeat(cores)).take(others).collect())
 }

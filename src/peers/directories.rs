@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::{NodeId, succeeds};
+use corelog_tls::authority::Membership;
 
 use crate::age::Age;
 use crate::question::{ClusterView, Introduction, MemberInfo};
@@ -121,6 +122,17 @@ impl Directories {
                 directory.retired = before;
             }
         });
+    }
+
+    /// False for a member that this node has not heard of yet: the id of its replica was not given out then.
+    pub fn has_removed(&self, member: Membership) -> bool {
+        self.with(|state| {
+            let founded = state.about.as_ref().and_then(|about| about.founded.as_ref());
+            founded.is_some_and(|founded| {
+                let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
+                !is_listed && member.replica < founded.next_replica
+            })
+        })
     }
 
     pub(crate) fn incarnation(&self, node: NodeId) -> Option<u64> {

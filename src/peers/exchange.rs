@@ -4,13 +4,15 @@ use std::io;
 
 use corelog_base::NodeId;
 use corelog_rt::Stream;
+use corelog_tls_stream::MaybeTls;
 
+use crate::credentials::{Credentials, Proven};
 use crate::greet::{fill, receive};
 use crate::head::Kind;
 use crate::hello::Hello;
 use crate::question::{Introduction, Question, answer, caller, name_bytes};
 use crate::refusal::Refusal;
-use crate::secret::Secret;
+use crate::request;
 
 /// A sign that a cluster expects a member at the address of a node that has no cluster yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,7 +28,7 @@ pub enum Knock {
 /// # Errors
 /// The outer one if the connection ends first; the inner one if the node refuses, or is none.
 pub async fn ask<S: Stream>(
-    stream: &S,
+    stream: &MaybeTls<S>,
     question: &Question,
     me: Option<&str>,
 ) -> io::Result<Result<Introduction, Refusal>> {
@@ -38,7 +40,8 @@ pub async fn ask<S: Stream>(
         Err(why) => return Ok(Err(why)),
     };
     fill(stream, &mut json).await?;
-    Ok(question.read(&head, &json))
+    let says = question.read(&head, &json);
+    Ok(says.and_then(|says| Proven::by(stream).backs_answer(&says).map(|()| says)))
 }
 
 /// Answers one connection for a node that has no cluster yet. `knocked` hears of it before the answer leaves.
@@ -46,12 +49,21 @@ pub async fn ask<S: Stream>(
 /// # Errors
 /// The connection has ended first.
 pub async fn respond<S: Stream>(
-    stream: &S,
-    secret: &Secret,
+    stream: &MaybeTls<S>,
+    credentials: &Credentials,
     about: &Introduction,
     knocked: impl FnOnce(Knock),
 ) -> io::Result<()> {
     let head = receive(stream).await?;
+    let (secret, tls, proven) = (&credentials.secret, credentials.tls.as_ref(), Proven::by(stream));
+    if let Err(why) = proven.admits(tls, &head) {
+        return stream.send(vec![why.encode().to_vec().into()]).await;
+    }
+    if Kind::of(&head) == Some(Kind::Request) {
+        let reply = request::reply(stream, (tls, proven), &head).await?;
+        let reply = reply.unwrap_or_else(|why| why.encode().to_vec());
+        return stream.send(vec![reply.into()]).await;
+    }
     if let Some(Hello { cluster, node, .. }) = Hello::decode(&head) {
         knocked(Knock::Hello { cluster, node });
     } else if let (Some(Kind::Call), Ok(length)) = (Kind::of(&head), name_bytes(&head)) {

@@ -6,14 +6,19 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Runtime, Stream};
+use corelog_tls::authority::Holder;
+use corelog_tls_stream::MaybeTls;
 
 use crate::age::Claim;
+use crate::credentials::Proven;
 use crate::head::{HEAD_BYTES, Kind};
 use crate::hello::{Greeting, Hello, Side};
 use crate::peers::Inner;
+use crate::pulse::SWEEP;
 use crate::question::{Introduction, answer, caller, name_bytes, reply};
 use crate::receiver::Lane;
 use crate::refusal::Refusal;
+use crate::request;
 
 /// How long a greeting may take: a stranger who is slow, or silent, is closed.
 pub(crate) const GREET_WAIT: Duration = Duration::from_secs(2);
@@ -84,6 +89,29 @@ impl<R: Runtime> Inner<R> {
         hello.judge(&self.me, expected, known)
     }
 
+    /// Whether this node still talks to who has proven so much.
+    fn tolerates(&self, proven: Proven) -> Result<(), Refusal> {
+        match proven {
+            Proven::Tls(Holder::Member(member))
+                if self.nodes.with(|nodes| nodes.directories.has_removed(member)) =>
+            {
+                Err(Refusal::Removed)
+            }
+            _ => proven.meets_stage(self.tls.get()),
+        }
+    }
+
+    /// Returns once an open connection would be refused: its node was removed, or this one has come to require TLS.
+    pub(crate) async fn until_refused(&self, stream: &MaybeTls<R::Stream>) {
+        if self.tls.get().is_none() {
+            return std::future::pending().await;
+        }
+        let proven = Proven::by(stream);
+        while self.tolerates(proven).is_ok() {
+            self.rt.sleep(SWEEP).await;
+        }
+    }
+
     /// This side's proof for the core that has said `hello`.
     fn prove(&self, greeting: &Greeting, side: Side, hello: &Hello) -> [u8; HEAD_BYTES] {
         let mut proof = greeting.prove(&self.me.secret, side);
@@ -104,7 +132,7 @@ impl<R: Runtime> Inner<R> {
     /// The answer to a node that wants to become a member. What becomes of that, it is told when it calls again.
     async fn hear(
         &self,
-        stream: &R::Stream,
+        stream: &MaybeTls<R::Stream>,
         head: &[u8; HEAD_BYTES],
         mut about: Introduction,
     ) -> io::Result<Result<Vec<u8>, Refusal>> {
@@ -122,7 +150,7 @@ impl<R: Runtime> Inner<R> {
     /// This core has connected and expects a certain other one.
     pub(crate) async fn greet(
         &self,
-        stream: &R::Stream,
+        stream: &MaybeTls<R::Stream>,
         expected: (NodeId, CoreId),
         lane: Lane,
     ) -> Result<Hello, Failed> {
@@ -136,7 +164,10 @@ impl<R: Runtime> Inner<R> {
         let Some(hello) = Hello::decode(&theirs) else {
             return Err(Failed::Refused(node, Refusal::Stranger));
         };
-        if let Err(why) = self.judge(&hello, Some(expected)) {
+        let proven = Proven::by(stream);
+        let judged = self.judge(&hello, Some(expected));
+        let judged = judged.and_then(|()| proven.backs_hello(&hello));
+        if let Err(why) = judged.and_then(|()| self.tolerates(proven)) {
             return Err(refuse(stream, node, why).await);
         }
         let greeting = Greeting {
@@ -154,15 +185,24 @@ impl<R: Runtime> Inner<R> {
     /// none if it was only a question.
     pub(crate) async fn welcome(
         &self,
-        stream: &R::Stream,
+        stream: &MaybeTls<R::Stream>,
     ) -> Result<Option<(Hello, [u8; HEAD_BYTES])>, Failed> {
         let theirs = receive(stream).await?;
+        let (tls, certified) = (self.tls.get(), Proven::by(stream));
+        let admitted = certified.admits(tls, &theirs).and_then(|()| match Kind::of(&theirs) {
+            Some(Kind::Question) => Ok(()),
+            _ => self.tolerates(certified),
+        });
+        if let Err(why) = admitted {
+            return Err(refuse(stream, None, why).await);
+        }
         let Some(hello) = Hello::decode(&theirs) else {
             let about = self.nodes.with(|nodes| nodes.directories.about());
             let answer = match (Kind::of(&theirs), about) {
                 (Some(Kind::Question), Some(about)) => answer(&theirs, &self.me.secret, &about),
                 (Some(Kind::Call), Some(about)) => self.hear(stream, &theirs, about).await?,
                 (Some(Kind::Question | Kind::Call), None) => Err(Refusal::Starting),
+                (Some(Kind::Request), _) => request::reply(stream, (tls, certified), &theirs).await?,
                 _ => Err(Refusal::Stranger),
             };
             return match answer {
@@ -174,6 +214,9 @@ impl<R: Runtime> Inner<R> {
             };
         };
         let node = Some(hello.node);
+        if let Err(why) = certified.backs_hello(&hello) {
+            return Err(refuse(stream, node, why).await);
+        }
         // A node that starts goes through the greeting once it knows its age: all nodes may be waiting to compare.
         if self.receiver().is_none() && self.age(|_| ()).is_none() {
             return Err(refuse(stream, node, Refusal::Starting).await);

@@ -4,7 +4,7 @@
 //! | bytes | head |
 //! |---|---|
 //! | 7 | `corelog` |
-//! | 1 | its kind: `?` question, `+` call, `=` answer, `!` refusal, `>` hello, `#` proof |
+//! | 1 | its kind: `?` question, `+` call, `=` answer, `!` refusal, `>` hello, `#` proof, `*` request |
 //! | 56 | as the kind has it; what it does not name is 0 |
 //!
 //! This layout never changes: nodes of any two versions can tell each other why they do not match.
@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     Refusal = b'!',
     Hello = b'>',
     Proof = b'#',
+    Request = b'*',
 }
 
 impl Kind {
@@ -35,6 +36,7 @@ impl Kind {
             Self::Refusal,
             Self::Hello,
             Self::Proof,
+            Self::Request,
         ];
         let mut known = kinds.into_iter();
         known.find(|kind| head[..7] == *MAGIC && head[7] == *kind as u8)

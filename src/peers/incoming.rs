@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use corelog_rt::{Credits, Listener, Notify, Runtime, Stream, timeout};
+use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
+use crate::credentials::{HandshakeFailure, accept};
 use crate::frame::{COUNTER_BYTES, HEADER_BYTES, beat};
 use crate::greet::{Failed, GREET_WAIT};
 use crate::head::HEAD_BYTES;
@@ -57,7 +59,7 @@ impl<R: Runtime> Inner<R> {
                     self.spawn(async move {
                         let greeted = inner.let_in(&stream).await;
                         drop(place);
-                        if let Some((hello, proof)) = greeted {
+                        if let Some((stream, hello, proof)) = greeted {
                             inner.serve(&stream, &hello, proof).await;
                         }
                         stream.close();
@@ -72,7 +74,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Greets whoever has connected, for as long as a stranger gets.
-    async fn let_in(&self, stream: &R::Stream) -> Option<(Hello, [u8; HEAD_BYTES])> {
+    async fn let_in(&self, stream: &R::Stream) -> Option<(MaybeTls<R::Stream>, Hello, [u8; HEAD_BYTES])> {
         let stop = Notify::new();
         let id = self.nodes.with(|nodes| {
             let id = nodes.next_id();
@@ -86,12 +88,21 @@ impl<R: Runtime> Inner<R> {
             stop.notified().await;
             Ok(None)
         };
-        let greeted = timeout(&self.rt, GREET_WAIT, or(closed, self.welcome(stream))).await;
+        let greeting = async {
+            let stream = accept(&self.rt, self.tls.get(), stream.clone()).await?;
+            let greeted = self.welcome(&stream).await?;
+            Ok(greeted.map(|(hello, proof)| (stream, hello, proof)))
+        };
+        let greeted = timeout(&self.rt, GREET_WAIT, or(closed, greeting)).await;
         self.nodes.with(|nodes| nodes.strangers.remove(&id));
         match greeted {
             Ok(Ok(greeted)) => greeted,
             Ok(Err(Failed::Refused(node, why))) => {
                 self.tell_refusal(Some(stream.peer_addr()), node, why);
+                None
+            }
+            Ok(Err(Failed::Io(error))) if HandshakeFailure::of(&error).is_some() => {
+                self.tell_failed_handshake(stream.peer_addr(), None, &error);
                 None
             }
             // It was too slow, or has gone.
@@ -125,7 +136,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Receives frames until the connection ends.
-    async fn serve(self: &Rc<Self>, stream: &R::Stream, hello: &Hello, proof: [u8; HEAD_BYTES]) {
+    async fn serve(self: &Rc<Self>, stream: &MaybeTls<R::Stream>, hello: &Hello, proof: [u8; HEAD_BYTES]) {
         let pulse = Pulse::new(Notify::new(), Notify::new());
         let id = match self.rise(hello, Way::In, &pulse) {
             Ok(id) => id,
@@ -148,7 +159,7 @@ impl<R: Runtime> Inner<R> {
             Err(Ended::Gone)
         };
         let stopped = async {
-            pulse.stop.notified().await;
+            or(pulse.stop.notified(), self.until_refused(stream)).await;
             Err(Ended::Gone)
         };
         let receiving = self.receive(stream, hello, &pulse);
@@ -163,7 +174,7 @@ impl<R: Runtime> Inner<R> {
 
     async fn receive(
         &self,
-        stream: &R::Stream,
+        stream: &MaybeTls<R::Stream>,
         hello: &Hello,
         pulse: &Pulse,
     ) -> Result<Infallible, Ended> {

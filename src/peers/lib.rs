@@ -6,12 +6,15 @@
 //! [`ask`] and [`respond`] are for nodes that look for their cluster. [`AgeKeeper`] finds out whether this node's
 //! data directory is a restored copy.
 //!
-//! This crate does not know what frames carry. It resolves no names, and decodes nothing of a peer
+//! With [`MutualTls`], all of this travels within TLS; `credentials.rs` says what each certificate allows.
+//!
+//! This crate does not know what frames carry. It resolves no names, and passes on no frame of a peer
 //! that has not proven that it knows the cluster's secret.
 
 mod age;
 mod age_file;
 mod age_keeper;
+mod credentials;
 mod directories;
 mod exchange;
 mod frame;
@@ -22,6 +25,7 @@ mod inbox;
 mod incoming;
 mod ledger;
 mod link;
+mod mutual_tls;
 mod nodes;
 mod options;
 mod outbox;
@@ -33,15 +37,18 @@ mod question;
 mod receiver;
 mod refusal;
 mod relay;
+mod request;
 mod route;
 mod secret;
 
 pub use age::Quorum;
 pub use age_keeper::AgeKeeper;
+pub use credentials::{Credentials, HandshakeFailure, dial_tls, explain_handshake};
 pub use directories::{Callers, Directories};
 pub use exchange::{Knock, ask, respond};
 pub use head::HEAD_BYTES;
 pub use ledger::Counts;
+pub use mutual_tls::{MutualTls, Requester, Stage};
 pub use options::{CONNECTION_BYTES, Options};
 pub use outgoing::REDIAL_MAX;
 pub use peers::Peers;
@@ -50,4 +57,5 @@ pub use question::{ClusterView, Introduction, MemberInfo, Question, answer, call
 pub use receiver::{Dropped, Frame, Held, Lane, Reach, Receiver, Sent};
 pub use refusal::Refusal;
 pub use relay::{Relays, connections_between};
+pub use request::request;
 pub use secret::Secret;

@@ -8,16 +8,19 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Runtime, Shared, Stream, timeout};
+use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
+use crate::credentials::{HandshakeFailure, dial_tls};
 use crate::frame::{beat, counter_beat};
 use crate::greet::{Failed, GREET_WAIT};
 use crate::hello::Hello;
 use crate::ledger::Ledger;
 use crate::link::Link;
+use crate::mutual_tls::{MutualTls, PlainLink, Stage};
 use crate::nodes::Way;
 use crate::peers::Inner;
-use crate::pulse::Pulse;
+use crate::pulse::{Pulse, SWEEP};
 use crate::receiver::Lane;
 
 /// The rest after a failed attempt; it doubles with each further one.
@@ -55,6 +58,14 @@ impl Target {
     }
 }
 
+/// A connection that was greeted.
+struct Dialed<S: Stream> {
+    stream: MaybeTls<S>,
+    hello: Hello,
+    /// Some if it has no TLS although this node has a certificate.
+    plain: Option<PlainLink>,
+}
+
 impl<R: Runtime> Inner<R> {
     /// Connects whenever somebody wants to send, until the link is closed.
     pub(crate) async fn drive(self: Rc<Self>, to: Target, link: Link) {
@@ -73,11 +84,11 @@ impl<R: Runtime> Inner<R> {
             let address = first.and_then(|first| to.at(first));
             let lived = match or(closed, async { Some(self.reach(to, address).await) }).await {
                 None => continue,
-                Some(Ok((stream, hello))) => {
+                Some(Ok(dialed)) => {
                     (failures, is_logged) = (0, false);
                     self.nodes
                         .with(|nodes| nodes.node(to.node).reached_at = first);
-                    self.hold(to, &link, stream, &hello).await
+                    self.hold(to, &link, dialed).await
                 }
                 Some(Err(why)) => {
                     failures += 1;
@@ -99,27 +110,45 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    async fn reach(
-        &self,
-        to: Target,
-        address: Option<SocketAddr>,
-    ) -> Result<(R::Stream, Hello), Failed> {
+    async fn reach(&self, to: Target, address: Option<SocketAddr>) -> Result<Dialed<R::Stream>, Failed> {
         let nowhere = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let address = address.ok_or(nowhere)?;
-        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+        let plain = self.tls.get().and_then(MutualTls::plain_link);
+        let tls = self.tls.get().filter(|_| plain.is_none());
+        let stream = self.connect(address, tls).await?;
+        self.greeted(to, stream, plain).await
+    }
+
+    async fn connect(&self, address: SocketAddr, tls: Option<&MutualTls>) -> io::Result<MaybeTls<R::Stream>> {
         let connecting = timeout(&self.rt, CONNECT_WAIT, self.rt.connect(address));
         let stream = connecting.await.map_err(late)??;
+        let Some(tls) = tls else {
+            return Ok(MaybeTls::Plain(stream));
+        };
+        let handshake = dial_tls(&self.rt, tls.connector(), stream);
+        timeout(&self.rt, GREET_WAIT, handshake).await.map_err(late)?
+    }
+
+    async fn greeted(
+        &self,
+        to: Target,
+        stream: MaybeTls<R::Stream>,
+        plain: Option<PlainLink>,
+    ) -> Result<Dialed<R::Stream>, Failed> {
         let greeting = self.greet(&stream, (to.node, to.core), to.lane);
         let hello = timeout(&self.rt, GREET_WAIT, greeting)
             .await
             .map_err(late)??;
-        Ok((stream, hello))
+        Ok(Dialed { stream, hello, plain })
     }
 
     fn failed(self: &Rc<Self>, to: Target, address: Option<SocketAddr>, link: &Link, why: &Failed) {
         match why {
             Failed::Refused(node, why) => self.tell_refusal(address, *node, *why),
-            Failed::Io(error) => tracing::debug!(?to, %error, "connect to a peer"),
+            Failed::Io(error) => match address.zip(HandshakeFailure::of(error)) {
+                Some((address, _)) => self.tell_failed_handshake(address, Some(to.node), error),
+                None => tracing::debug!(?to, %error, "connect to a peer"),
+            },
         }
         match link.fail() {
             // Whoever sent since the attempt before was told at once.
@@ -135,32 +164,84 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Sends what comes, until the connection ends. Returns how long it was up.
-    async fn hold(
-        self: &Rc<Self>,
-        to: Target,
-        link: &Link,
-        stream: R::Stream,
-        hello: &Hello,
-    ) -> Duration {
+    /// Sends what comes, until the connection ends and none has replaced it. Returns how long the link was up.
+    async fn hold(self: &Rc<Self>, to: Target, link: &Link, mut dialed: Dialed<R::Stream>) -> Duration {
         let began = self.rt.now();
-        let pulse = Pulse::new(link.wake.clone(), link.stop.clone());
-        link.up();
-        if let Ok(id) = self.rise(hello, Way::Out, &pulse) {
-            let ledger = self.nodes.with(|nodes| nodes.node(to.node).ledger.clone());
-            let beat = || {
-                let counter = self.age(|age| age.counter_for(to.node));
-                counter.flatten().map_or_else(beat, counter_beat)
+        let mut risen = None;
+        loop {
+            let pulse = Pulse::new(link.wake.clone(), link.stop.clone());
+            link.up();
+            let Ok(id) = self.rise(&dialed.hello, Way::Out, &pulse) else {
+                break;
             };
-            let sending = send(&stream, link, &pulse, &ledger, beat);
-            let ending = or(link.stop.notified(), listen(&stream, &pulse));
-            or(ending, sending).await;
-            stream.close();
+            risen = Some(id);
+            let stopped = async {
+                link.stop.notified().await;
+                None
+            };
+            let next = or(stopped, self.send_until_replaced(to, link, &dialed, &pulse)).await;
+            dialed.stream.close();
+            // Also after a replacement: the peer may have left the old connection with frames still unread.
             self.lost(to.node, link.down());
+            match next {
+                Some(next) => dialed = next,
+                None => break,
+            }
+        }
+        if let Some(id) = risen {
             self.fall((to.node, to.core, to.lane, Way::Out), id);
         }
         self.rt.now().since(began)
     }
+
+    /// Gives the connection with TLS that replaces one without; None if the connection has just ended.
+    ///
+    /// A node whose last connection ends is lost, and that starts elections. So the old connection carries frames
+    /// during the handshake, and stays open during the greeting. The peer closes it once the new one is up there.
+    async fn send_until_replaced(
+        &self,
+        to: Target,
+        link: &Link,
+        dialed: &Dialed<R::Stream>,
+        pulse: &Pulse,
+    ) -> Option<Dialed<R::Stream>> {
+        let (stream, next) = (&dialed.stream, Shared::new(None));
+        let preparing = async {
+            if let (Some(tls), Some(_)) = (self.tls.get(), &dialed.plain) {
+                let prepared = self.connect_once_due(to, stream.peer_addr(), tls).await;
+                next.with(|next| *next = Some(prepared));
+                link.wake.notify();
+            }
+            std::future::pending().await
+        };
+        let ledger = self.nodes.with(|nodes| nodes.node(to.node).ledger.clone());
+        let beat = || {
+            let counter = self.age(|age| age.counter_for(to.node));
+            counter.flatten().map_or_else(beat, counter_beat)
+        };
+        let is_replaced = || next.with(|next| next.is_some());
+        let sending = send(stream, link, pulse, &ledger, beat, is_replaced);
+        let ending = or(listen(stream, pulse), self.until_refused(stream));
+        or(or(ending, preparing), sending).await;
+        self.greeted(to, next.with(Option::take)?, None).await.ok()
+    }
+
+    /// Waits for [`Stage::Dial`], and then tries until a handshake succeeds.
+    async fn connect_once_due(&self, to: Target, address: SocketAddr, tls: &MutualTls) -> MaybeTls<R::Stream> {
+        loop {
+            self.rt.sleep(SWEEP).await;
+            if tls.stage() >= Stage::Dial {
+                match self.connect(address, Some(tls)).await {
+                    Ok(stream) => return stream,
+                    Err(error) => self.tell_failed_handshake(address, Some(to.node), &error),
+                }
+            }
+        }
+    }
+}
+
+fn late<T>(_: T) -> io::Error {
+    io::ErrorKind::TimedOut.into()
 }
 
 /// Names the address and port that can't be reached, which a firewall may close for one core only. False if there
@@ -173,15 +254,16 @@ fn log_failure(to: Target, address: Option<SocketAddr>, why: &Failed) -> bool {
     true
 }
 
-/// Sends all that has gathered, again and again, until that fails.
+/// Sends all that has gathered, again and again, until that fails or the connection is replaced.
 async fn send<S: Stream>(
     stream: &S,
     link: &Link,
     pulse: &Pulse,
     ledger: &Shared<Ledger>,
     beat: impl Fn() -> Bytes,
+    is_replaced: impl Fn() -> bool,
 ) {
-    loop {
+    while !is_replaced() {
         let mut parts = link.take();
         if pulse.take_beat() {
             parts.push(beat());

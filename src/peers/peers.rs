@@ -11,10 +11,12 @@ use corelog_rt::{Gate, Listener, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
 use crate::age::Age;
+use crate::credentials::explain_handshake;
 use crate::directories::Directories;
 use crate::hello::Hello;
 use crate::ledger::Counts;
 use crate::link::Link;
+use crate::mutual_tls::MutualTls;
 use crate::nodes::{Key, Nodes, Way};
 use crate::options::Options;
 use crate::outgoing::Target;
@@ -44,6 +46,8 @@ pub(crate) struct Inner<R: Runtime> {
     pub(crate) nodes: Shared<Nodes>,
     /// Empty if this core connects to all cores by itself.
     pub(crate) relays: OnceCell<Relays>,
+    /// Empty if this node has no certificate.
+    pub(crate) tls: OnceCell<MutualTls>,
     listening: SocketAddr,
     /// End what runs as long as this end is open.
     no_accepts: Notify,
@@ -71,6 +75,7 @@ impl<R: Runtime> Peers<R> {
             no_sweeps: Notify::new(),
             no_carrying: Notify::new(),
             relays: OnceCell::new(),
+            tls: OnceCell::new(),
             gate: Gate::new(),
         });
         let accepting = Rc::clone(&inner);
@@ -122,6 +127,14 @@ impl<R: Runtime> Peers<R> {
     pub fn share(&self, directories: &Directories) {
         let directories = directories.clone();
         self.0.nodes.with(|nodes| nodes.directories = directories);
+    }
+
+    /// Gives this core the node's certificate. Called right after [`Peers::open`], before anything is awaited.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn secure(&self, tls: &MutualTls) {
+        assert!(self.0.tls.set(tls.clone()).is_ok());
     }
 
     /// Shares connections with the node's other cores, which are given the same `relays`.
@@ -253,7 +266,8 @@ impl<R: Runtime> Inner<R> {
         let risen = self
             .nodes
             .with(|nodes| nodes.up(hello, way, pulse.clone()))?;
-        if let Some(replaced) = risen.replaced {
+        // A link replaces its own connection, and has one `stop` for both.
+        if let (Some(replaced), Way::In) = (risen.replaced, way) {
             replaced.stop.notify();
         }
         risen.links.iter().for_each(Link::revive);
@@ -328,6 +342,15 @@ impl<R: Runtime> Inner<R> {
             _ if !is_news => {}
             Some(node) => tracing::warn!(%address, %node, "no connection with a peer: {why}"),
             None => tracing::warn!(%address, "no connection with a peer: {why}"),
+        }
+    }
+
+    /// Says why a handshake has failed, once for each address.
+    pub(crate) fn tell_failed_handshake(&self, address: SocketAddr, node: Option<NodeId>, error: &io::Error) {
+        let is_news = self.nodes.with(|nodes| nodes.told.tell(address.ip(), node, Refusal::Certificate));
+        if is_news {
+            let why = explain_handshake(error);
+            tracing::warn!(%address, node = node.map(|node| node.0), "no TLS with a peer: {why}");
         }
     }
 

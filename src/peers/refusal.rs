@@ -22,10 +22,17 @@ pub enum Refusal {
     Starting = 7,
     /// The node has as many connections as it takes.
     Full = 8,
+    /// The connection has no TLS.
+    TlsRequired = 9,
+    /// The connection starts with TLS, and the node has no certificate.
+    NoCertificate = 10,
+    /// The certificate is missing, or names another node than the one that speaks.
+    Certificate = 11,
+    Removed = 12,
 }
 
 impl Refusal {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 13] = [
         Self::Newer,
         Self::Stranger,
         Self::Secret,
@@ -35,6 +42,10 @@ impl Refusal {
         Self::Versions,
         Self::Starting,
         Self::Full,
+        Self::TlsRequired,
+        Self::NoCertificate,
+        Self::Certificate,
+        Self::Removed,
     ];
 
     /// What the refused node is sent before the connection is closed.
@@ -64,6 +75,15 @@ impl fmt::Display for Refusal {
             Self::Versions => "the two nodes have no version of the protocol in common",
             Self::Starting => "the node does not serve its peers yet",
             Self::Full => "the node has as many connections as it takes",
+            Self::TlsRequired => {
+                "one node requires TLS, and the other one dials without it. Start a node that has no certificate \
+                 with --token; if it has one, run `corelog security enable`"
+            }
+            Self::NoCertificate => {
+                "one node dials with TLS, and the other one has no certificate. Start that one with --token"
+            }
+            Self::Certificate => "a node has not shown the certificate of the member that it claims to be",
+            Self::Removed => "one of the two nodes was removed from the cluster",
         })
     }
 }

@@ -57,7 +57,7 @@ impl Plan {
             peers: self
                 .transport_plan
                 .as_ref()
-                .map(|plan| (&plan.secret, &plan.directories)),
+                .map(|plan| (&plan.credentials, &plan.directories)),
             split_brain: &self.split_brain,
             staleness: &self.staleness,
         }

@@ -5,7 +5,8 @@
 //! "name":"a:9292","incarnation":"<16 hex digits>","address":"10.0.0.1:9292"}, …]}`. It is written
 //! before the node says a word to others, so an emptied directory is never taken for its predecessor.
 //! Version 2 has `"replaces":true` too, version 3 `"learners"`, which are like `voters`, and version 4 `"recovers"`, the
-//! id of a cluster. Earlier programs don't know what that means, so they must not read it.
+//! id of a cluster. Version 5 has `"tls"`, the stage of TLS between nodes.
+//! Earlier programs don't know what that means, so they must not read it.
 
 use std::fs;
 use std::io;
@@ -14,7 +15,7 @@ use std::path::Path;
 
 use corelog_base::{Member as Replica, NodeId, entropy, succeeds};
 use corelog_cluster::{ClusterId, LEVEL, LEVELS};
-use corelog_peers::{ClusterView, MemberInfo};
+use corelog_peers::{ClusterView, MemberInfo, Stage};
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::blocking::on_disk;
@@ -25,6 +26,7 @@ const VERSION: u32 = 1;
 const VERSION_THAT_REPLACES: u32 = 2;
 const VERSION_WITH_LEARNERS: u32 = 3;
 const VERSION_THAT_RECOVERS: u32 = 4;
+const VERSION_WITH_TLS: u32 = 5;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Member {
@@ -45,6 +47,8 @@ pub(crate) struct Member {
     /// The node is about to go on alone, as this cluster, and can't start before that is done: see
     /// [`crate::recover()`].
     pub(crate) recovers: Option<ClusterId>,
+    /// It is here and not in the metadata, because nodes talk before they have that.
+    pub(crate) tls: Stage,
 }
 
 /// A member of the cluster, this one or another.
@@ -84,6 +88,8 @@ struct Stored {
     replaces: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovers: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tls: Option<Stage>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -108,6 +114,7 @@ impl Member {
             learners: Vec::new(),
             replaces: false,
             recovers: None,
+            tls: Stage::Off,
         }
     }
 
@@ -239,7 +246,7 @@ impl Member {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("cannot be read ({error})")),
         };
-        unseal_at::<Stored>(&bytes, VERSION_THAT_RECOVERS)?
+        unseal_at::<Stored>(&bytes, VERSION_WITH_TLS)?
             .try_into()
             .map(Some)
     }
@@ -319,6 +326,7 @@ impl From<&Member> for Stored {
     fn from(member: &Member) -> Self {
         Self {
             version: match (member.learners.is_empty(), member.replaces) {
+                _ if member.tls != Stage::Off => VERSION_WITH_TLS,
                 _ if member.recovers.is_some() => VERSION_THAT_RECOVERS,
                 (false, _) => VERSION_WITH_LEARNERS,
                 (true, true) => VERSION_THAT_REPLACES,
@@ -331,6 +339,7 @@ impl From<&Member> for Stored {
             learners: member.learners.iter().map(StoredPeer::from).collect(),
             replaces: member.replaces,
             recovers: member.recovers.map(|cluster| cluster.to_string()),
+            tls: Some(member.tls).filter(|stage| *stage != Stage::Off),
         }
     }
 }
@@ -356,6 +365,7 @@ impl TryFrom<Stored> for Member {
             voters: peers(stored.voters)?,
             learners: peers(stored.learners)?,
             replaces: stored.replaces,
+            tls: stored.tls.unwrap_or_default(),
             recovers: match stored.recovers {
                 Some(id) => Some(id.parse().map_err(|()| "is corrupt (an id is none)")?),
                 None => None,
@@ -408,7 +418,12 @@ mod tests {
                 member.update_from(&member_list(vec![introduced(1, "", 11, false), b]), None);
             assert_eq!(Stored::from(&grown).version, 3);
             grown.save(dir.path()).unwrap();
-            assert_eq!(Member::load(dir.path()), Ok(Some(grown)));
+            assert_eq!(Member::load(dir.path()), Ok(Some(grown.clone())));
+            let tls = Stage::Dial;
+            let secured = Member { tls, ..grown };
+            assert_eq!(Stored::from(&secured).version, 5);
+            secured.save(dir.path()).unwrap();
+            assert_eq!(Member::load(dir.path()), Ok(Some(secured)));
         }
     }
 

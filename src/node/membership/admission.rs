@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::NodeId;
 use corelog_cluster::Admission;
-use corelog_peers::{Directories, Introduction, Secret};
+use corelog_peers::{Directories, Introduction, Credentials};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ struct Calls {
 /// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::membership::split_brain`].
 pub(crate) async fn attend(
     directories: &Directories,
-    secret: &Secret,
+    credentials: &Credentials,
     link: &MetadataLink,
     members: impl Fn(Introduction),
 ) {
@@ -45,7 +45,7 @@ pub(crate) async fn attend(
         state.refused.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
-        let answer = admit_caller(&name, secret, link, &members).await;
+        let answer = admit_caller(&name, credentials, link, &members).await;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.waiting.remove(&name);
         state.refused.remove(&name);
@@ -66,11 +66,11 @@ pub(crate) fn knows(says: &Introduction, level: u16) -> bool {
 
 async fn admit_caller(
     name: &str,
-    secret: &Secret,
+    credentials: &Credentials,
     link: &MetadataLink,
     members: impl Fn(Introduction),
 ) -> Result<(), String> {
-    let says = ask(name, secret).await;
+    let says = ask(name, credentials).await;
     let says = says.map_err(|why| {
         format!(
             "it cannot reach {name} ({why}). Give this node a name that leads there from all members, with \
@@ -127,7 +127,7 @@ mod tests {
 
     /// What a node is told that knows levels up to `known` and calls a cluster at level 4.
     async fn calls(known: u16) -> Result<(), String> {
-        let secret = Secret::default();
+        let credentials = Credentials::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let name = listener.local_addr().unwrap().to_string();
         let about = Introduction {
@@ -150,7 +150,7 @@ mod tests {
             join_requests,
         };
         tokio::select! {
-            () = answer_all(listener.into(), secret.clone(), about, drop) => unreachable!("it answers until it is dropped"),
+            () = answer_all(listener.into(), credentials.clone(), about, drop) => unreachable!("it answers until it is dropped"),
             _ = async {
                 // The call comes before this node has the metadata.
                 tokio::task::yield_now().await;
@@ -159,7 +159,7 @@ mod tests {
                 request.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = admit_caller(&name, &secret, &link, drop) => answer,
+            answer = admit_caller(&name, &credentials, &link, drop) => answer,
         }
     }
 

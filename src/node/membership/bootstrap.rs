@@ -87,7 +87,7 @@ pub(crate) async fn enter_cluster(
             return match (Reclaim::of(dir, identity, &member).await?, own) {
                 (Reclaim::Asked, Some(own)) => {
                     let (member, formation) = reclaiming(identity, member, own, cores)?;
-                    form(dir, member, own, formation, &settings.secret(), board).await
+                    form(dir, member, own, formation, &settings.credentials(), board).await
                 }
                 _ => Ok((identity, member)),
             };
@@ -117,7 +117,7 @@ pub(crate) async fn enter_cluster(
         ClusterView { cluster, ..agreed }
     });
     let formation = Formation::new(me, agreed);
-    form(dir, member, own, formation, &settings.secret(), board).await
+    form(dir, member, own, formation, &settings.credentials(), board).await
 }
 
 /// A directory that reclaims its place introduces itself as a blank one, under an incarnation that nobody knows.
@@ -132,6 +132,7 @@ fn reclaiming(
     let all: Vec<Peer> = member.all().cloned().collect();
     let blank = Member {
         level: member.level,
+        tls: member.tls,
         ..Member::new()
     };
     let me = introduce(own, &blank, &names_of(&all), cores);
@@ -204,7 +205,7 @@ pub(crate) async fn transport_plan(
         incarnation: member.incarnation,
         process: [a, b, c],
         versions: LEVELS,
-        secret: settings.secret(),
+        credentials: settings.credentials(),
         known,
         directories,
         resolver: Resolver::new(),

@@ -73,10 +73,11 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
         Match::Here(own) => return Ok(Match::Here(own)),
         Match::Elsewhere(why) => why,
     };
-    let (mut silent, mut is_wrong) = (Vec::new(), true);
+    let (mut silent, mut is_wrong, mut is_of_tls) = (Vec::new(), true, true);
     for name in &each_address(names).await {
-        let answer = ask(&name.to_string(), &settings.secret()).await;
+        let answer = ask(&name.to_string(), &settings.credentials()).await;
         is_wrong &= answer.as_ref().is_err_and(|why| why.is_final());
+        is_of_tls &= answer.as_ref().is_err_and(|why| why.is_of_tls());
         let answer = answer.map_err(|why| why.to_string());
         let founded = answer.and_then(|says| says.founded.ok_or("has no cluster yet".into()));
         let members = match founded {
@@ -99,6 +100,9 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
     }
     // Waiting would not help.
     if let Some((name, why)) = silent.first().filter(|_| is_wrong) {
+        if is_of_tls {
+            return Err(format!("this node can't join {name}: {why}"));
+        }
         return Err(format!(
             "this node can't join {name}: {why}. Name a member's port for peers in --join, and give all nodes the \
              same cluster.secret"
@@ -164,7 +168,7 @@ async fn check_cluster(
     identity: Identity,
     member: &Member,
 ) -> Result<(), String> {
-    let secret = settings.secret();
+    let credentials = settings.credentials();
     let others = member
         .all()
         .filter(|peer| peer.incarnation != member.incarnation);
@@ -176,10 +180,10 @@ async fn check_cluster(
     }
     let strangers = names.filter(|name| member.all().all(|peer| peer.name != *name));
     let asked = strangers.map(|name| {
-        let secret = secret.clone();
+        let credentials = credentials.clone();
         // All at once: some may be silent.
         tokio::spawn(async move {
-            let answer = ask(&name, &secret).await;
+            let answer = ask(&name, &credentials).await;
             (name, answer)
         })
     });
@@ -207,7 +211,7 @@ async fn check_cluster(
 mod tests {
     use super::*;
     use corelog_base::NodeId;
-    use corelog_peers::Secret;
+    use corelog_peers::Credentials;
     use tokio::net::{TcpListener, TcpSocket};
     use tokio::sync::watch;
 
@@ -239,7 +243,7 @@ mod tests {
                 watch::channel(introduce(&PeerAddress { name, listen }, &member, &names, 1));
             tokio::spawn(answer_all(
                 socket.listen(8).unwrap().into(),
-                Secret::default(),
+                Credentials::default(),
                 about,
                 drop,
             ));
@@ -266,7 +270,7 @@ mod tests {
         let (_tell, about) = watch::channel(about);
         tokio::spawn(answer_all(
             listener.into(),
-            Secret::new("another one"),
+            Credentials { secret: corelog_peers::Secret::new("another one"), tls: None },
             about,
             drop,
         ));

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use corelog_peers::{Introduction, Secret};
+use corelog_peers::{Introduction, Credentials};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,11 +36,11 @@ enum Verdict {
 pub(crate) async fn check(
     identity: Identity,
     member: &Member,
-    secret: &Secret,
+    credentials: &Credentials,
 ) -> Result<Vec<Introduction>, String> {
     let deadline = Instant::now() + LINGERING_MAX;
     let answers = loop {
-        let answers = ask_all(identity, member, secret).await;
+        let answers = ask_all(identity, member, credentials).await;
         match judge(identity, member.incarnation, &answers) {
             Verdict::Alone => return Ok(answers),
             Verdict::Connected if Instant::now() < deadline => sleep(ASK_EVERY).await,
@@ -54,7 +54,7 @@ pub(crate) async fn check(
     let first = members.find(|one| one.incarnation == member.incarnation);
     let name = first.map_or("", |first| &first.name);
     // A call under its own name makes the other process log this. It may be out of reach.
-    drop(call(name, secret, name).await);
+    drop(call(name, credentials, name).await);
     Err(format!(
         "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
          process first. To add a node, start it with an empty --data DIR and --join",
@@ -63,11 +63,11 @@ pub(crate) async fn check(
 }
 
 /// The answers of this cluster's nodes. This node's own name is asked too: this process doesn't listen yet.
-async fn ask_all(identity: Identity, member: &Member, secret: &Secret) -> Vec<Introduction> {
+async fn ask_all(identity: Identity, member: &Member, credentials: &Credentials) -> Vec<Introduction> {
     let mut queries = JoinSet::new();
     for peer in member.all() {
-        let (name, secret) = (peer.name.clone(), secret.clone());
-        queries.spawn(async move { timeout(ROUND_MAX, ask(&name, &secret)).await.ok()?.ok() });
+        let (name, credentials) = (peer.name.clone(), credentials.clone());
+        queries.spawn(async move { timeout(ROUND_MAX, ask(&name, &credentials)).await.ok()?.ok() });
     }
     let answers = queries.join_all().await.into_iter().flatten();
     let is_member = |says: &Introduction| {

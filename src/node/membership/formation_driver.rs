@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use corelog_base::{entropy, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
-use corelog_peers::{Introduction, Secret};
+use corelog_peers::{Introduction, Credentials};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -59,7 +59,7 @@ pub(crate) async fn form(
     mut member: Member,
     own: &PeerAddress,
     mut formation: Formation,
-    secret: &Secret,
+    credentials: &Credentials,
     board: &Board,
 ) -> Result<(Identity, Member), String> {
     member.name = Some(formation.about().name.clone());
@@ -70,7 +70,7 @@ pub(crate) async fn form(
     let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
     // A member that is not heard knocks again.
     let knocked = move |contact| drop(knock.try_send(contact));
-    tasks.spawn(answer_all(listener, secret.clone(), told, knocked));
+    tasks.spawn(answer_all(listener, credentials.clone(), told, knocked));
     let mut listening = QuietPeriod::new(Instant::now());
     let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
     let (call, called) = watch::channel(None);
@@ -81,8 +81,8 @@ pub(crate) async fn form(
         hear_contacts(&mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
             if asked.insert(name.clone()) {
-                let (secret, heard, called) = (secret.clone(), heard.clone(), called.clone());
-                tasks.spawn(ask_again(name, secret, heard, called));
+                let (credentials, heard, called) = (credentials.clone(), heard.clone(), called.clone());
+                tasks.spawn(ask_again(name, credentials, heard, called));
             }
         }
         match formation.decide_unless(listening.waits(Instant::now())) {
@@ -204,7 +204,7 @@ struct Call {
 
 async fn ask_again(
     name: String,
-    secret: Secret,
+    credentials: Credentials,
     heard: mpsc::Sender<Heard>,
     called: watch::Receiver<Option<Call>>,
 ) {
@@ -212,8 +212,8 @@ async fn ask_again(
         let call = called.borrow().clone();
         let call = call.filter(|call| call.member == name);
         let answer = match call {
-            Some(Call { me, .. }) => self::call(&name, &secret, &me).await,
-            None => ask(&name, &secret).await,
+            Some(Call { me, .. }) => self::call(&name, &credentials, &me).await,
+            None => ask(&name, &credentials).await,
         };
         let answer = answer.map_err(|why| why.to_string());
         if heard.send((name.clone(), answer)).await.is_err() {

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
-use corelog_peers::{ClusterView, Directories, Introduction, Secret};
+use corelog_peers::{ClusterView, Directories, Introduction, Credentials};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
@@ -37,7 +37,7 @@ pub(crate) struct Context<'a> {
     /// By which others know this node.
     pub(crate) name: Option<String>,
     /// None in a cluster of one that other nodes can't join.
-    pub(crate) peers: Option<(&'a Secret, &'a Directories)>,
+    pub(crate) peers: Option<(&'a Credentials, &'a Directories)>,
     /// Gets the reason why this node takes no more writes.
     pub(crate) split_brain: &'a OnceLock<String>,
     pub(crate) staleness: &'a Staleness,
@@ -63,12 +63,12 @@ pub(crate) async fn monitor(
     link: MetadataLink,
     introductions: Introductions,
 ) -> End {
-    let Some((secret, directories)) = context.peers else {
+    let Some((credentials, directories)) = context.peers else {
         return pending().await;
     };
     let Introductions { sender, receiver } = introductions;
     // A member that is not heard calls again.
-    let attending = attend(directories, secret, &link, |says| {
+    let attending = attend(directories, credentials, &link, |says| {
         drop(sender.try_send(says))
     });
     let (told, heard) = mpsc::channel(1);
@@ -82,7 +82,7 @@ pub(crate) async fn monitor(
         dir: context.dir,
         name: context.name,
         directories,
-        secret,
+        credentials,
         identity,
         member,
         member_list: MemberList::default(),
@@ -112,7 +112,7 @@ struct Monitor<'a> {
     /// By which others know this node.
     name: Option<String>,
     directories: &'a Directories,
-    secret: &'a Secret,
+    credentials: &'a Credentials,
     identity: Identity,
     member: Member,
     /// What the metadata has said last.
@@ -151,6 +151,7 @@ impl Monitor<'_> {
                     self.update_from(member_list).await
                 }
                 _ = looks.tick() => {
+                    self.store_stage().await;
                     if self.sightings.expire(Instant::now()) {
                         self.tell();
                         self.poll_all();
@@ -162,6 +163,25 @@ impl Monitor<'_> {
                 return end;
             }
         }
+    }
+
+    /// Goes to the stage of TLS that `corelog security enable` asks for. Other nodes count on it once it is confirmed, so
+    /// it is written down first.
+    async fn store_stage(&mut self) {
+        let Some(tls) = &self.credentials.tls else {
+            return;
+        };
+        let Some(stage) = tls.take_wanted() else {
+            return;
+        };
+        let mut next = self.member.clone();
+        next.tls = stage;
+        if let Err(why) = next.persist(self.dir).await {
+            return tracing::warn!("TLS between nodes stays at its stage: {why}");
+        }
+        self.member = next;
+        tls.advance(stage);
+        tracing::info!(stage = stage.name(), "TLS between nodes is at a new stage");
     }
 
     fn poll_all(&mut self) {
@@ -179,7 +199,7 @@ impl Monitor<'_> {
             if !self.looks.contains_key(&node) {
                 let poll = Poll {
                     me: (self.identity, self.member.clone()),
-                    secret: self.secret.clone(),
+                    credentials: self.credentials.clone(),
                     directories: self.directories.clone(),
                     told: self.told.clone(),
                     removed: Arc::clone(&self.removed),
@@ -254,9 +274,9 @@ impl Monitor<'_> {
     /// Makes the node at `name` ask this one. It is called again after the next poll, if that is still needed.
     fn call(&mut self, name: String) {
         if let Some(me) = self.name.clone() {
-            let secret = self.secret.clone();
+            let credentials = self.credentials.clone();
             self.tasks
-                .spawn(async move { drop(call(&name, &secret, &me).await) });
+                .spawn(async move { drop(call(&name, &credentials, &me).await) });
             while self.tasks.try_join_next().is_some() {}
         }
     }
@@ -400,7 +420,7 @@ impl Monitor<'_> {
 /// What the task needs that polls one member.
 struct Poll {
     me: (Identity, Member),
-    secret: Secret,
+    credentials: Credentials,
     directories: Directories,
     told: mpsc::Sender<Heard>,
     removed: Arc<Notify>,
@@ -417,7 +437,7 @@ impl Poll {
                     continue;
                 }
             }
-            let Ok(says) = ask(&name, &self.secret).await else {
+            let Ok(says) = ask(&name, &self.credentials).await else {
                 last = Instant::now();
                 continue;
             };

@@ -51,7 +51,7 @@ fn about(node: u8, incarnation: u64) -> Introduction {
 struct Node {
     dir: TempDir,
     directories: Directories,
-    secret: Secret,
+    credentials: Credentials,
 }
 
 impl Node {
@@ -59,7 +59,7 @@ impl Node {
         Self {
             dir: tempfile::tempdir().unwrap(),
             directories: Directories::default(),
-            secret: Secret::default(),
+            credentials: Credentials::default(),
         }
     }
 
@@ -75,7 +75,7 @@ impl Node {
             dir: self.dir.path(),
             name: None,
             directories: &self.directories,
-            secret: &self.secret,
+            credentials: &self.credentials,
             identity: Identity {
                 node: NodeId(2),
                 cluster: ClusterId(CLUSTER),
@@ -159,7 +159,7 @@ async fn check_removal(is_in_own_metadata: bool) {
     let (answer, answers) = tokio::sync::watch::channel(about(1, 1));
     tokio::spawn(answer_all(
         listener.into(),
-        Secret::default(),
+        Credentials::default(),
         answers,
         drop,
     ));
@@ -171,7 +171,7 @@ async fn check_removal(is_in_own_metadata: bool) {
     let context = Context {
         dir: node.dir.path(),
         name: None,
-        peers: Some((&node.secret, &node.directories)),
+        peers: Some((&node.credentials, &node.directories)),
         split_brain: &OnceLock::new(),
         staleness: &Staleness::default(),
     };

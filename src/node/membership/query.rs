@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Random, entropy};
-use corelog_front::Socket;
-use corelog_peers::{Introduction, Question, Refusal, Secret};
+use corelog_front::{Housekeeping, Socket};
+use corelog_peers::{Introduction, Question, Refusal, Credentials, HandshakeFailure, explain_handshake};
 use corelog_rt::Stream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -38,6 +38,8 @@ pub(crate) enum Unanswered {
     /// It is a port for Kafka's clients.
     Kafka,
     Refused(Refusal),
+    /// With the words for it.
+    Handshake(HandshakeFailure, String),
 }
 
 impl Unanswered {
@@ -46,6 +48,14 @@ impl Unanswered {
         matches!(
             self,
             Self::Kafka | Self::Refused(Refusal::Secret | Refusal::Stranger)
+        ) || self.is_of_tls()
+    }
+
+    /// Whether the two nodes can't talk because of their certificates. The words have the remedy then.
+    pub(crate) fn is_of_tls(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(Refusal::TlsRequired) | Self::Handshake(HandshakeFailure::Foreign, _)
         )
     }
 }
@@ -53,7 +63,7 @@ impl Unanswered {
 impl fmt::Display for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(why) => why.fmt(f),
+            Self::Unreachable(why) | Self::Handshake(_, why) => why.fmt(f),
             Self::Mute => f.write_str("no answer"),
             Self::Closed => f.write_str(
                 "it closes the connection without an answer, so this may not be its port for peers",
@@ -66,31 +76,32 @@ impl fmt::Display for Unanswered {
     }
 }
 
-pub(crate) async fn ask(name: &str, secret: &Secret) -> Result<Introduction, Unanswered> {
-    query(name, secret, None).await
+pub(crate) async fn ask(name: &str, credentials: &Credentials) -> Result<Introduction, Unanswered> {
+    query(name, credentials, None).await
 }
 
 /// Tells the node at `name` that it can ask this node, under the name `me`.
 pub(crate) async fn call(
     name: &str,
-    secret: &Secret,
+    credentials: &Credentials,
     me: &str,
 ) -> Result<Introduction, Unanswered> {
-    query(name, secret, Some(me)).await
+    query(name, credentials, Some(me)).await
 }
 
 /// Asks at all addresses of the name at once. The node that has this name counts; otherwise what comes nearest to an
 /// answer.
-async fn query(name: &str, secret: &Secret, me: Option<&str>) -> Result<Introduction, Unanswered> {
+async fn query(name: &str, credentials: &Credentials, me: Option<&str>) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
     let addresses = resolve(&parsed).await.map_err(Unanswered::Unreachable)?;
     let mut queries = JoinSet::new();
     for (place, address) in for_others(addresses).into_iter().enumerate() {
         let mut nonce = [0; 16];
         Random::new(entropy()).fill(&mut nonce);
-        let question = Question::new(nonce, secret.clone());
+        let question = Question::new(nonce, credentials.secret.clone());
+        let credentials = credentials.clone();
         let (address, me) = (SocketAddr::new(address, parsed.port), me.map(str::to_owned));
-        queries.spawn(async move { (place, query_at(address, &question, me.as_deref()).await) });
+        queries.spawn(async move { (place, query_at(address, &credentials, &question, me.as_deref()).await) });
     }
     let mut outcomes = Vec::new();
     while let Some(Ok((place, outcome))) = queries.join_next().await {
@@ -108,13 +119,21 @@ async fn query(name: &str, secret: &Secret, me: Option<&str>) -> Result<Introduc
 
 async fn query_at(
     address: SocketAddr,
+    credentials: &Credentials,
     question: &Question,
     me: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let deadline = Instant::now() + ANSWER_MAX;
     let stream = connect(address, deadline).await?;
-    match timeout_at(deadline, corelog_peers::ask(&stream, question, me)).await {
+    let asking = async {
+        let stream = credentials.dial(&Housekeeping, stream).await?;
+        corelog_peers::ask(&stream, question, me).await
+    };
+    match timeout_at(deadline, asking).await {
         Ok(Ok(answer)) => answer.map_err(Unanswered::Refused),
+        Ok(Err(error)) if let Some(failure) = HandshakeFailure::of(&error) => {
+            Err(Unanswered::Handshake(failure, explain_handshake(&error)))
+        }
         Ok(Err(_)) => match timeout_at(deadline, is_kafka(address)).await {
             Ok(Ok(true)) => Err(Unanswered::Kafka),
             _ => Err(Unanswered::Closed),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Introduction, MemberInfo, Secret};
+use corelog_peers::{Introduction, MemberInfo, Credentials};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -61,8 +61,8 @@ impl Rendezvous<'_> {
             for name in std::mem::take(&mut names) {
                 if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
                     heard.insert(name.clone(), Err(NOT_ASKED.to_owned()));
-                    let (secret, cluster) = (self.settings.secret(), self.identity.cluster);
-                    tasks.spawn(seek(name, secret, (cluster, me.clone()), told.clone()));
+                    let (credentials, cluster) = (self.settings.credentials(), self.identity.cluster);
+                    tasks.spawn(seek(name, credentials, (cluster, me.clone()), told.clone()));
                 }
             }
             waits.send_replace(Some(words(
@@ -132,7 +132,7 @@ impl Rendezvous<'_> {
 /// Asks one name again and again. An answer's `refuses` says why that member can't reach this node.
 async fn seek(
     name: String,
-    secret: Secret,
+    credentials: Credentials,
     (cluster, me): (ClusterId, MemberInfo),
     told: mpsc::Sender<Heard>,
 ) {
@@ -140,8 +140,8 @@ async fn seek(
     loop {
         let is_due = every.is_some_and(|every| called.elapsed() >= every);
         let mut answer = match is_due {
-            true => call(&name, &secret, &me.name).await,
-            false => ask(&name, &secret).await,
+            true => call(&name, &credentials, &me.name).await,
+            false => ask(&name, &credentials).await,
         };
         every = None;
         if let Ok(says) = &mut answer

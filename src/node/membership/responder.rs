@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
-use corelog_front::SocketListener;
-use corelog_peers::{Introduction, Knock, REDIAL_MAX, Secret, respond};
+use corelog_front::{Housekeeping, SocketListener};
+use corelog_peers::{Introduction, Knock, REDIAL_MAX, Credentials, respond};
 use corelog_rt::{Listener, Stream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -69,7 +69,7 @@ impl QuietPeriod {
 /// Answers other nodes until it is dropped.
 pub(crate) async fn answer_all(
     listener: SocketListener,
-    secret: Secret,
+    credentials: Credentials,
     about: watch::Receiver<Introduction>,
     knocked: impl Fn(Contact) + Clone + Send + Sync + 'static,
 ) {
@@ -84,7 +84,7 @@ pub(crate) async fn answer_all(
             sleep(ASK_EVERY).await;
             continue;
         };
-        let (secret, about, knocked) = (secret.clone(), about.borrow().clone(), knocked.clone());
+        let (credentials, about, knocked) = (credentials.clone(), about.borrow().clone(), knocked.clone());
         askers.spawn(async move {
             let from = stream.peer_addr().ip();
             let knocked = |knock| match knock {
@@ -95,8 +95,12 @@ pub(crate) async fn answer_all(
                 }),
                 Knock::Call(name) => knocked(Contact::Named(name)),
             };
+            let answering = async {
+                let stream = credentials.accept(&Housekeeping, stream).await?;
+                respond(&stream, &credentials, &about, knocked).await
+            };
             // Whoever asked will ask again.
-            let _ = timeout(ANSWER_MAX, respond(&stream, &secret, &about, knocked)).await;
+            let _ = timeout(ANSWER_MAX, answering).await;
         });
     }
 }

@@ -15,7 +15,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_broker::{Broker, Traffic};
 use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
 use corelog_peers::{
-    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Relays, Secret,
+    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Relays, Credentials,
     Sent,
 };
 use corelog_rt::{Runtime, Shared};
@@ -37,7 +37,7 @@ pub(crate) struct TransportPlan {
     pub(crate) incarnation: u64,
     pub(crate) process: [u8; 3],
     pub(crate) versions: RangeInclusive<u16>,
-    pub(crate) secret: Secret,
+    pub(crate) credentials: Credentials,
     /// Who decides on the metadata with this node, and where they were last: the metadata itself
     /// says it later.
     pub(crate) known: Vec<(Node, Option<SocketAddr>)>,
@@ -95,7 +95,7 @@ impl<R: Runtime> Transport<R> {
             cores: node.cores,
             process: transport_plan.process,
             versions: transport_plan.versions.clone(),
-            secret: transport_plan.secret.clone(),
+            secret: transport_plan.credentials.secret.clone(),
         };
         let listen = transport_plan.listen[usize::from(core.0)];
         let options = corelog_peers::Options {
@@ -103,6 +103,9 @@ impl<R: Runtime> Transport<R> {
             ..Default::default()
         };
         let peers = Peers::open(rt.clone(), me, listen, options).await?;
+        if let Some(tls) = &transport_plan.credentials.tls {
+            peers.secure(tls);
+        }
         peers.share(&transport_plan.directories);
         peers.relay(&transport_plan.relays);
         let transport = Self {
@@ -297,7 +300,7 @@ mod tests {
             incarnation: 1,
             process: [1; 3],
             versions: 1..=1,
-            secret: Secret::default(),
+            credentials: Credentials::default(),
             known: Vec::new(),
             resolver,
             relays: Relays::new(1),

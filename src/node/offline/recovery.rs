@@ -16,12 +16,13 @@ use corelog_base::NodeId;
 use corelog_broker::{Left, Remains as Found};
 use corelog_cluster::{ClusterId, LEVEL, core_of};
 use corelog_log::{Options, scan};
-use corelog_peers::{Introduction, Secret};
+use corelog_peers::{Credentials, Introduction, Secret};
 
 use crate::data_dir::identity::{Identity, known, lock, new_cluster, store_recovered};
 use crate::data_dir::member::{self, Member, Peer};
 use crate::data_dir::placement::Placement;
 use crate::membership::query::{Unanswered, ask};
+use crate::security::tls_of_a_tool;
 use crate::offline::log_tools::on_core;
 
 /// Free space that each core's log needs, beside what is not in segments yet.
@@ -63,11 +64,11 @@ pub async fn recover(dir: &Path, lost: Option<&[i32]>) -> Result<Remains, String
             "node {node} is the only member of its cluster: start it"
         ));
     }
-    let secret = secret();
-    let is_copy = lost.is_some() && is_running(&me, &secret).await;
+    let credentials = credentials(dir, &member)?;
+    let is_copy = lost.is_some() && is_running(&me, &credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy) {
         judge(lost, &member, &others)?;
-        are_gone(identity, &member, &others, &secret).await?;
+        are_gone(identity, &member, &others, &credentials).await?;
     }
     let placement = Placement::load(dir).map_err(|e| format!("read the placement: {e}"))?;
     let placement = placement.ok_or("this node has never served")?;
@@ -144,11 +145,15 @@ fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
 
 /// Without it, a copy is taken for the node itself.
 const NEEDS_SECRET: &str =
-    "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET";
+    "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
+    the node's security directory in CORELOG_SECURITY__DIR";
 
-fn secret() -> Secret {
+fn credentials(dir: &Path, member: &Member) -> Result<Credentials, String> {
     let said = std::env::var("CORELOG_CLUSTER__SECRET");
-    said.map_or_else(|_| Secret::default(), |said| Secret::new(&said))
+    Ok(Credentials {
+        secret: said.map_or_else(|_| Secret::default(), |said| Secret::new(&said)),
+        tls: tls_of_a_tool(dir, member.tls)?,
+    })
 }
 
 fn is_member(identity: Identity, says: &Introduction) -> bool {
@@ -159,8 +164,8 @@ fn is_member(identity: Identity, says: &Introduction) -> bool {
 /// The node runs, and not from here: this is a copy of its directory. Nothing is given up with that. It gets no
 /// name, because that one is in use. The node may have been recovered itself since the copy was made, so its cluster
 /// says nothing.
-async fn is_running(me: &Peer, secret: &Secret) -> bool {
-    let says = ask(&me.name, secret).await;
+async fn is_running(me: &Peer, credentials: &Credentials) -> bool {
+    let says = ask(&me.name, credentials).await;
     says.is_ok_and(|says| says.incarnation == me.incarnation)
 }
 
@@ -170,7 +175,7 @@ async fn are_gone(
     identity: Identity,
     member: &Member,
     others: &[Peer],
-    secret: &Secret,
+    credentials: &Credentials,
 ) -> Result<(), String> {
     let way_back = match member.recovers {
         None => "start this one again",
@@ -178,7 +183,7 @@ async fn are_gone(
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
     for peer in others {
-        let why = match ask(&peer.name, secret).await {
+        let why = match ask(&peer.name, credentials).await {
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,
@@ -329,13 +334,13 @@ mod tests {
             node: NodeId(1),
             cluster: ClusterId([7; 16]),
         };
-        let secret = Secret::default();
+        let credentials = Credentials::default();
         for (recovers, way_back) in [
             (None, "start this one again"),
             (Some(ClusterId([8; 16])), "put back the copy"),
         ] {
             member.recovers = recovers;
-            let gone = are_gone(identity, &member, &others, &secret);
+            let gone = are_gone(identity, &member, &others, &credentials);
             let hangs_up = async {
                 loop {
                     drop(somebody.accept().await);

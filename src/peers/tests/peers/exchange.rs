@@ -1,8 +1,9 @@
 //! Questions and calls to a node that has no cluster yet, on simulated sockets.
 
 use corelog_base::{CoreId, NodeId};
-use corelog_peers::{Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond};
+use corelog_peers::{Credentials, Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond};
 use corelog_rt::{Listener, Runtime, Shared};
+use corelog_tls_stream::MaybeTls;
 
 use crate::world::{SECOND, World, me, place, send};
 
@@ -19,10 +20,12 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         .sim
         .block_on(&world.hosts[1], rt.listen(address))
         .unwrap();
-    let (known, told, noted) = (secret.clone(), about.clone(), knocks.clone());
+    let known = Credentials {
+ secret: secret.clone(), tls: None };
+    let (told, noted) = (about.clone(), knocks.clone());
     rt.spawn(async move {
         loop {
-            let stream = listener.accept().await.unwrap();
+            let stream = MaybeTls::Plain(listener.accept().await.unwrap());
             let note = |knock| noted.with(|knocks| knocks.push(knock));
             respond(&stream, &known, &told, note).await.unwrap();
         }
@@ -30,7 +33,7 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
     let query = |secret: &Secret, me: Option<&'static str>| {
         let connecting = world.hosts[0].runtime(CoreId(0)).connect(address);
         let question = Question::new([3; 16], secret.clone());
-        let asking = async move { ask(&connecting.await.unwrap(), &question, me).await };
+        let asking = async move { ask(&MaybeTls::Plain(connecting.await.unwrap()), &question, me).await };
         world.sim.block_on(&world.hosts[0], asking).unwrap()
     };
     assert_eq!(query(&secret, None), Ok(about));

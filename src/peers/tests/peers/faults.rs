@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{NodeId, Random};
-use corelog_peers::{Lane, Me, Reach, Sent};
+use corelog_peers::{Lane, Me, MutualTls, Reach, Sent, Stage};
 
+use crate::tls::{Certificates, member};
 use crate::world::{Core, MS, SECOND, World, me, number, send};
 
 const NODES: i32 = 3;
@@ -27,11 +28,18 @@ struct Run {
     /// The highest number of each lane between two cores, since either of them started.
     seen: BTreeMap<(Place, Place, Lane), u64>,
     arrived: u64,
+    /// Of each node; empty if they have no certificates.
+    tls: Vec<MutualTls>,
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    /// With a stage, nodes have certificates.
+    fn new(seed: u64, stage: Option<Stage>) -> Self {
         let world = World::new(seed, NODES as usize);
+        let tls = stage.map_or_else(Vec::new, |stage| {
+            let authority = Certificates::new(&world);
+            (0..NODES).map(|node| authority.tls(&world, member(node), stage)).collect()
+        });
         let random = world.sim.fork_random();
         let mut run = Self {
             world,
@@ -40,6 +48,7 @@ impl Run {
             next: 0,
             seen: BTreeMap::new(),
             arrived: 0,
+            tls,
         };
         (0..NODES).for_each(|node| run.start(node));
         run
@@ -52,6 +61,9 @@ impl Run {
                 process,
                 ..me(node, core)
             });
+            if let Some(tls) = self.tls.get(node as usize) {
+                started.peers.secure(tls);
+            }
             self.cores.insert((node, core), started);
         }
         self.seen
@@ -108,6 +120,18 @@ impl Run {
         }
     }
 
+    /// One node goes to the next stage, if all confirm the one before.
+    fn advance(&mut self) {
+        let confirms = |stage| {
+            let mut all = self.tls.iter();
+            all.all(|tls| tls.stage() >= stage && (stage < Stage::Dial || tls.plain_links() == 0))
+        };
+        let mut stages = [Stage::Accept, Stage::Dial, Stage::Require].into_iter();
+        if let Some(next) = stages.find(|stage| !confirms(*stage)) {
+            self.tls[self.random.below(NODES as u64) as usize].advance(next);
+        }
+    }
+
     /// Frames are whole, and each lane's come in order, none twice.
     fn check(&mut self) {
         for (to, core) in &self.cores {
@@ -152,7 +176,7 @@ fn what_arrives_is_what_was_sent_and_in_order() {
     let mut arrived = 0;
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        let mut run = Run::new(seed);
+        let mut run = Run::new(seed, None);
         for _ in 0..3 {
             for _ in 0..400 {
                 run.send();
@@ -169,6 +193,37 @@ fn what_arrives_is_what_was_sent_and_in_order() {
         run.world.sim.shut_down();
     }
     assert!(arrived > SEEDS * 400, "{arrived}");
+}
+
+#[test]
+fn tls_is_turned_on_whatever_the_network_and_the_machines_do() {
+    for seed in 0..4 {
+        println!("seed {seed}");
+        let mut run = Run::new(seed, Some(Stage::Off));
+        let mut rounds = 0;
+        // The last round has TLS from its start.
+        let mut is_last = false;
+        while !is_last {
+            is_last = run.tls.iter().all(|tls| tls.stage() == Stage::Require);
+            for _ in 0..200 {
+                run.send();
+                if run.random.chance(15) {
+                    run.harm();
+                }
+                if run.random.chance(50) {
+                    run.advance();
+                }
+                let pause = run.random.below(20_000);
+                run.world.sim.run_for(Duration::from_micros(pause));
+                run.check();
+            }
+            run.recovers();
+            rounds += 1;
+            assert!(rounds < 20, "the stages don't end: {:?}", run.tls);
+        }
+        assert!(run.tls.iter().all(|tls| tls.plain_links() == 0));
+        run.world.sim.shut_down();
+    }
 }
 
 #[test]

@@ -7,4 +7,5 @@ mod faults;
 mod greeting;
 mod loopback;
 mod relay;
+mod tls;
 mod world;

@@ -1,0 +1,253 @@
+//! Which security directory a node uses, and whether it requires TLS of other nodes from its start.
+//!
+//! The first row that fits decides:
+//!
+//! | the node | its stage |
+//! |---|---|
+//! | has no security directory, and no token | none: it has no certificate |
+//! | has stored a stage in `member.json` | that one |
+//! | belongs to no cluster yet | require |
+//! | is alone in its cluster, and starts without `--insecure` | require |
+//! | any other | off, until `corelog security enable`: other nodes or clients count on it as it was |
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use corelog_base::Unit;
+use corelog_peers::{Credentials, MutualTls, Stage};
+use corelog_tls::authority::{Directory, Token};
+
+use crate::config::Settings;
+use crate::config::values::{folder, host};
+use crate::data_dir::member::Member;
+
+const DAY_SECONDS: u64 = 24 * 3600;
+/// Certificates count in whole seconds, and are renewed at half of their lifetime.
+const LIFETIME_SECONDS_MIN: u64 = 5;
+const LIFETIME_SECONDS_MAX: u64 = 3650 * DAY_SECONDS;
+
+/// The section `security`.
+#[derive(Clone, Debug)]
+pub(crate) struct SecuritySettings {
+    dir: DirChoice,
+    token: Option<TokenSource>,
+    /// For the certificate, beside those that the node finds by itself.
+    pub(crate) names: Vec<String>,
+    pub(crate) certificate_lifetime: Duration,
+    /// None before the start. From then on nobody looks at files for these answers.
+    started: Option<Started>,
+}
+
+#[derive(Clone, Debug)]
+enum DirChoice {
+    /// Where one is found.
+    Any,
+    At(Directory),
+    Off,
+}
+
+#[derive(Clone, Debug)]
+enum TokenSource {
+    Text(Token),
+    File(PathBuf),
+}
+
+#[derive(Clone, Debug)]
+struct Started {
+    dir: Option<Directory>,
+    stage: Stage,
+    tls: Option<MutualTls>,
+}
+
+impl Default for SecuritySettings {
+    fn default() -> Self {
+        Self {
+            dir: DirChoice::Any,
+            token: None,
+            names: Vec::new(),
+            certificate_lifetime: Duration::from_secs(90 * DAY_SECONDS),
+            started: None,
+        }
+    }
+}
+
+impl SecuritySettings {
+    pub(super) fn set_dir(&mut self, value: &str) -> Result<(), String> {
+        self.dir = match value {
+            Directory::OFF => DirChoice::Off,
+            path => DirChoice::At(Directory::at(folder(path)?)),
+        };
+        Ok(())
+    }
+
+    pub(super) fn set_token(&mut self, value: &str) -> Result<(), String> {
+        let token = value.parse().map_err(|why| format!("is refused: {why}"))?;
+        self.token = Some(TokenSource::Text(token));
+        Ok(())
+    }
+
+    pub(super) fn set_token_file(&mut self, value: &str) -> Result<(), String> {
+        self.token = Some(TokenSource::File(folder(value)?));
+        Ok(())
+    }
+
+    pub(super) fn set_names(&mut self, value: &str) -> Result<(), String> {
+        let names = value.split(',').map(|name| host(name.trim()));
+        self.names = names.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    pub(super) fn set_lifetime(&mut self, value: &str) -> Result<(), String> {
+        let converted = Unit::Seconds.convert(value).and_then(|n| u64::try_from(n).ok());
+        let seconds = converted.or_else(|| value.parse().ok());
+        let seconds = seconds.filter(|n| (LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(n));
+        let wrong = || format!("is from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
+        self.certificate_lifetime = Duration::from_secs(seconds.ok_or_else(wrong)?);
+        Ok(())
+    }
+
+    /// Reads the file, if the token is in one.
+    ///
+    /// # Errors
+    /// The file can't be read, or holds no token.
+    pub(crate) fn token(&self) -> Result<Option<Token>, String> {
+        match &self.token {
+            None => Ok(None),
+            Some(TokenSource::Text(token)) => Ok(Some(token.clone())),
+            Some(TokenSource::File(path)) => {
+                let shown = path.display();
+                let text = std::fs::read_to_string(path);
+                let text = text.map_err(|e| format!("read the token in {shown}: {e}"))?;
+                text.parse().map(Some).map_err(|why| format!("{shown}: {why}"))
+            }
+        }
+    }
+}
+
+impl Settings {
+    /// Some if this node has a certificate, or is to get one by its token. The files may not exist before the start.
+    pub(crate) fn security_dir(&self) -> Option<Directory> {
+        let SecuritySettings { dir, token, started, .. } = &self.security;
+        match (started, dir) {
+            (Some(started), _) => started.dir.clone(),
+            (None, DirChoice::Off) => None,
+            (None, DirChoice::At(dir)) => Some(dir.clone()),
+            (None, DirChoice::Any) => Directory::find(&self.data)
+                .or_else(|| token.is_some().then(|| Directory::within(&self.data))),
+        }
+    }
+
+    /// Whether this node requires TLS of other nodes from its start.
+    pub(crate) fn is_secure(&self) -> bool {
+        self.stage_at_start() == Stage::Require
+    }
+
+    pub(crate) fn stage_at_start(&self) -> Stage {
+        if let Some(started) = &self.security.started {
+            return started.stage;
+        }
+        if self.security_dir().is_none() {
+            return Stage::Off;
+        }
+        // The start itself says what is wrong with this file.
+        let member = Member::load(&self.data).ok().flatten();
+        let (stored, members) = member.map_or((Stage::Off, 1), |m| (m.tls, m.all().count()));
+        let is_blank = !self.data.join("node.json").exists();
+        match stored {
+            Stage::Off if is_blank || members <= 1 && !self.insecure => Stage::Require,
+            stored => stored,
+        }
+    }
+
+    /// A node that has used TLS never starts without it.
+    ///
+    /// # Errors
+    /// The node has no security directory, and needs one.
+    pub(super) fn check_security_dir(&self) -> Result<(), String> {
+        if self.security.started.is_some() || self.security_dir().is_some() {
+            return Ok(());
+        }
+        if self.security.token.is_some() {
+            return Err("security.dir is off, so the token is of no use: leave out one of the two".into());
+        }
+        match Member::load(&self.data) {
+            Ok(Some(member)) if member.tls != Stage::Off => Err(format!(
+                "the node of {} uses TLS with other nodes, and finds no security directory: name it with \
+                 --security-dir DIR. If it is lost, start with --token",
+                self.data.display()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fixes the answers above. `secured` is None if the node has no certificate.
+    pub(crate) fn start_security(&mut self, secured: Option<(Directory, MutualTls)>) {
+        let (dir, tls) = secured.unzip();
+        let stage = tls.as_ref().map_or(Stage::Off, MutualTls::stage);
+        self.security.started = Some(Started { dir, stage, tls });
+    }
+
+    /// Nodes without a secret share the empty one.
+    pub(crate) fn credentials(&self) -> Credentials {
+        let started = self.security.started.as_ref();
+        Credentials {
+            secret: self.secret.clone().unwrap_or_default(),
+            tls: started.and_then(|started| started.tls.clone()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::NodeId;
+
+    use super::*;
+
+    /// `members` is 0 for a directory without a cluster.
+    fn settings(data: &std::path::Path, members: usize, stored: Stage) -> Settings {
+        let mut member = Member::new().alone(NodeId(1));
+        member.voters = vec![member.voters[0].clone(); members];
+        member.tls = stored;
+        member.save(data).unwrap();
+        if members > 0 {
+            std::fs::write(data.join("node.json"), "").unwrap();
+        }
+        let mut settings = Settings {
+            data: data.to_owned(),
+            ..Settings::default()
+        };
+        settings.set("security.dir", "keys").unwrap();
+        settings
+    }
+
+    #[test]
+    fn only_a_node_that_nobody_counts_on_requires_tls_at_once() {
+        for (members, stored, insecure, expected) in [
+            (0, Stage::Off, false, Stage::Require),
+            (0, Stage::Off, true, Stage::Require),
+            (1, Stage::Off, false, Stage::Require),
+            (1, Stage::Off, true, Stage::Off),
+            (3, Stage::Off, false, Stage::Off),
+            (3, Stage::Dial, false, Stage::Dial),
+            (3, Stage::Require, true, Stage::Require),
+        ] {
+            let data = tempfile::tempdir().unwrap();
+            let mut settings = settings(data.path(), members, stored);
+            settings.insecure = insecure;
+            let case = format!("{members} {stored:?} {insecure}");
+            assert_eq!(settings.stage_at_start(), expected, "{case}");
+            assert_eq!(settings.check_security_dir(), Ok(()));
+            settings.set("security.dir", "off").unwrap();
+            assert!(!settings.is_secure());
+            let is_refused = settings.check_security_dir().is_err();
+            assert_eq!(is_refused, stored != Stage::Off, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_token_is_not_repeated() {
+        let refused = Settings::default().set("security.token", "corelog1.nearly");
+        let refused = refused.unwrap_err();
+        assert!(refused.contains("altered or cut short") && !refused.contains("nearly"));
+    }
+}

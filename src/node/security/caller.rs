@@ -1,0 +1,79 @@
+//! Sends one request to a node. `attendant.rs` is the other end.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use corelog_front::Housekeeping;
+use corelog_peers::{HandshakeFailure, Refusal, dial_tls, explain_handshake};
+use corelog_tls::Connector;
+use tokio::time::timeout;
+
+use crate::config::peer_name::{PeerName, for_others};
+use crate::host::peer_address::resolve;
+use crate::security::messages::{Reply, Request};
+
+/// For one address of a name.
+const REPLY_MAX: Duration = Duration::from_secs(3);
+
+/// Why no reply has come. It is shown in a few words.
+#[derive(Debug)]
+pub(super) struct NoReply {
+    pub(super) handshake: Option<HandshakeFailure>,
+    why: String,
+}
+
+impl NoReply {
+    fn new(why: impl ToString) -> Self {
+        let (handshake, why) = (None, why.to_string());
+        Self { handshake, why }
+    }
+}
+
+impl From<io::Error> for NoReply {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::ConnectionRefused => Self::new("not started"),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+                Self::new("it closes the connection, so this may not be its port for peers")
+            }
+            _ => Self {
+                handshake: HandshakeFailure::of(&error),
+                why: explain_handshake(&error),
+            },
+        }
+    }
+}
+
+impl fmt::Display for NoReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.why.fmt(f)
+    }
+}
+
+/// Tries each address of the name in turn.
+pub(super) async fn send(name: &str, connector: &Connector, request: &Request) -> Result<Reply, NoReply> {
+    let name: PeerName = name.parse().map_err(NoReply::new)?;
+    let content = serde_json::to_vec(request).expect("numbers and text are JSON");
+    let mut failure = NoReply::new("it has no address");
+    for address in for_others(resolve(&name).await.map_err(NoReply::new)?) {
+        let sending = send_to(SocketAddr::new(address, name.port), connector, &content);
+        let sent = timeout(REPLY_MAX, sending).await;
+        match sent.unwrap_or_else(|_| Err(NoReply::new("no answer"))) {
+            Ok(reply) => return Ok(reply),
+            // A failed handshake says more than an address where nobody listens.
+            Err(why) if failure.handshake.is_none() => failure = why,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+async fn send_to(address: SocketAddr, connector: &Connector, content: &[u8]) -> Result<Reply, NoReply> {
+    let stream = corelog_front::connect(address).await?;
+    let stream = dial_tls(&Housekeeping, connector, stream).await?;
+    let reply = corelog_peers::request(&stream, content).await?;
+    let reply = reply.map_err(NoReply::new)?;
+    serde_json::from_slice(&reply).map_err(|_| NoReply::new(Refusal::Versions))
+}

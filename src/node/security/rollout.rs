@@ -1,0 +1,229 @@
+//! `corelog security status` and `enable`: asks all nodes, and takes them through the stages together.
+//!
+//! Only the nodes keep state, and each step may be repeated. So after an interruption the same command goes on.
+
+use std::time::{Duration, Instant};
+
+use corelog_base::entropy;
+use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_peers::Stage;
+use corelog_tls::authority::{Authority, client_config};
+use corelog_tls::Connector;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::membership::query::ASK_EVERY;
+use crate::security::caller::send;
+use crate::security::messages::{Reply, Request, Status};
+use crate::security::setup::identity_of_a_tool;
+
+/// How long all nodes may take for one step.
+const STEP_MAX: Duration = Duration::from_secs(60);
+
+/// Whoever has the authority's key, and talks to its nodes.
+pub struct Operator {
+    connector: Connector,
+    /// The node that tells who the members are.
+    first: String,
+}
+
+/// What a member has replied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeReport {
+    pub node: i32,
+    pub name: String,
+    /// Or why there is none.
+    pub status: Result<Status, String>,
+}
+
+/// A step of [`Operator::enable`] that is done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Enabled {
+    AnonymousAllowed,
+    /// The cluster enforces ACLs already, so anonymous clients are allowed no more than before.
+    AclsKept,
+    Stage(Stage),
+}
+
+impl Operator {
+    /// `first` is a member's name for peers.
+    ///
+    /// # Errors
+    /// The library for cryptography has failed.
+    pub fn new(authority: &Authority, first: String) -> Result<Self, String> {
+        let identity = identity_of_a_tool(authority)?;
+        let config = client_config(authority.anchor().fingerprint(), Some(&identity));
+        let connector = Connector::from_config(config);
+        Ok(Self { connector, first })
+    }
+
+    /// All members, by node id.
+    ///
+    /// # Errors
+    /// Why the first node doesn't tell who they are.
+    pub async fn survey(&self) -> Result<Vec<NodeReport>, String> {
+        self.ask_all(Stage::Off).await
+    }
+
+    /// Turns on TLS between all nodes. `done` hears of each step.
+    ///
+    /// # Errors
+    /// What is in the way. The cluster works in whichever stage it is left.
+    pub async fn enable(&self, mut done: impl FnMut(Enabled)) -> Result<(), String> {
+        let reports = self.survey().await?;
+        check(&reports)?;
+        let statuses = reports.iter().flat_map(|report| &report.status);
+        let members: Vec<&Status> = statuses.filter(|status| status.node.is_some()).collect();
+        // Once a member dials with TLS, this step was done. The operator may have deleted the ACLs since.
+        if members.iter().all(|status| status.stage < Stage::Dial) {
+            if members.iter().any(|status| status.enforces_acls) {
+                done(Enabled::AclsKept);
+            } else {
+                self.allow_anonymous().await?;
+                done(Enabled::AnonymousAllowed);
+            }
+        }
+        for stage in [Stage::Accept, Stage::Dial, Stage::Require] {
+            self.advance(stage).await?;
+            done(Enabled::Stage(stage));
+        }
+        Ok(())
+    }
+
+    async fn allow_anonymous(&self) -> Result<(), String> {
+        let (request, since) = (Request::AllowAnonymous { attempt: entropy() }, Instant::now());
+        let why = loop {
+            match send(&self.first, &self.connector, &request).await {
+                Ok(Reply::Done) => return Ok(()),
+                Ok(Reply::Refused(why)) => break why,
+                Err(why) if since.elapsed() > STEP_MAX => break why.to_string(),
+                _ if since.elapsed() > STEP_MAX => break "it takes too long".to_owned(),
+                _ => sleep(ASK_EVERY).await,
+            }
+        };
+        Err(format!("create the ACLs for User:ANONYMOUS on {}: {why}", self.first))
+    }
+
+    /// Until all members confirm the stage.
+    async fn advance(&self, stage: Stage) -> Result<(), String> {
+        let since = Instant::now();
+        loop {
+            let why = match self.ask_all(stage).await {
+                Ok(reports) => match lagging(&reports, stage) {
+                    Some(why) => why,
+                    None => return Ok(()),
+                },
+                Err(why) => why,
+            };
+            if since.elapsed() > STEP_MAX {
+                return Err(format!(
+                    "not all nodes have confirmed the stage {}: {why}. The cluster works as it is: run this \
+                     command again to go on",
+                    stage.name()
+                ));
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// Asks each member to go to this stage at least.
+    async fn ask_all(&self, stage: Stage) -> Result<Vec<NodeReport>, String> {
+        let first = status(&self.first, &self.connector, &Request::Status).await;
+        let first = first.map_err(|why| format!("ask the node at {}: {why}", self.first))?;
+        let Some(own) = first.node else {
+            return Err(format!("the node at {} is no member of a cluster yet", self.first));
+        };
+        let ask = |(node, name): (i32, String)| {
+            let name = if node == own { self.first.clone() } else { name };
+            let connector = self.connector.clone();
+            async move {
+                let status = status(&name, &connector, &Request::Advance { stage }).await;
+                let status = status.and_then(|status| match status.node {
+                    Some(other) if other != node => Err(format!("node {other} answers there")),
+                    _ => Ok(status),
+                });
+                NodeReport { node, name, status }
+            }
+        };
+        let asked: JoinSet<_> = first.members.into_iter().map(ask).collect();
+        let mut reports = asked.join_all().await;
+        reports.sort_by_key(|report| report.node);
+        Ok(reports)
+    }
+}
+
+async fn status(name: &str, connector: &Connector, request: &Request) -> Result<Status, String> {
+    match send(name, connector, request).await {
+        Ok(Reply::Status(status)) => Ok(status),
+        Ok(Reply::Refused(why)) => Err(why),
+        Ok(_) => Err("its reply is no status".into()),
+        Err(why) => Err(why.to_string()),
+    }
+}
+
+/// Nothing is changed unless all nodes are there with their certificates.
+fn check(reports: &[NodeReport]) -> Result<(), String> {
+    let statuses = reports.iter().flat_map(|report| &report.status);
+    let level = statuses.map(|status| status.feature_level).max();
+    if let Some(level @ ..LEVEL_OF_SAFETY_RULES) = level {
+        return Err(format!(
+            "this needs feature level {LEVEL_OF_SAFETY_RULES}, and the cluster has feature level {level}: run \
+             `corelog cluster upgrade finalize` first"
+        ));
+    }
+    match lagging(reports, Stage::Off) {
+        Some(why) => Err(format!(
+            "nothing was changed, because each node must run and have its certificate: {why}"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The nodes that don't confirm the stage, each with the reason.
+fn lagging(reports: &[NodeReport], stage: Stage) -> Option<String> {
+    let each = reports.iter().filter_map(|NodeReport { node, name, status }| {
+        let why = match status {
+            Ok(status) if status.confirms(stage) => return None,
+            Ok(status) if status.stage < stage => "it has not stored the stage; see its log",
+            Ok(_) => "it still has connections without TLS; see its log",
+            Err(why) => why,
+        };
+        Some(format!("node {node} at {name} ({why})"))
+    });
+    let each: Vec<String> = each.collect();
+    (!each.is_empty()).then(|| each.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(stage: Stage, plain_links: u32, feature_level: u16) -> NodeReport {
+        let status = Status {
+            stage,
+            plain_links,
+            feature_level,
+            ..Status::default()
+        };
+        NodeReport {
+            node: 1,
+            name: "a:1".into(),
+            status: Ok(status),
+        }
+    }
+
+    #[test]
+    fn nothing_starts_before_the_upgrade_is_finalized() {
+        let why = check(&[report(Stage::Off, 2, 4)]).unwrap_err();
+        assert!(why.contains("cluster upgrade finalize"), "{why}");
+        assert_eq!(check(&[report(Stage::Off, 2, 5)]), Ok(()));
+    }
+
+    #[test]
+    fn tls_is_required_only_once_no_node_has_a_connection_without() {
+        assert_eq!(lagging(&[report(Stage::Accept, 2, 5)], Stage::Accept), None);
+        assert!(lagging(&[report(Stage::Accept, 0, 5)], Stage::Dial).is_some());
+        assert!(lagging(&[report(Stage::Dial, 1, 5)], Stage::Dial).is_some());
+        assert_eq!(lagging(&[report(Stage::Require, 0, 5)], Stage::Dial), None);
+    }
+}

@@ -1,0 +1,77 @@
+//! A request to a node and its reply, only within TLS. Machines join by it, and commands turn TLS on. This crate doesn't
+//! know what they say: see [`MutualTls::attend`].
+//!
+//! | bytes | request and reply |
+//! |---|---|
+//! | 8 | `corelog*` |
+//! | 4 | length, little-endian |
+//! | 52 | 0 |
+//! | n | the content |
+
+use std::io;
+
+use corelog_rt::Stream;
+
+use crate::credentials::Proven;
+use crate::greet::{fill, receive};
+use crate::head::{HEAD_BYTES, Kind, field};
+use crate::mutual_tls::{MutualTls, Requester};
+use crate::refusal::Refusal;
+
+/// Anybody can send one, and gets so much memory.
+const REQUEST_BYTES_MAX: usize = 1024;
+const REPLY_BYTES_MAX: usize = 256 << 10;
+
+/// Sends a request, and gives the reply. The caller connects, and sets the time limit.
+///
+/// # Errors
+/// The outer one if the connection ends first; the inner one if the node refuses.
+pub async fn request<S: Stream>(
+    stream: &S,
+    content: &[u8],
+) -> io::Result<Result<Vec<u8>, Refusal>> {
+    stream.send(vec![encode(content).into()]).await?;
+    let head = receive(stream).await?;
+    read(stream, &head, REPLY_BYTES_MAX).await
+}
+
+/// What is sent back for the request that starts with `head`.
+pub(crate) async fn reply<S: Stream>(
+    stream: &S,
+    (tls, proven): (Option<&MutualTls>, Proven),
+    head: &[u8; HEAD_BYTES],
+) -> io::Result<Result<Vec<u8>, Refusal>> {
+    let (Some(tls), Proven::Tls(holder)) = (tls, proven) else {
+        return Ok(Err(Refusal::TlsRequired));
+    };
+    let address = stream.peer_addr();
+    let content = read(stream, head, REQUEST_BYTES_MAX).await?;
+    Ok(content.and_then(|content| {
+        let reply = tls.answer(Requester { address, holder }, &content);
+        reply.map(|reply| encode(&reply)).ok_or(Refusal::Starting)
+    }))
+}
+
+fn encode(content: &[u8]) -> Vec<u8> {
+    let mut head = Kind::Request.head();
+    let length = u32::try_from(content.len()).unwrap_or(u32::MAX);
+    head[8..12].copy_from_slice(&length.to_le_bytes());
+    [&head[..], content].concat()
+}
+
+async fn read<S: Stream>(
+    stream: &S,
+    head: &[u8; HEAD_BYTES],
+    bytes_max: usize,
+) -> io::Result<Result<Vec<u8>, Refusal>> {
+    let length = usize::try_from(u32::from_le_bytes(field(head, 8))).ok();
+    match (Kind::of(head), length.filter(|bytes| *bytes <= bytes_max)) {
+        (Some(Kind::Request), Some(length)) => {
+            let mut content = vec![0; length];
+            fill(stream, &mut content).await?;
+            Ok(Ok(content))
+        }
+        (Some(Kind::Refusal), _) => Ok(Err(Refusal::decode(head))),
+        _ => Ok(Err(Refusal::Stranger)),
+    }
+}

@@ -1,0 +1,249 @@
+//! Mutual TLS: who gets in, and that turning it on and renewing disturb nothing.
+
+use std::time::Duration;
+
+use corelog_base::{CoreId, NodeId};
+use corelog_peers::{
+    Credentials, Directories, Introduction, Lane, MutualTls, Question, Reach, Refusal, Sent, Stage,
+    ask, dial_tls, request,
+};
+use corelog_rt::Runtime;
+use corelog_tls::authority::{Authority, Holder, Membership, Order, client_config};
+use corelog_tls::{Connector, Identity};
+
+use crate::world::{Core, MS, SECOND, World, me, number, place, send};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The authority of a simulated cluster.
+pub(crate) struct Certificates(Authority);
+
+impl Certificates {
+    pub(crate) fn new(world: &World) -> Self {
+        let now = world.hosts[0].runtime(CoreId(0)).wall();
+        Self(Authority::for_simulation(now).unwrap())
+    }
+
+    fn issue(&self, world: &World, holder: Holder, lifetime: Duration) -> Identity {
+        let order = Order {
+            holder,
+            hosts: vec!["localhost".into()],
+            lifetime,
+        };
+        let now = world.hosts[0].runtime(CoreId(0)).wall();
+        self.0.issue(&order, now).unwrap().identity
+    }
+
+    pub(crate) fn tls(&self, world: &World, holder: Holder, stage: Stage) -> MutualTls {
+        MutualTls::new(self.0.anchor(), &self.issue(world, holder, HOUR), stage)
+    }
+}
+
+pub(crate) fn member(node: i32) -> Holder {
+    Holder::Member(Membership {
+        node: NodeId(node),
+        replica: 1 + node as u64,
+        incarnation: me(node, 0).incarnation,
+    })
+}
+
+fn start(world: &World, node: i32, tls: Option<&MutualTls>) -> Core {
+    let core = world.start(me(node, 0));
+    tls.inspect(|tls| core.peers.secure(tls));
+    core
+}
+
+/// What node 0 says of a cluster that has given out replicas for two nodes.
+fn about(members: &[i32]) -> Introduction {
+    let member = |node| format!(r#"{{"node":{node},"name":"n","incarnation":{}}}"#, 100 + node);
+    let members: Vec<String> = members.iter().map(member).collect();
+    let text = format!(
+        r#"{{"incarnation":100,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},
+        "founded":{{"cluster":{:?},"members":[{}],"next_replica":3}}}}"#,
+        [1; 16],
+        members.join(",")
+    );
+    serde_json::from_str(&text).unwrap()
+}
+
+/// Whether a frame gets from node 0 to node 1, and whether one gets back.
+fn talk(world: &World, cores: [&Core; 2]) -> [bool; 2] {
+    for _ in 0..10 {
+        let _ = send(cores[0], (1, 0), Lane::Urgent, 1, 10);
+        let _ = send(cores[1], (0, 0), Lane::Bulk, 1, 10);
+        world.sim.run_for(MS * 100);
+    }
+    [cores[1], cores[0]].map(|core| !core.frames().is_empty())
+}
+
+/// Node 1's machine asks node 0 who it is.
+fn question(world: &World, tls: Option<MutualTls>) -> Option<Result<Introduction, Refusal>> {
+    let (rt, secret) = (world.hosts[1].runtime(CoreId(0)), me(1, 0).secret);
+    let asking = async move {
+        let question = Question::new([3; 16], secret.clone());
+        let stream = rt.connect(place(NodeId(0)).address).await.ok()?;
+        let stream = Credentials { secret, tls }.dial(&rt, stream).await.ok()?;
+        ask(&stream, &question, None).await.ok()
+    };
+    world.sim.block_on(&world.hosts[1], asking)
+}
+
+#[test]
+fn only_the_certificate_of_this_very_member_gets_frames_through() {
+    let earlier = Holder::Member(Membership {
+        node: NodeId(1),
+        replica: 2,
+        incarnation: 7,
+    });
+    // What node 1 shows, whether its authority is the cluster's, and whether that is enough for a question and a frame.
+    for (holder, is_ours, expected) in [
+        (Some(member(1)), true, (true, true)),
+        (Some(member(2)), true, (true, false)),
+        (Some(earlier), true, (true, false)),
+        (Some(Holder::Blank), true, (true, false)),
+        (Some(Holder::Other), true, (false, false)),
+        (Some(member(1)), false, (false, false)),
+        (None, true, (false, false)),
+    ] {
+        let world = World::new(1, 2);
+        let (ours, theirs) = (Certificates::new(&world), Certificates::new(&world));
+        let first = start(&world, 0, Some(&ours.tls(&world, member(0), Stage::Require)));
+        first.peers.introduce(about(&[0, 1, 2]));
+        // It trusts the cluster in any case, so node 0 is who refuses.
+        let shown = holder.map(|holder| {
+            let identity = if is_ours { &ours } else { &theirs }.issue(&world, holder, HOUR);
+            MutualTls::new(ours.0.anchor(), &identity, Stage::Require)
+        });
+        let second = start(&world, 1, shown.as_ref());
+        let case = format!("{holder:?} {is_ours}");
+        assert_eq!(talk(&world, [&first, &second]), [expected.1; 2], "{case}");
+        let is_answered = matches!(question(&world, shown), Some(Ok(_)));
+        assert_eq!(is_answered, expected.0, "{case}");
+    }
+}
+
+#[test]
+fn without_a_certificate_only_a_request_is_answered() {
+    let world = World::new(1, 2);
+    let ours = Certificates::new(&world);
+    let tls = ours.tls(&world, member(0), Stage::Require);
+    tls.attend(|_, from, content| format!("{:?} {}", from.holder, content.len()).into_bytes());
+    let first = start(&world, 0, Some(&tls));
+    first.peers.introduce(about(&[0, 1]));
+    assert_eq!(question(&world, None), Some(Err(Refusal::TlsRequired)));
+    let rt = world.hosts[1].runtime(CoreId(0));
+    let connector = Connector::from_config(client_config(ours.0.anchor().fingerprint(), None));
+    world.sim.block_on(&world.hosts[1], async move {
+        let plain = async || rt.connect(place(NodeId(0)).address).await.unwrap();
+        let secure = async || dial_tls(&rt, &connector, plain().await).await.unwrap();
+        let reply = request(&secure().await, b"abc").await.unwrap();
+        assert_eq!(reply, Ok(b"Other 3".to_vec()));
+        let reply = request(&plain().await, b"").await.unwrap();
+        assert_eq!(reply, Err(Refusal::TlsRequired));
+        let long = request(&secure().await, &[0; 2000]).await;
+        assert!(!matches!(long, Ok(Ok(_))));
+        let question = Question::new([3; 16], me(1, 0).secret);
+        let answer = ask(&secure().await, &question, None).await.unwrap();
+        assert_eq!(answer, Err(Refusal::Certificate));
+    });
+}
+
+#[test]
+fn a_node_cannot_answer_as_another_member() {
+    let world = World::new(1, 2);
+    let ours = Certificates::new(&world);
+    let first = start(&world, 0, Some(&ours.tls(&world, member(2), Stage::Require)));
+    first.peers.introduce(about(&[0, 1]));
+    let asker = ours.tls(&world, member(1), Stage::Require);
+    assert_eq!(question(&world, Some(asker)), Some(Err(Refusal::Certificate)));
+}
+
+#[test]
+fn a_removed_node_is_cut_off_and_can_still_learn_why() {
+    let world = World::new(1, 2);
+    let ours = Certificates::new(&world);
+    let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Require));
+    let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+    let directories = Directories::default();
+    cores[0].peers.share(&directories);
+    directories.introduce(about(&[0, 1]));
+    assert_eq!(talk(&world, cores.each_ref()), [true; 2]);
+    directories.introduce(about(&[0]));
+    world.until(SECOND, || !directories.is_heard(NodeId(1)));
+    assert_eq!(talk(&world, cores.each_ref()), [false; 2]);
+    let says = question(&world, Some(tls[1].clone())).unwrap().unwrap();
+    assert_eq!(says.founded.unwrap().members.len(), 1);
+}
+
+/// Both nodes send all the time. Gives how many frames each has sent by the end.
+fn keep_sending(world: &World, cores: &[Core; 2], mut sent: u64, time: Duration) -> u64 {
+    for _ in 0..time.as_millis() / 5 {
+        assert_eq!(send(&cores[0], (1, 0), Lane::Bulk, sent, 3000), Sent::Queued);
+        assert_eq!(send(&cores[1], (0, 0), Lane::Urgent, sent, 10), Sent::Queued);
+        sent += 1;
+        world.sim.run_for(MS * 5);
+    }
+    sent
+}
+
+/// All frames have arrived in order, and neither node has ever lost the other one.
+#[track_caller]
+fn check_undisturbed(world: &World, cores: &[Core; 2], sent: u64) {
+    world.sim.run_for(SECOND);
+    for core in cores {
+        let numbers: Vec<u64> = core.frames().iter().map(number).collect();
+        assert!(numbers.iter().copied().eq(0..sent), "{} of {sent}", numbers.len());
+        let reaches: Vec<Reach> = core.log.with(|log| log.reaches.iter().map(|r| r.2).collect());
+        assert_eq!(reaches, [Reach::Connected]);
+    }
+}
+
+#[test]
+fn tls_is_turned_on_without_a_lost_node_or_frame() {
+    for seed in 0..5 {
+        let world = World::new(seed, 2);
+        let ours = Certificates::new(&world);
+        let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Off));
+        let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+        let mut sent = 0;
+        for stage in [Stage::Accept, Stage::Dial, Stage::Require] {
+            for one in &tls {
+                one.advance(stage);
+                sent = keep_sending(&world, &cores, sent, MS * 400);
+                assert_eq!(one.plain_links(), u32::from(stage < Stage::Dial), "seed {seed}");
+            }
+        }
+        check_undisturbed(&world, &cores, sent);
+    }
+}
+
+#[test]
+fn a_node_with_a_certificate_talks_to_one_without_until_it_requires_tls() {
+    let world = World::new(1, 2);
+    let tls = Certificates::new(&world).tls(&world, member(0), Stage::Accept);
+    let cores = [start(&world, 0, Some(&tls)), start(&world, 1, None)];
+    assert_eq!(talk(&world, cores.each_ref()), [true; 2]);
+    tls.advance(Stage::Dial);
+    assert_eq!(talk(&world, cores.each_ref()), [true; 2]);
+    assert_eq!(tls.plain_links(), 1, "so it doesn't confirm the stage");
+    tls.advance(Stage::Require);
+    world.until(SECOND, || cores[0].last_reach(1) == Some(Reach::Lost));
+    assert_eq!(talk(&world, cores.each_ref()), [false; 2]);
+}
+
+#[test]
+fn connections_outlive_their_certificates_and_new_ones_need_renewed_ones() {
+    let world = World::new(1, 2);
+    let ours = Certificates::new(&world);
+    let issue = |node, lifetime| ours.issue(&world, member(node), lifetime);
+    let tls = [0, 1].map(|n| MutualTls::new(ours.0.anchor(), &issue(n, SECOND * 2), Stage::Require));
+    let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+    let sent = keep_sending(&world, &cores, 0, SECOND);
+    tls[0].renew(&issue(0, HOUR));
+    let sent = keep_sending(&world, &cores, sent, SECOND * 3);
+    check_undisturbed(&world, &cores, sent);
+    world.sim.reset_streams(0, 1);
+    assert_eq!(talk(&world, cores.each_ref()), [false; 2]);
+    tls[1].renew(&issue(1, HOUR));
+    assert_eq!(talk(&world, cores.each_ref()), [true; 2]);
+}

@@ -1,0 +1,223 @@
+//! `corelog security`: the cluster's authority, and TLS between nodes.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use corelog_base::{TimestampMs, Unit};
+use corelog_cli::{Failure, Format, print, print_json, run_command, table};
+use corelog_node::{Enabled, NodeReport, Operator, PeerName, Stage, authority, init};
+use corelog_tls::authority::{ADMIN, Authority, Directory};
+use corelog_tls::{ExposeSecret, date, now};
+use serde_json::{Value, json};
+
+/// A token opens the cluster to whoever has it, so it can't be made to last.
+const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
+
+/// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a node's machine, as
+/// the user of the node.
+#[derive(Args)]
+pub(crate) struct Security {
+    /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has an authority.
+    #[arg(long, global = true, value_name = "DIR", env = Directory::VARIABLE, alias = "security-dir")]
+    dir: Option<PathBuf>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Make the cluster's authority, this node's certificate, and the first administrator. Run it on one machine only.
+    /// Never overwrites.
+    Init,
+    /// Print one line that lets machines join, by `corelog serve --token`. Keep it as secret as the authority's key.
+    Token {
+        /// How long machines may join by it, such as 10m; at most 7d.
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
+        valid_for: i64,
+    },
+    /// Show each node's stage of TLS, and when the certificates expire.
+    Status {
+        #[command(flatten)]
+        node: Node,
+        /// How results are printed.
+        #[arg(long, value_enum, default_value = "text")]
+        format: Format,
+    },
+    /// Turn on TLS between the nodes of a running cluster, once each has its certificate. Repeat it after an
+    /// interruption.
+    Enable(Node),
+}
+
+#[derive(Args)]
+struct Node {
+    /// A node's address for peers. Default: that of this machine's node.
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Option<PeerName>,
+}
+
+fn seconds(text: &str) -> Result<i64, String> {
+    let seconds = Unit::Seconds.convert(text).or_else(|| text.parse().ok());
+    let seconds = seconds.filter(|seconds| (1..=TOKEN_SECONDS_MAX).contains(seconds));
+    seconds.ok_or_else(|| "give a time from 1s to 7d, such as 10m".to_owned())
+}
+
+impl Security {
+    pub(crate) fn run(self) -> ExitCode {
+        let is_init = matches!(self.command, Command::Init);
+        let named = self.dir.filter(|dir| !dir.as_os_str().is_empty());
+        let dir = named.map(Directory::at).or_else(|| Directory::of_this_machine().filter(|_| !is_init));
+        let dir = dir.unwrap_or_else(|| Directory::at(Directory::DEFAULT));
+        run_command(async {
+            if dir.path().as_os_str() == Directory::OFF {
+                return Err(Failure::usage("the security directory is off: name one with --dir DIR"));
+            }
+            let authority = || authority(&dir).map_err(Failure::usage);
+            match self.command {
+                Command::Init => run_init(&dir),
+                Command::Token { valid_for } => {
+                    let token = authority()?.token(TimestampMs(now().0 + valid_for * 1000));
+                    print(&format!("{}\n", token.text().expose_secret()))
+                }
+                Command::Status { node, format } => status(&dir, &authority()?, &node, format).await,
+                Command::Enable(node) => enable(&dir, &authority()?, &node).await,
+            }
+        })
+    }
+}
+
+impl Node {
+    /// None if no node is named, and none has listened for peers with this directory.
+    fn operator(&self, dir: &Directory, authority: &Authority) -> Result<Option<Operator>, Failure> {
+        let name = self.node.as_ref().map(ToString::to_string);
+        let name = name.or_else(|| dir.address().peers);
+        let operator = name.map(|name| Operator::new(authority, name));
+        operator.transpose().map_err(Failure::refused)
+    }
+}
+
+fn run_init(dir: &Directory) -> Result<(), Failure> {
+    init(dir).map_err(Failure::refused)?;
+    let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_owned());
+    let shown = path.display();
+    let export = match path.as_os_str() == Directory::DEFAULT {
+        true => String::new(),
+        false => format!(
+            "  export {}='{shown}'\n      so that the node and all commands find this directory\n",
+            Directory::VARIABLE
+        ),
+    };
+    print(&format!(
+        "Created in {shown}:\n  \
+           authority.pem      the authority's certificate: give it to clients\n  \
+           authority.key      its key: every node gets it, and nobody else may\n  \
+           node.pem           this node's key and certificate: the node renews them\n  \
+           admin.password     the password of the first administrator, {ADMIN}\n  \
+           client.properties  logs in as {ADMIN}, for corelog's commands and Kafka's tools\n\
+         Next:\n{export}  \
+           corelog serve --join THIS_HOST:9292\n      \
+               starts this node; without --join it serves this machine only\n  \
+           corelog security token\n      \
+               prints a line for other machines: corelog serve --join THIS_HOST:9292 --token LINE\n\
+         If the node runs as another user: chown -R USER '{shown}'\n\
+         If the cluster runs already: restart this node, then each other one with --token, and run\n\
+         `corelog security enable`.\n"
+    ))
+}
+
+async fn status(dir: &Directory, authority: &Authority, node: &Node, format: Format) -> Result<(), Failure> {
+    let surveyed = match node.operator(dir, authority)? {
+        Some(operator) => operator.survey().await,
+        None => Ok(Vec::new()),
+    };
+    let reports = surveyed.as_deref().unwrap_or_default();
+    let anchor = authority.anchor();
+    let own = dir.node_key().map(|key| key.certificate().not_after);
+    if format == Format::Json {
+        print_json(&json!({
+            "dir": dir.path().to_string_lossy(),
+            "authority": {"fingerprint": anchor.fingerprint().to_string(), "expires_ms": anchor.not_after().0},
+            "certificate_expires_ms": own.map(|at| at.0),
+            "nodes": reports.iter().map(report_json).collect::<Vec<_>>(),
+        }))?;
+    } else {
+        print(&format!(
+            "directory    {}\nauthority    expires {}\nfingerprint  {}\ncertificate  {}\n\n{}",
+            dir.path().display(),
+            date(anchor.not_after()),
+            anchor.fingerprint(),
+            own.map_or("none yet".to_owned(), |at| format!("expires {}", date(at))),
+            surveyed.as_deref().map(nodes_text).unwrap_or_default(),
+        ))?;
+    }
+    let silent = reports.iter().filter_map(|report| {
+        let why = report.status.as_ref().err()?;
+        Some(format!("node {} at {}: {why}", report.node, report.name))
+    });
+    let silent: Vec<String> = silent.collect();
+    match surveyed {
+        Err(why) => Err(Failure::unreachable(why)),
+        Ok(_) if silent.is_empty() => Ok(()),
+        Ok(_) => Err(Failure::partial(silent.join("\ncorelog: "))),
+    }
+}
+
+fn report_json(report: &NodeReport) -> Value {
+    let status = report.status.as_ref().ok();
+    json!({
+        "node": report.node,
+        "address": report.name,
+        "stage": status.map(|status| status.stage.name()),
+        "plain_connections": status.map(|status| status.plain_links),
+        "certificate_expires_ms": status.map(|status| status.certificate_expires_ms),
+        "error": report.status.as_ref().err(),
+    })
+}
+
+fn nodes_text(reports: &[NodeReport]) -> String {
+    if reports.is_empty() {
+        return "No node has listened for peers with this directory yet.\n".to_owned();
+    }
+    let row = |report: &NodeReport| {
+        let (stage, expires) = match &report.status {
+            Ok(status) => (status.stage.name(), date(TimestampMs(status.certificate_expires_ms))),
+            Err(_) => ("-", "-".to_owned()),
+        };
+        vec![report.node.to_string(), report.name.clone(), stage.to_owned(), expires]
+    };
+    let rows: Vec<_> = reports.iter().map(row).collect();
+    let mut statuses = reports.iter().flat_map(|report| &report.status);
+    let next = match statuses.any(|status| status.stage < Stage::Require) {
+        true => "Nodes don't require TLS of each other yet: run `corelog security enable`.\n",
+        false => "",
+    };
+    table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + next
+}
+
+async fn enable(dir: &Directory, authority: &Authority, node: &Node) -> Result<(), Failure> {
+    let operator = node.operator(dir, authority)?.ok_or_else(|| {
+        Failure::usage(format!(
+            "no node has listened for peers with {} yet: restart this machine's node with that directory, or name \
+             another one with --node HOST:9292",
+            dir.path().display()
+        ))
+    })?;
+    let done = |step| {
+        let line = match step {
+            Enabled::AnonymousAllowed => {
+                "ACLs allow User:ANONYMOUS everything, so clients without a login go on. Delete them once all \
+                 clients log in.\n"
+            }
+            Enabled::AclsKept => "The cluster enforces ACLs already, so they are left as they are.\n",
+            Enabled::Stage(Stage::Off | Stage::Accept) => "All nodes accept TLS of each other.\n",
+            Enabled::Stage(Stage::Dial) => "All nodes dial each other with TLS.\n",
+            Enabled::Stage(Stage::Require) => {
+                "All nodes require TLS of each other. Listeners for clients are unchanged: see docs/security.md for \
+                 the next steps.\n"
+            }
+        };
+        // The steps go on if nobody is left to read of them.
+        drop(print(line));
+    };
+    operator.enable(done).await.map_err(Failure::refused)
+}

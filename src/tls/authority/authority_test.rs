@@ -1,0 +1,155 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use corelog_base::{NodeId, TimestampMs};
+use secrecy::ExposeSecret;
+
+use super::*;
+use crate::now;
+
+const MEMBER: Holder = Holder::Member(Membership {
+    node: NodeId(7),
+    replica: 9,
+    incarnation: u64::MAX - 1,
+});
+
+fn order(holder: Holder) -> Order {
+    Order {
+        holder,
+        hosts: ["A.example.", "10.0.0.1", "::1", "no name"]
+            .map(String::from)
+            .into(),
+        lifetime: Duration::from_secs(1000),
+    }
+}
+
+fn after(seconds: i64) -> TimestampMs {
+    TimestampMs(now().0 + seconds * 1000)
+}
+
+#[test]
+fn only_a_valid_certificate_of_this_authority_makes_a_node() {
+    let [ours, theirs] = [(); 2].map(|()| Authority::generate(now()).unwrap());
+    let holder = |by: &Authority, holder, at| {
+        let key = by.issue(&order(holder), at).unwrap();
+        ours.anchor().holder(key.identity.chain())
+    };
+    for issued in [Holder::Other, Holder::Blank, MEMBER] {
+        assert_eq!(holder(&ours, issued, now()), issued);
+        assert_eq!(holder(&theirs, issued, now()), Holder::Other);
+        assert_eq!(holder(&ours, issued, after(-1010)), Holder::Other);
+    }
+    assert_eq!(ours.anchor().holder(&[]), Holder::Other);
+}
+
+#[test]
+fn a_certificate_is_kept_until_it_lacks_something_or_half_its_life_is_over() {
+    let authority = Authority::generate(now()).unwrap();
+    let wanted = order(MEMBER);
+    let identity = authority.issue(&wanted, now()).unwrap().identity;
+    assert_eq!(identity.certificate().dns_names, ["a.example"]);
+    assert_eq!(identity.certificate().addresses.len(), 2);
+    assert!(wanted.is_met_by(&identity, now()));
+    assert!(!wanted.is_met_by(&identity, after(1010)));
+    assert!(!order(Holder::Blank).is_met_by(&identity, now()));
+    for host in ["b.example", "10.0.0.2"] {
+        let mut more = wanted.clone();
+        more.hosts.push(host.into());
+        assert!(!more.is_met_by(&identity, now()), "{host}");
+    }
+    assert!(!wanted.is_due(&identity, after(300)));
+    assert!(wanted.is_due(&identity, after(510)));
+    let shorter = Order {
+        lifetime: Duration::from_secs(10),
+        ..wanted
+    };
+    assert!(shorter.is_due(&identity, now()));
+}
+
+#[test]
+fn a_token_works_on_every_node_until_it_expires() {
+    let first = Authority::generate(now()).unwrap();
+    let second = Authority::from_pem(first.pem().expose_secret().as_bytes()).unwrap();
+    let expires = after(60);
+    let text = first.token(expires).text();
+    let token: Token = format!("{}\n", text.expose_secret()).parse().unwrap();
+    assert_eq!(second.check(&token, now()), Ok(()));
+    let late = second.check(&token, expires);
+    assert_eq!(late, Err(TokenRefusal::Expired(expires)));
+    let foreign = Authority::generate(now()).unwrap();
+    assert_eq!(foreign.check(&token, now()), Err(TokenRefusal::Foreign));
+    assert!(format!("{token:?}").contains("REDACTED"));
+}
+
+#[test]
+fn no_altered_token_is_accepted() {
+    let authority = Authority::generate(now()).unwrap();
+    let text = authority.token(after(60)).text();
+    let text = text.expose_secret();
+    for at in 0..text.len() {
+        let other = if &text[at..=at] == "A" { "B" } else { "A" };
+        let changed = format!("{}{other}{}", &text[..at], &text[at + 1..]);
+        for wrong in [&changed, &text[..at]] {
+            assert_eq!(wrong.parse::<Token>().err(), Some(TokenRefusal::Altered));
+        }
+    }
+    // The fingerprint is public, and the checksum needs no key.
+    let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"a guess");
+    let made_up = Token::sign(&key, authority.anchor().fingerprint(), after(60));
+    let made_up = made_up.text().expose_secret().parse().unwrap();
+    assert_eq!(authority.check(&made_up, now()), Err(TokenRefusal::Altered));
+}
+
+#[test]
+fn secrets_are_for_the_owner_and_are_never_replaced() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = Directory::at(temp.path().join("zürich"));
+    let _lock = dir.lock().unwrap();
+    assert!(dir.lock().unwrap_err().contains("in use"));
+    assert!(dir.authority().unwrap().is_none() && !dir.has_authority());
+    // As after a kill.
+    fs::write(dir.path().join("authority.key.new"), "half").unwrap();
+    dir.create_admin().unwrap();
+    let password = fs::read_to_string(dir.admin_password()).unwrap();
+    dir.create_admin().unwrap();
+    let properties = fs::read_to_string(dir.client_properties()).unwrap();
+    assert!(properties.contains(&format!("password=\"{}\";", password.trim())));
+    assert!(properties.contains("z\\u00fcrich/authority.pem\n"));
+    let authority = Authority::generate(now()).unwrap();
+    dir.store_authority(&authority).unwrap();
+    let key = authority.issue(&order(MEMBER), now()).unwrap();
+    dir.store_node_key(&key).unwrap();
+    for path in [
+        dir.authority_key(),
+        dir.node_key_store(),
+        dir.admin_password(),
+        dir.client_properties(),
+    ] {
+        let mode = fs::metadata(&path).unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{path:?}");
+    }
+    let anchor = Anchor::read(&dir).unwrap();
+    assert_eq!(anchor.holder(dir.node_key().unwrap().chain()), MEMBER);
+    fs::write(dir.client_properties(), "mine").unwrap();
+    assert!(dir.create_admin().unwrap_err().contains("exists already"));
+    dir.delete_keys().unwrap();
+    assert!(dir.authority().unwrap().is_none() && dir.has_authority());
+}
+
+#[test]
+fn a_corrupt_authority_is_an_error_and_not_a_missing_one() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = Directory::at(temp.path());
+    let [one, other] = [(); 2].map(|()| Authority::generate(now()).unwrap());
+    let mixed = other.anchor().pem() + one.pem().expose_secret();
+    for (text, says) in [
+        (String::new(), "no certificate"),
+        (one.anchor().pem(), "no key"),
+        (mixed, "doesn't belong"),
+    ] {
+        fs::write(dir.authority_key(), text).unwrap();
+        let why = dir.authority().map(drop).unwrap_err();
+        assert!(why.contains(says), "{why}");
+    }
+}

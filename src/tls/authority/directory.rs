@@ -1,0 +1,338 @@
+//! A node's security directory.
+//!
+//! | file | mode | holds |
+//! |---|---|---|
+//! | `authority.key` | 0600 | the authority's key and certificate |
+//! | `authority.pem` | 0644 | that certificate alone: the trust store of clients |
+//! | `node.pem` | 0600 | this node's key, its certificate, and the authority's |
+//! | `admin.password`, `client.properties` | 0600 | the first administrator; only where `corelog security init` has run |
+//! | `node.address` | 0644 | where this node listened last, for the commands |
+//! | `LOCK` | 0600 | nothing: the node that uses the directory holds it by `flock` |
+//!
+//! Each file is replaced by one rename. `authority.key` decides whether the directory is set up: the administrator's
+//! files are written before it, and a start makes the others from it. So a kill at any point leaves either a directory
+//! that the same command sets up, or one that a start completes.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use corelog_base::fill_with_entropy;
+use secrecy::{ExposeSecret, SecretSlice, SecretString};
+
+use super::anchor::Anchor;
+use super::issuer::{Authority, NodeKey};
+use crate::Identity;
+
+/// The name of the first administrator.
+pub const ADMIN: &str = "admin";
+
+const PRIVATE: u32 = 0o600;
+const PUBLIC: u32 = 0o644;
+/// Other users need the authority's certificate. And a node that runs as another user must see the keys, so that it
+/// refuses to start instead of starting without them.
+const DIRECTORY_MODE: u32 = 0o755;
+const PASSWORD_BYTES: usize = 16;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Directory(PathBuf);
+
+/// Where a node listens, each as `HOST:PORT`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NodeAddress {
+    pub kafka: Option<String>,
+    pub peers: Option<String>,
+}
+
+impl Directory {
+    /// Where `init` writes if nothing is said, and where nodes and commands look.
+    pub const DEFAULT: &str = "/etc/corelog";
+    /// The variable of the setting `security.dir`.
+    pub const VARIABLE: &str = "CORELOG_SECURITY__DIR";
+    /// The value of that setting for a node that is to use none.
+    pub const OFF: &str = "off";
+
+    pub fn at(path: impl Into<PathBuf>) -> Self {
+        Self(path.into())
+    }
+
+    /// Where a node that joins by a token keeps its files, if nothing is said.
+    pub fn within(data: &Path) -> Self {
+        Self(data.join("security"))
+    }
+
+    /// The directory that a node with this data directory uses if nothing is said.
+    pub fn find(data: &Path) -> Option<Self> {
+        let places = [Self::within(data), Self::at(Self::DEFAULT)];
+        places.into_iter().find(Self::has_authority)
+    }
+
+    /// For commands: the one of the variable, or else that of a node with the default data directory.
+    pub fn of_this_machine() -> Option<Self> {
+        Self::of_variable_or(Path::new("corelog-data"))
+    }
+
+    /// The one of the variable, or else that of a node with this data directory.
+    pub fn of_variable_or(data: &Path) -> Option<Self> {
+        match std::env::var_os(Self::VARIABLE).filter(|path| !path.is_empty()) {
+            Some(path) => (path != Self::OFF).then(|| Self::at(path)),
+            None => Self::find(data),
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn authority_certificate(&self) -> PathBuf {
+        self.0.join("authority.pem")
+    }
+
+    pub fn authority_key(&self) -> PathBuf {
+        self.0.join("authority.key")
+    }
+
+    pub fn node_key_store(&self) -> PathBuf {
+        self.0.join("node.pem")
+    }
+
+    pub fn admin_password(&self) -> PathBuf {
+        self.0.join("admin.password")
+    }
+
+    pub fn client_properties(&self) -> PathBuf {
+        self.0.join("client.properties")
+    }
+
+    pub fn node_address(&self) -> PathBuf {
+        self.0.join("node.address")
+    }
+
+    /// Also true for a node that was removed: it has only the certificate.
+    pub fn has_authority(&self) -> bool {
+        self.authority_key().exists() || self.authority_certificate().exists()
+    }
+
+    /// Takes the directory for this process, until the file is closed. Creates it if it is missing.
+    ///
+    /// # Errors
+    /// Another process has it, or it can't be written.
+    pub fn lock(&self) -> Result<File, String> {
+        let mut builder = DirBuilder::new();
+        let made = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
+        made.map_err(|e| self.failed("create", &self.0, &e))?;
+        let path = self.0.join("LOCK");
+        let mut options = File::options();
+        let file = options.create(true).write(true).mode(PRIVATE).open(&path);
+        let file = file.map_err(|e| self.failed("open", &path, &e))?;
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(TryLockError::Error(e)) => Err(self.failed("lock", &path, &e)),
+            Err(TryLockError::WouldBlock) => Err(format!(
+                "{} is in use by another process: each node needs a --security-dir DIR of its own",
+                self.0.display()
+            )),
+        }
+    }
+
+    /// None if the directory lacks the authority's key.
+    ///
+    /// # Errors
+    /// The file can't be read, or is corrupt.
+    pub fn authority(&self) -> Result<Option<Authority>, String> {
+        let path = self.authority_key();
+        let corrupt = |why| {
+            format!(
+                "{} {why}: restore it from another node, or delete it and start with --token",
+                path.display()
+            )
+        };
+        let parse = |pem: SecretSlice<u8>| Authority::from_pem(pem.expose_secret());
+        self.read(&path)?.map(parse).transpose().map_err(corrupt)
+    }
+
+    /// Durable when it returns. Files that say the same already are left alone.
+    ///
+    /// # Errors
+    /// What could not be written.
+    pub fn store_authority(&self, authority: &Authority) -> Result<(), String> {
+        if !self.authority_key().exists() {
+            let pem = authority.pem();
+            self.write(&self.authority_key(), pem.expose_secret(), PRIVATE)?;
+        }
+        let pem = authority.anchor().pem();
+        self.write(&self.authority_certificate(), &pem, PUBLIC)
+    }
+
+    /// None if there is none that can be used; then the node issues another one.
+    pub fn node_key(&self) -> Option<Identity> {
+        let pem = self.read(&self.node_key_store()).ok()??;
+        Identity::from_pem(pem.expose_secret(), None).ok()
+    }
+
+    /// # Errors
+    /// What could not be written.
+    pub fn store_node_key(&self, key: &NodeKey) -> Result<(), String> {
+        self.write(&self.node_key_store(), key.pem.expose_secret(), PRIVATE)
+    }
+
+    /// For a node that has left its cluster. It needs a token to come back.
+    ///
+    /// # Errors
+    /// What could not be deleted.
+    pub fn delete_keys(&self) -> Result<(), String> {
+        for path in [self.authority_key(), self.node_key_store()] {
+            match fs::remove_file(&path) {
+                Err(e) if e.kind() != ErrorKind::NotFound => {
+                    return Err(self.failed("delete", &path, &e));
+                }
+                _ => {}
+            }
+        }
+        self.sync().map_err(|e| self.failed("flush", &self.0, &e))
+    }
+
+    /// Draws the first administrator's password, and writes the settings of a client that logs in with it. A password
+    /// that is there already stays.
+    ///
+    /// # Errors
+    /// What could not be written, or another `client.properties` is in the way.
+    pub fn create_admin(&self) -> Result<(), String> {
+        let stored = self.read(&self.admin_password())?;
+        let password: SecretString = match &stored {
+            Some(text) => String::from_utf8_lossy(text.expose_secret()).trim().into(),
+            None => {
+                let mut bytes = [0; PASSWORD_BYTES];
+                fill_with_entropy(&mut bytes);
+                bytes.map(|byte| format!("{byte:02x}")).concat().into()
+            }
+        };
+        let properties = self.admin_properties(&password)?;
+        let (path, properties) = (self.client_properties(), properties.expose_secret());
+        let found = self.read(&path)?;
+        if found.is_some_and(|found| found.expose_secret() != properties.as_bytes()) {
+            let path = path.display();
+            return Err(format!("{path} exists already: move it away first"));
+        }
+        if stored.is_none() {
+            let line = format!("{}\n", password.expose_secret());
+            self.write(&self.admin_password(), &line, PRIVATE)?;
+        }
+        self.write(&path, properties, PRIVATE)
+    }
+
+    fn admin_properties(&self, password: &SecretString) -> Result<SecretString, String> {
+        let trusted = std::path::absolute(self.authority_certificate());
+        let trusted = trusted.map_err(|e| self.failed("find", &self.0, &e))?;
+        let password = password.expose_secret().replace('\\', "\\\\");
+        let text = format!(
+            "security.protocol=SASL_SSL\n\
+             ssl.truststore.type=PEM\n\
+             ssl.truststore.location={}\n\
+             sasl.mechanism=SCRAM-SHA-512\n\
+             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+             username=\"{ADMIN}\" password=\"{}\";\n",
+            escaped(&trusted.to_string_lossy()),
+            escaped(&password.replace('"', "\\\"")),
+        );
+        Ok(text.into())
+    }
+
+    /// Empty if no node has run with this directory.
+    pub fn address(&self) -> NodeAddress {
+        let text = fs::read_to_string(self.node_address()).unwrap_or_default();
+        let value = |key: &str| {
+            let value = text.lines().find_map(|line| line.strip_prefix(key));
+            value.map(str::to_owned)
+        };
+        NodeAddress {
+            kafka: value("bootstrap.servers="),
+            peers: value("peers="),
+        }
+    }
+
+    /// Where the node of this directory serves Kafka's clients.
+    pub fn bootstrap(&self) -> Option<String> {
+        self.address().kafka
+    }
+
+    /// # Errors
+    /// What could not be written.
+    pub fn store_address(&self, address: &NodeAddress) -> Result<(), String> {
+        let lines = [
+            ("bootstrap.servers", &address.kafka),
+            ("peers", &address.peers),
+        ];
+        let lines = lines.map(|(key, value)| value.as_ref().map(|at| format!("{key}={at}\n")));
+        let text: String = lines.into_iter().flatten().collect();
+        self.write(&self.node_address(), &text, PUBLIC)
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<SecretSlice<u8>>, String> {
+        match fs::read(path) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(self.failed("read", path, &e)),
+        }
+    }
+
+    /// Writes nothing if the file has this text already, so a start needs no free space.
+    fn write(&self, path: &Path, text: &str, mode: u32) -> Result<(), String> {
+        let found = self.read(path).ok().flatten();
+        if found.is_some_and(|found| found.expose_secret() == text.as_bytes()) {
+            return Ok(());
+        }
+        let new = path.with_added_extension("new");
+        // A file that a kill has left may have another mode. If it stays, the next call says so.
+        drop(fs::remove_file(&new));
+        let replace = || {
+            let mut options = File::options();
+            let mut file = options.create_new(true).write(true).mode(mode).open(&new)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&new, path)?;
+            self.sync()
+        };
+        replace().map_err(|e| self.failed("write", path, &e))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
+    }
+
+    fn failed(&self, verb: &str, path: &Path, error: &io::Error) -> String {
+        let dir = self.0.display();
+        let remedy = match error.kind() {
+            ErrorKind::PermissionDenied => format!(
+                ". {dir} must belong to the user that runs the node and its commands, as after `chown -R USER {dir}`"
+            ),
+            ErrorKind::ReadOnlyFilesystem => format!(
+                ". The node renews its certificate in {dir}, so it must be writable: under systemd, add \
+                 ReadWritePaths={dir}"
+            ),
+            _ => String::new(),
+        };
+        format!("{verb} {}: {error}{remedy}", path.display())
+    }
+}
+
+impl Anchor {
+    /// # Errors
+    /// The directory's `authority.pem` can't be read.
+    pub fn read(dir: &Directory) -> Result<Self, String> {
+        let path = dir.authority_certificate();
+        let pem = fs::read(&path).map_err(|e| dir.failed("read", &path, &e))?;
+        Self::from_pem(&pem).map_err(|why| format!("{} {why}", path.display()))
+    }
+}
+
+/// As a value of Java's properties, which are read as Latin-1.
+fn escaped(text: &str) -> String {
+    let each = text.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(b'\\') => "\\\\".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    });
+    each.collect()
+}

@@ -1,0 +1,124 @@
+//! The line that lets machines join.
+//!
+//! It is `corelog1.` and these bytes in base64 for URLs:
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 32 | the fingerprint of the authority's certificate |
+//! | 8 | when it expires, in milliseconds since 1970, little-endian |
+//! | 32 | HMAC-SHA256 of the 40 bytes before, with a key that is derived from the authority's |
+//! | 3 | the low bytes of the CRC32C of all before, so that a slip in copying is found at once |
+
+use std::fmt;
+use std::str::FromStr;
+
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use corelog_base::{TimestampMs, crc32c};
+use secrecy::{ExposeSecret, SecretSlice, SecretString};
+
+use super::anchor::Fingerprint;
+use crate::date;
+
+const PREFIX: &str = "corelog1.";
+const PROOF_BYTES: usize = 32;
+const SUM_BYTES: usize = 3;
+
+/// It never prints, but by [`Token::text`].
+#[derive(Clone, Debug)]
+pub struct Token {
+    authority: Fingerprint,
+    expires: TimestampMs,
+    proof: SecretSlice<u8>,
+}
+
+/// Why a token lets nobody join. It prints as a sentence with the remedy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TokenRefusal {
+    Altered,
+    /// Another authority has made it.
+    Foreign,
+    Expired(TimestampMs),
+}
+
+impl Token {
+    pub(super) fn sign(key: &hmac::Key, authority: Fingerprint, expires: TimestampMs) -> Self {
+        let proof = hmac::sign(key, &signed(authority, expires));
+        Self {
+            authority,
+            expires,
+            proof: proof.as_ref().to_vec().into(),
+        }
+    }
+
+    pub(super) fn check(
+        &self,
+        key: &hmac::Key,
+        authority: Fingerprint,
+        now: TimestampMs,
+    ) -> Result<(), TokenRefusal> {
+        if self.authority != authority {
+            return Err(TokenRefusal::Foreign);
+        }
+        let signed = signed(self.authority, self.expires);
+        hmac::verify(key, &signed, self.proof.expose_secret())
+            .map_err(|_| TokenRefusal::Altered)?;
+        match now < self.expires {
+            true => Ok(()),
+            false => Err(TokenRefusal::Expired(self.expires)),
+        }
+    }
+
+    /// By this, a machine verifies the cluster before it sends the token.
+    pub fn authority(&self) -> Fingerprint {
+        self.authority
+    }
+
+    pub fn expires(&self) -> TimestampMs {
+        self.expires
+    }
+
+    pub fn text(&self) -> SecretString {
+        let mut bytes = signed(self.authority, self.expires);
+        bytes.extend(self.proof.expose_secret());
+        bytes.extend(&crc32c(&bytes).to_le_bytes()[..SUM_BYTES]);
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)).into()
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
+        let (body, sum) = bytes.split_last_chunk::<SUM_BYTES>()?;
+        let (authority, rest) = body.split_first_chunk()?;
+        let (expires, proof) = rest.split_first_chunk()?;
+        let is_intact = proof.len() == PROOF_BYTES && crc32c(body).to_le_bytes().starts_with(sum);
+        is_intact.then(|| Self {
+            authority: Fingerprint(*authority),
+            expires: TimestampMs(i64::from_le_bytes(*expires)),
+            proof: proof.to_vec().into(),
+        })
+    }
+}
+
+fn signed(authority: Fingerprint, expires: TimestampMs) -> Vec<u8> {
+    [&authority.0[..], &expires.0.to_le_bytes()].concat()
+}
+
+impl FromStr for Token {
+    type Err = TokenRefusal;
+
+    fn from_str(text: &str) -> Result<Self, TokenRefusal> {
+        Self::decode(text.trim()).ok_or(TokenRefusal::Altered)
+    }
+}
+
+impl fmt::Display for TokenRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Altered => f.write_str("the token was altered or cut short")?,
+            Self::Foreign => f.write_str("the token is for another cluster's authority")?,
+            Self::Expired(at) => write!(f, "the token expired at {}", date(*at))?,
+        }
+        f.write_str(": get a new one with `corelog security token` on a node of the cluster")
+    }
+}

@@ -1,0 +1,234 @@
+//! Nodes that are secured by `corelog security`, from their start or while they run.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use corelog_faults::Secured;
+
+use super::failover::{Writer, until_healthy};
+use super::founding::{Node, cluster, nodes};
+use super::until::{WAIT_MAX, until};
+use super::*;
+
+const CREATE: [&str; 6] = ["topic", "create", "orders", "-p", "3", "--if-not-exists"];
+
+/// A command on the machine that has this security directory.
+fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
+    let mut command = Command::new("timeout");
+    command.args(["300", BINARY]).args(arguments);
+    command.env("CORELOG_SECURITY__DIR", dir);
+    let ended = command.env("CORELOG_BOOTSTRAP", brokers).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    let code = ended.status.code().unwrap();
+    (code, text(ended.stdout), text(ended.stderr))
+}
+
+fn security(dir: &Path, arguments: &[&str]) -> Ended {
+    run_at(dir, "", &[&["security"], arguments].concat())
+}
+
+/// Repeats something until it succeeds. Gives what it has printed.
+#[track_caller]
+fn until_done(command: impl Fn() -> Ended) -> String {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        match command() {
+            (0, out, _) => return out,
+            ended => assert!(Instant::now() < deadline, "{ended:?}"),
+        }
+    }
+}
+
+/// What all nodes say under this key, once all answer.
+#[track_caller]
+fn of_each(dir: &Path, key: &str) -> Vec<Value> {
+    let status = until_done(|| security(dir, &["status", "--format", "json"]));
+    let status: Value = serde_json::from_str(&status).unwrap();
+    let nodes = status["nodes"].as_array().unwrap().iter();
+    nodes.map(|node| node[key].clone()).collect()
+}
+
+fn start(node: &mut Node, join: &str, more: &[&str]) {
+    let name = node.name();
+    node.start(&[&["--join", join, "--listen-peers", &name], more].concat());
+}
+
+fn start_secured(node: &mut Node, join: &str, (key, value): (&str, String)) {
+    start(node, join, &["--set", &format!("{key}={value}")]);
+}
+
+#[track_caller]
+fn is_refused(node: &mut Node, words: &str, code: i32) {
+    node.says(words);
+    assert_eq!(node.ends(), Some(code), "{words}");
+}
+
+#[test]
+fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
+    let (keys, (mut nodes, join)) = (scratch(), nodes(3));
+    let secured = Secured::init(BINARY, keys.path());
+    // It waits for the node that has the authority, and is killed meanwhile.
+    start_secured(&mut nodes[1], &join, secured.setting(1));
+    nodes[1].says("waits for a node that takes its token");
+    nodes[1].kill();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        start_secured(node, &join, secured.setting(index));
+    }
+    nodes.iter().for_each(Node::is_ready);
+    assert_eq!(of_each(keys.path(), "stage"), ["require"; 3]);
+    until_done(|| run_at(keys.path(), &nodes[1].kafka(), &CREATE));
+    // It had no client without a login, so nothing is opened for one.
+    let (code, out, _) = security(keys.path(), &["enable"]);
+    assert!(code == 0 && !out.contains("ANONYMOUS"), "{out}");
+
+    // A restart needs no token. As after a kill just behind the first write, it has only the authority's key.
+    nodes[2].kill();
+    let kept = nodes[2].data().join("security");
+    for name in ["authority.pem", "node.pem"] {
+        fs::remove_file(kept.join(name)).unwrap();
+    }
+    start(&mut nodes[2], &join, &[]);
+    nodes[2].is_ready();
+
+    nodes[0].kill();
+    let (mut fourth, file) = (Node::new(), keys.path().join("token"));
+    fs::write(&file, security(&kept, &["token"]).1).unwrap();
+    start(&mut fourth, &nodes[1].name(), &["--token-file", file.to_str().unwrap()]);
+    fourth.is_ready();
+    let (code, out, error) = security(&kept, &["status"]);
+    assert_eq!(code, 4, "{out}{error}");
+    assert!(out.contains("require") && error.contains("node 1 at"), "{out}{error}");
+
+    // Nobody takes a secure node for an open one.
+    start(&mut nodes[0], &join, &["--set", "security.dir=off", "--insecure"]);
+    is_refused(&mut nodes[0], "finds no security directory", 2);
+    start_secured(&mut nodes[0], &join, secured.setting(0));
+    nodes[0].is_ready();
+
+    let id = fourth.identity().1.to_string();
+    until_done(|| run_at(keys.path(), &nodes[1].kafka(), &["cluster", "remove", &id]));
+    is_refused(&mut fourth, "was removed from cluster", 0);
+    assert!(!fourth.has("security/authority.key") && !fourth.has("security/node.pem"));
+}
+
+#[test]
+fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
+    let (keys, other_keys) = (scratch(), scratch());
+    let secured = Secured::init(BINARY, keys.path());
+    let before = fs::read(keys.path().join("authority.key")).unwrap();
+    let (code, _, error) = security(keys.path(), &["init"]);
+    assert!(code == 1 && error.contains("has an authority already"), "{error}");
+    assert!(fs::read(keys.path().join("authority.key")).unwrap() == before);
+    let brief = security(keys.path(), &["token", "--valid-for", "1s"]).1;
+    let (mut first, mut second) = (Node::new(), Node::new());
+    let name = first.name();
+    // It listens for 2.5 s before it forms a cluster, so the brief token has expired by then.
+    start_secured(&mut first, &name, secured.setting(0));
+    first.is_ready();
+    let foreign = Secured::init(BINARY, other_keys.path());
+    let cut = &secured.token()[..60];
+    for (token, words, code) in [
+        (brief.trim(), "the token expired at", 1),
+        (foreign.token(), "the token is for another cluster's authority", 1),
+        (cut, "the token was altered or cut short", 2),
+    ] {
+        start(&mut second, &name, &["--token", token]);
+        is_refused(&mut second, words, code);
+        assert!(!second.has("security/authority.key"));
+    }
+    start(&mut second, &name, &["--set", "security.dir=off"]);
+    is_refused(&mut second, "one node requires TLS", 1);
+    start_secured(&mut second, &name, secured.setting(0));
+    is_refused(&mut second, "is in use by another process", 1);
+    start_secured(&mut second, &name, foreign.setting(0));
+    is_refused(&mut second, "different authorities", 1);
+
+    let (third, data) = (Node::new(), scratch());
+    let serve = Serve::new(BINARY).data(data.path());
+    let serve = serve.args(["--join", &name, "--listen-peers", &third.name()]);
+    let _third = serve
+        .with(|command| command.env("CORELOG_SECURITY__TOKEN", secured.token()))
+        .start();
+    assert_eq!(of_each(keys.path(), "node"), [1, 2]);
+}
+
+#[test]
+fn certificates_renew_themselves() {
+    let (keys, (mut nodes, join)) = (scratch(), nodes(2));
+    let secured = Secured::init(BINARY, keys.path());
+    for (index, node) in nodes.iter_mut().enumerate() {
+        let (key, value) = secured.setting(index);
+        let setting = format!("{key}={value}");
+        start(node, &join, &["-s", &setting, "-s", "security.certificate_seconds=8"]);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    let first = of_each(keys.path(), "certificate_expires_ms");
+    // After three renewals, the certificates with which the nodes have connected have expired.
+    for node in &nodes {
+        (0..3).for_each(|_| drop(node.says("renewed this node's certificate")));
+    }
+    let later = of_each(keys.path(), "certificate_expires_ms");
+    assert!(first.iter().zip(&later).all(|(a, b)| a.as_i64() < b.as_i64()));
+    // A cluster of two needs both, and the command needs the listener's renewed certificate.
+    nodes[1].kill();
+    start(&mut nodes[1], &join, &[]);
+    nodes[1].is_ready();
+    until_done(|| run_at(keys.path(), &nodes[0].kafka(), &CREATE));
+}
+
+/// Restarts each node with its certificate, and takes all through the stages.
+fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
+    let secured = Secured::init(BINARY, keys);
+    for (index, node) in nodes.iter_mut().enumerate() {
+        let id = node.identity().1.to_string();
+        until(&node.kafka(), &["cluster", "may-stop", &id]);
+        node.stop();
+        start_secured(node, join, secured.setting(index));
+        node.is_ready();
+        if index == 0 {
+            let (code, _, error) = security(keys, &["enable"]);
+            assert!(code == 1 && error.contains("start it with --token"), "{error}");
+        }
+    }
+    assert_eq!(of_each(keys, "stage"), ["off"; 3]);
+    let mut interrupted = Command::new(BINARY);
+    interrupted.args(["security", "enable", "--dir"]).arg(keys);
+    let mut interrupted = interrupted.stdout(Stdio::null()).spawn().unwrap();
+    nodes[2].says("TLS between nodes is at a new stage");
+    interrupted.kill().unwrap();
+    interrupted.wait().unwrap();
+    let (code, out, error) = security(keys, &["enable"]);
+    assert!(code == 0 && out.contains("All nodes require TLS"), "{out}{error}");
+    assert_eq!(of_each(keys, "stage"), ["require"; 3]);
+    assert_eq!(of_each(keys, "plain_connections"), [0; 3]);
+}
+
+#[test]
+fn a_running_cluster_turns_tls_on_under_a_producer() {
+    let (keys, (mut nodes, join, brokers)) = (scratch(), cluster(3));
+    until(&brokers, &CREATE);
+    let is_done = AtomicBool::new(false);
+    let written = std::thread::scope(|scope| {
+        let writing = scope.spawn(|| {
+            let mut writer = Writer::start(&brokers);
+            while !is_done.load(Ordering::Relaxed) {
+                writer.write();
+            }
+            writer.end()
+        });
+        let turned = scope.spawn(|| turn_on(&mut nodes, &join, keys.path())).join();
+        is_done.store(true, Ordering::Relaxed);
+        turned.unwrap();
+        writing.join().unwrap()
+    });
+    until_healthy(&brokers);
+    let read = until(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
+    let mut read: Vec<usize> = read.lines().map(|line| line[1..].parse().unwrap()).collect();
+    read.sort_unstable();
+    assert!(read.iter().copied().eq(0..written), "{} of {written}", read.len());
+
+    // The stage is kept.
+    nodes[1].kill();
+    start(&mut nodes[1], &join, &["--insecure"]);
+    nodes[1].is_ready();
+    assert_eq!(of_each(keys.path(), "stage"), ["require"; 3]);
+}
