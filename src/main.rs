@@ -10,6 +10,7 @@ use corelog_cli::Local;
 
 mod config;
 mod offline;
+mod security;
 mod serve;
 
 /// Each core frees most of what it allocates itself: one heap per thread, without locks.
@@ -23,6 +24,7 @@ enum OnTheNode {
     Serve(Box<serve::Serve>),
     Config(Box<config::Config>),
     Log(offline::Log),
+    Security(security::Security),
 }
 
 impl Local for OnTheNode {
@@ -31,6 +33,7 @@ impl Local for OnTheNode {
             Self::Serve(serve) => serve.run(),
             Self::Config(config) => config.run(),
             Self::Log(log) => log.run(),
+            Self::Security(security) => security.run(),
         }
     }
 }

@@ -5,7 +5,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use corelog_base::{TimestampMs, Unit};
-use corelog_cli::{Failure, Format, print, print_json, run_command, table};
+use corelog_cli::{
+    EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, print, print_json, run_command, table,
+};
 use corelog_node::{Enabled, NodeReport, Operator, PeerName, Stage, authority, init};
 use corelog_tls::authority::{ADMIN, Authority, Directory};
 use corelog_tls::{ExposeSecret, date, now};
@@ -66,11 +68,15 @@ impl Security {
     pub(crate) fn run(self) -> ExitCode {
         let is_init = matches!(self.command, Command::Init);
         let named = self.dir.filter(|dir| !dir.as_os_str().is_empty());
-        let dir = named.map(Directory::at).or_else(|| Directory::of_this_machine().filter(|_| !is_init));
+        let dir = named
+            .map(Directory::at)
+            .or_else(|| Directory::of_this_machine().filter(|_| !is_init));
         let dir = dir.unwrap_or_else(|| Directory::at(Directory::DEFAULT));
         run_command(async {
             if dir.path().as_os_str() == Directory::OFF {
-                return Err(Failure::usage("the security directory is off: name one with --dir DIR"));
+                return Err(Failure::usage(
+                    "the security directory is off: name one with --dir DIR",
+                ));
             }
             let authority = || authority(&dir).map_err(Failure::usage);
             match self.command {
@@ -79,7 +85,9 @@ impl Security {
                     let token = authority()?.token(TimestampMs(now().0 + valid_for * 1000));
                     print(&format!("{}\n", token.text().expose_secret()))
                 }
-                Command::Status { node, format } => status(&dir, &authority()?, &node, format).await,
+                Command::Status { node, format } => {
+                    status(&dir, &authority()?, &node, format).await
+                }
                 Command::Enable(node) => enable(&dir, &authority()?, &node).await,
             }
         })
@@ -88,7 +96,11 @@ impl Security {
 
 impl Node {
     /// None if no node is named, and none has listened for peers with this directory.
-    fn operator(&self, dir: &Directory, authority: &Authority) -> Result<Option<Operator>, Failure> {
+    fn operator(
+        &self,
+        dir: &Directory,
+        authority: &Authority,
+    ) -> Result<Option<Operator>, Failure> {
         let name = self.node.as_ref().map(ToString::to_string);
         let name = name.or_else(|| dir.address().peers);
         let operator = name.map(|name| Operator::new(authority, name));
@@ -125,7 +137,12 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
     ))
 }
 
-async fn status(dir: &Directory, authority: &Authority, node: &Node, format: Format) -> Result<(), Failure> {
+async fn status(
+    dir: &Directory,
+    authority: &Authority,
+    node: &Node,
+    format: Format,
+) -> Result<(), Failure> {
     let surveyed = match node.operator(dir, authority)? {
         Some(operator) => operator.survey().await,
         None => Ok(Vec::new()),
@@ -156,9 +173,15 @@ async fn status(dir: &Directory, authority: &Authority, node: &Node, format: For
     });
     let silent: Vec<String> = silent.collect();
     match surveyed {
-        Err(why) => Err(Failure::unreachable(why)),
+        Err(why) => Err(Failure {
+            code: EXIT_UNREACHABLE,
+            ..Failure::refused(why)
+        }),
         Ok(_) if silent.is_empty() => Ok(()),
-        Ok(_) => Err(Failure::partial(silent.join("\ncorelog: "))),
+        Ok(_) => Err(Failure {
+            code: EXIT_PARTIAL,
+            ..Failure::refused(silent.join("\ncorelog: "))
+        }),
     }
 }
 
@@ -180,10 +203,18 @@ fn nodes_text(reports: &[NodeReport]) -> String {
     }
     let row = |report: &NodeReport| {
         let (stage, expires) = match &report.status {
-            Ok(status) => (status.stage.name(), date(TimestampMs(status.certificate_expires_ms))),
+            Ok(status) => (
+                status.stage.name(),
+                date(TimestampMs(status.certificate_expires_ms)),
+            ),
             Err(_) => ("-", "-".to_owned()),
         };
-        vec![report.node.to_string(), report.name.clone(), stage.to_owned(), expires]
+        vec![
+            report.node.to_string(),
+            report.name.clone(),
+            stage.to_owned(),
+            expires,
+        ]
     };
     let rows: Vec<_> = reports.iter().map(row).collect();
     let mut statuses = reports.iter().flat_map(|report| &report.status);
@@ -208,7 +239,9 @@ async fn enable(dir: &Directory, authority: &Authority, node: &Node) -> Result<(
                 "ACLs allow User:ANONYMOUS everything, so clients without a login go on. Delete them once all \
                  clients log in.\n"
             }
-            Enabled::AclsKept => "The cluster enforces ACLs already, so they are left as they are.\n",
+            Enabled::AclsKept => {
+                "The cluster enforces ACLs already, so they are left as they are.\n"
+            }
             Enabled::Stage(Stage::Off | Stage::Accept) => "All nodes accept TLS of each other.\n",
             Enabled::Stage(Stage::Dial) => "All nodes dial each other with TLS.\n",
             Enabled::Stage(Stage::Require) => {

@@ -42,6 +42,16 @@ pub(crate) struct Flags {
     /// The name of this node in --join, if it does not lead to this machine.
     #[arg(long, value_name = "HOST:PORT")]
     advertise_peers: Option<String>,
+    /// Where this node's certificate and its cluster's authority are, if not in /etc/corelog: see `corelog security init`.
+    #[arg(long, value_name = "DIR")]
+    security_dir: Option<String>,
+    /// What `corelog security token` has printed. The node gets its certificate by it, and needs it no more at later
+    /// starts. Other users of this machine can see a flag, but not --token-file.
+    #[arg(long, value_name = "TOKEN")]
+    token: Option<String>,
+    /// A file that holds the token.
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<String>,
     /// The rack of this node: replicas of a partition go to different racks.
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
@@ -154,6 +164,9 @@ impl Flags {
                 "peers.advertise",
                 &self.advertise_peers,
             ),
+            ("--security-dir", "security.dir", &self.security_dir),
+            ("--token", "security.token", &self.token),
+            ("--token-file", "security.token_file", &self.token_file),
             ("--rack", "rack", &self.rack),
             ("--listen-kafka", "kafka.listen", &self.listen_kafka),
             (

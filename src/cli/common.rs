@@ -20,9 +20,9 @@ pub(crate) const EXIT_REFUSED: u8 = 1;
 /// The command line, or what was read from a file or a pipe, is wrong.
 pub(crate) const EXIT_USAGE: u8 = 2;
 /// No broker could be reached, or none answered in time.
-pub(crate) const EXIT_UNREACHABLE: u8 = 3;
+pub const EXIT_UNREACHABLE: u8 = 3;
 /// Some of several things were done, others were not.
-pub(crate) const EXIT_PARTIAL: u8 = 4;
+pub const EXIT_PARTIAL: u8 = 4;
 
 /// How long a command waits for offline partitions, before it goes on without them.
 pub(crate) const LEADERS_WAIT: Duration = Duration::from_secs(3);

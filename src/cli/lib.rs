@@ -52,5 +52,7 @@ mod txn;
 mod upgrade;
 
 pub use arguments::{Local, run};
-pub use common::{Failure, Format, print, print_json, run as run_command};
+pub use common::{
+    EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, print, print_json, run as run_command,
+};
 pub use terminal::{counted, table};

@@ -9,6 +9,7 @@ pub mod audit;
 #[cfg(test)]
 mod broker_test;
 mod connection;
+mod housekeeping;
 pub mod http;
 pub mod kafka;
 pub mod native;
@@ -20,4 +21,5 @@ mod socket;
 
 pub use access::Access;
 pub use connection::{Budget, Counters, Door, Options};
+pub use housekeeping::Housekeeping;
 pub use socket::{Socket, SocketListener, connect, listen};

@@ -61,6 +61,13 @@ pub(crate) fn print_banner(
             "  peers       {listen} to {last}, one port per core (other nodes are told {name})"
         )?;
     }
+    if let Some(dir) = settings.security_dir() {
+        let between = match settings.is_secure() {
+            true => "nodes require TLS of each other",
+            false => "nodes don't require TLS of each other yet: `corelog security enable`",
+        };
+        writeln!(out, "  security    {} ({between})", dir.path().display())?;
+    }
     writeln!(
         out,
         "  http        {} (/live /ready /metrics)",

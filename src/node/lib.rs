@@ -5,7 +5,7 @@
 //! HTTP, it leaves all work on files to other threads.
 //!
 //! Start reading at `server.rs`. A folder uses only those before it in this order: `data_dir`, `config`, `host`,
-//! `membership`, `cores`, `offline`.
+//! `membership`, `security`, `cores`, `offline`.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -19,15 +19,18 @@ mod host;
 mod membership;
 mod offline;
 mod preflight;
+mod security;
 mod server;
 
 pub use config::{
     CoreChoice, Explained, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources, explain,
 };
+pub use corelog_peers::Stage;
 pub use cores::stages::CoreStats;
 pub use end::End;
 pub use membership::reclamation::reclaim;
 pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};
 pub use preflight::check_start;
+pub use security::{Enabled, NodeReport, Operator, Status, authority, init};
 pub use server::serve;

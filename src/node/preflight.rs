@@ -10,6 +10,7 @@ use crate::data_dir::identity::check_id;
 use crate::data_dir::member::Member;
 use crate::host::checks::{check_ports, place_cores};
 use crate::host::peer_address::{Match, find_among};
+use crate::security::start::source;
 
 /// Whether `serve` would get past its own checks with these settings.
 ///
@@ -22,6 +23,8 @@ pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
         check_owner(data),
         check_id(data, settings.node_id),
     ];
+    let security_dir = settings.security_dir();
+    checked.extend(security_dir.map(|dir| source(settings, &dir).map(drop)));
     let allowed = corelog_rt::allowed_cpus();
     let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
     let cores = cpus.as_ref().map_or(1, Vec::len);

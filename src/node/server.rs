@@ -47,6 +47,7 @@ use crate::membership::monitor::{Introductions, monitor};
 use crate::membership::reclamation::Reclaim;
 use crate::membership::rendezvous::Rendezvous;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
+use crate::security::start::{self as security, Security};
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
@@ -76,6 +77,9 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
         .build();
     let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
     let served = runtime.block_on(run(settings.clone(), descriptors));
+    if let Err(End::Removed(_) | End::StaysRemoved(_)) = served {
+        runtime.block_on(security::leave(settings));
+    }
     // A start that was stopped may leave work on files behind. Nobody waits for its end.
     runtime.shutdown_background();
     corelog_logging::flush_repeats();
@@ -100,7 +104,9 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let mut signals = Signals::new()?;
     tokio::spawn(systemd::ready_in_time());
     let (cpus, cores) = cpus(&settings)?;
-    let past = state_unless_removed(&settings)?;
+    let mut past = state_unless_removed(&settings)?;
+    let security = security::start(&mut settings, &mut past);
+    let security = signals.unless(security).await??;
     let names = bootstrap::names(&settings, &past)?;
     let board = Arc::new(Board::new());
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
@@ -131,7 +137,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let copy = settings.clone();
     let looked = on_disk(move || look_at_disk(&copy, cores));
     let options = signals.unless(looked).await??;
-    let joined = join(settings, past, own.as_ref(), cores, &board);
+    let joined = join(settings, past, own.as_ref(), cores, &board, security);
     let (mut plan, link, identity, member) = signals.unless(joined).await??;
     let others = signals
         .unless(cores_of_others(settings, identity, &member, cores))
@@ -284,9 +290,13 @@ async fn join(
     own: Option<&PeerAddress>,
     cores: u16,
     board: &Board,
+    security: Option<Security>,
 ) -> Result<(Plan, MetadataLink, Identity, Member), String> {
     let (identity, mut member) =
         bootstrap::enter_cluster(settings, past, own, cores, board).await?;
+    if let Some(security) = &security {
+        security.certify(settings, &member, own).await?;
+    }
     let (core_end, link) = metadata_link::open();
     let mut plan = plan(settings, identity, cores, core_end)?;
     plan.voters = replicas(&member.voters);
@@ -308,6 +318,8 @@ async fn join(
         let listen = core_ports(own.listen, cores)?;
         let transport_plan =
             bootstrap::transport_plan(settings, identity, &mut member, own, listen).await;
+        let known = (&link.member_list, &transport_plan.directories);
+        plan.anonymous_acls = security.map(|one| one.enter((identity, &member), known, &plan.door));
         plan.transport_plan = Some(transport_plan);
     }
     Ok((plan, link, identity, member))
@@ -416,6 +428,7 @@ fn plan(
         is_replaced: false,
         transport_plan: None,
         core_end,
+        anonymous_acls: None,
         split_brain: OnceLock::new(),
         staleness: Arc::default(),
         findings: Reporter::new(),

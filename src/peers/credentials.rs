@@ -88,10 +88,13 @@ impl HandshakeFailure {
     pub fn of(error: &io::Error) -> Option<Self> {
         use corelog_tls::rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
         Some(match error.get_ref()?.downcast_ref()? {
-            Error::InvalidCertificate(Bad::UnknownIssuer) | Error::AlertReceived(Alert::UnknownCA) => Self::Foreign,
+            Error::InvalidCertificate(Bad::UnknownIssuer)
+            | Error::AlertReceived(Alert::UnknownCA) => Self::Foreign,
             Error::InvalidCertificate(Bad::InvalidPurpose)
             | Error::AlertReceived(Alert::UnsupportedCertificate) => Self::NoNode,
-            Error::InvalidCertificate(Bad::ExpiredContext { .. } | Bad::NotValidYetContext { .. })
+            Error::InvalidCertificate(
+                Bad::ExpiredContext { .. } | Bad::NotValidYetContext { .. },
+            )
             | Error::AlertReceived(Alert::CertificateExpired) => Self::Clock,
             Error::InvalidMessage(_) => Self::Plain,
             _ => return None,
@@ -108,7 +111,9 @@ pub fn explain_handshake(error: &io::Error) -> String {
              the others with --token"
         }
         Some(HandshakeFailure::Plain) => "it speaks no TLS. If it is a node, start it with --token",
-        Some(HandshakeFailure::Clock) => "a certificate is not valid now. Compare the clocks of the two machines",
+        Some(HandshakeFailure::Clock) => {
+            "a certificate is not valid now. Compare the clocks of the two machines"
+        }
         Some(HandshakeFailure::NoNode) => "a certificate is a client's, and not a node's",
     };
     why.to_owned()

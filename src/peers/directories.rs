@@ -127,7 +127,10 @@ impl Directories {
     /// False for a member that this node has not heard of yet: the id of its replica was not given out then.
     pub fn has_removed(&self, member: Membership) -> bool {
         self.with(|state| {
-            let founded = state.about.as_ref().and_then(|about| about.founded.as_ref());
+            let founded = state
+                .about
+                .as_ref()
+                .and_then(|about| about.founded.as_ref());
             founded.is_some_and(|founded| {
                 let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
                 !is_listed && member.replica < founded.next_replica

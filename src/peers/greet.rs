@@ -93,7 +93,9 @@ impl<R: Runtime> Inner<R> {
     fn tolerates(&self, proven: Proven) -> Result<(), Refusal> {
         match proven {
             Proven::Tls(Holder::Member(member))
-                if self.nodes.with(|nodes| nodes.directories.has_removed(member)) =>
+                if self
+                    .nodes
+                    .with(|nodes| nodes.directories.has_removed(member)) =>
             {
                 Err(Refusal::Removed)
             }
@@ -189,10 +191,12 @@ impl<R: Runtime> Inner<R> {
     ) -> Result<Option<(Hello, [u8; HEAD_BYTES])>, Failed> {
         let theirs = receive(stream).await?;
         let (tls, certified) = (self.tls.get(), Proven::by(stream));
-        let admitted = certified.admits(tls, &theirs).and_then(|()| match Kind::of(&theirs) {
-            Some(Kind::Question) => Ok(()),
-            _ => self.tolerates(certified),
-        });
+        let admitted = certified
+            .admits(tls, &theirs)
+            .and_then(|()| match Kind::of(&theirs) {
+                Some(Kind::Question) => Ok(()),
+                _ => self.tolerates(certified),
+            });
         if let Err(why) = admitted {
             return Err(refuse(stream, None, why).await);
         }
@@ -202,7 +206,9 @@ impl<R: Runtime> Inner<R> {
                 (Some(Kind::Question), Some(about)) => answer(&theirs, &self.me.secret, &about),
                 (Some(Kind::Call), Some(about)) => self.hear(stream, &theirs, about).await?,
                 (Some(Kind::Question | Kind::Call), None) => Err(Refusal::Starting),
-                (Some(Kind::Request), _) => request::reply(stream, (tls, certified), &theirs).await?,
+                (Some(Kind::Request), _) => {
+                    request::reply(stream, (tls, certified), &theirs).await?
+                }
                 _ => Err(Refusal::Stranger),
             };
             return match answer {

@@ -74,7 +74,10 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Greets whoever has connected, for as long as a stranger gets.
-    async fn let_in(&self, stream: &R::Stream) -> Option<(MaybeTls<R::Stream>, Hello, [u8; HEAD_BYTES])> {
+    async fn let_in(
+        &self,
+        stream: &R::Stream,
+    ) -> Option<(MaybeTls<R::Stream>, Hello, [u8; HEAD_BYTES])> {
         let stop = Notify::new();
         let id = self.nodes.with(|nodes| {
             let id = nodes.next_id();
@@ -136,7 +139,12 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Receives frames until the connection ends.
-    async fn serve(self: &Rc<Self>, stream: &MaybeTls<R::Stream>, hello: &Hello, proof: [u8; HEAD_BYTES]) {
+    async fn serve(
+        self: &Rc<Self>,
+        stream: &MaybeTls<R::Stream>,
+        hello: &Hello,
+        proof: [u8; HEAD_BYTES],
+    ) {
         let pulse = Pulse::new(Notify::new(), Notify::new());
         let id = match self.rise(hello, Way::In, &pulse) {
             Ok(id) => id,

@@ -100,7 +100,9 @@ impl MutualTls {
 
     /// The stage that was asked for since the last call, if this node isn't there yet.
     pub fn take_wanted(&self) -> Option<Stage> {
-        self.with(|state| Some(std::mem::take(&mut state.wanted)).filter(|wanted| *wanted > state.stage))
+        self.with(|state| {
+            Some(std::mem::take(&mut state.wanted)).filter(|wanted| *wanted > state.stage)
+        })
     }
 
     /// The caller has stored this stage durably.

@@ -110,7 +110,11 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    async fn reach(&self, to: Target, address: Option<SocketAddr>) -> Result<Dialed<R::Stream>, Failed> {
+    async fn reach(
+        &self,
+        to: Target,
+        address: Option<SocketAddr>,
+    ) -> Result<Dialed<R::Stream>, Failed> {
         let nowhere = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let address = address.ok_or(nowhere)?;
         let plain = self.tls.get().and_then(MutualTls::plain_link);
@@ -119,14 +123,20 @@ impl<R: Runtime> Inner<R> {
         self.greeted(to, stream, plain).await
     }
 
-    async fn connect(&self, address: SocketAddr, tls: Option<&MutualTls>) -> io::Result<MaybeTls<R::Stream>> {
+    async fn connect(
+        &self,
+        address: SocketAddr,
+        tls: Option<&MutualTls>,
+    ) -> io::Result<MaybeTls<R::Stream>> {
         let connecting = timeout(&self.rt, CONNECT_WAIT, self.rt.connect(address));
         let stream = connecting.await.map_err(late)??;
         let Some(tls) = tls else {
             return Ok(MaybeTls::Plain(stream));
         };
         let handshake = dial_tls(&self.rt, tls.connector(), stream);
-        timeout(&self.rt, GREET_WAIT, handshake).await.map_err(late)?
+        timeout(&self.rt, GREET_WAIT, handshake)
+            .await
+            .map_err(late)?
     }
 
     async fn greeted(
@@ -139,7 +149,11 @@ impl<R: Runtime> Inner<R> {
         let hello = timeout(&self.rt, GREET_WAIT, greeting)
             .await
             .map_err(late)??;
-        Ok(Dialed { stream, hello, plain })
+        Ok(Dialed {
+            stream,
+            hello,
+            plain,
+        })
     }
 
     fn failed(self: &Rc<Self>, to: Target, address: Option<SocketAddr>, link: &Link, why: &Failed) {
@@ -165,7 +179,12 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Sends what comes, until the connection ends and none has replaced it. Returns how long the link was up.
-    async fn hold(self: &Rc<Self>, to: Target, link: &Link, mut dialed: Dialed<R::Stream>) -> Duration {
+    async fn hold(
+        self: &Rc<Self>,
+        to: Target,
+        link: &Link,
+        mut dialed: Dialed<R::Stream>,
+    ) -> Duration {
         let began = self.rt.now();
         let mut risen = None;
         loop {
@@ -227,7 +246,12 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Waits for [`Stage::Dial`], and then tries until a handshake succeeds.
-    async fn connect_once_due(&self, to: Target, address: SocketAddr, tls: &MutualTls) -> MaybeTls<R::Stream> {
+    async fn connect_once_due(
+        &self,
+        to: Target,
+        address: SocketAddr,
+        tls: &MutualTls,
+    ) -> MaybeTls<R::Stream> {
         loop {
             self.rt.sleep(SWEEP).await;
             if tls.stage() >= Stage::Dial {

@@ -346,8 +346,15 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Says why a handshake has failed, once for each address.
-    pub(crate) fn tell_failed_handshake(&self, address: SocketAddr, node: Option<NodeId>, error: &io::Error) {
-        let is_news = self.nodes.with(|nodes| nodes.told.tell(address.ip(), node, Refusal::Certificate));
+    pub(crate) fn tell_failed_handshake(
+        &self,
+        address: SocketAddr,
+        node: Option<NodeId>,
+        error: &io::Error,
+    ) {
+        let is_news = self
+            .nodes
+            .with(|nodes| nodes.told.tell(address.ip(), node, Refusal::Certificate));
         if is_news {
             let why = explain_handshake(error);
             tracing::warn!(%address, node = node.map(|node| node.0), "no TLS with a peer: {why}");

@@ -55,15 +55,26 @@ pub(crate) async fn as_client<H: Host, S: Stream>(
     let mut config = Arc::unwrap_or_clone(connector.config());
     config.time_provider = Clock::of(host);
     let shaken = async {
-        // This makes the keys of the first message.
-        let start = move || {
-            let side = UnbufferedClientConnection::new(Arc::new(config), name);
-            side.map(|side| Engine::new(Side::Client(side)))
-        };
-        let engine = host.offload(start).await?.map_err(invalid)?;
+        let start = Start { config, name };
+        let engine = host.offload(|| start.run()).await?.map_err(invalid)?;
         shake(host, &stream, engine, BytesMut::new()).await
     };
     within(host, &stream, wait, shaken).await
+}
+
+/// A type without a lifetime. With a closure that holds the name itself, the compiler can't prove that the future is
+/// `Send`.
+struct Start {
+    config: rustls::ClientConfig,
+    name: ServerName<'static>,
+}
+
+impl Start {
+    /// This makes the keys of the first message.
+    fn run(self) -> Result<Box<Engine>, rustls::Error> {
+        let side = UnbufferedClientConnection::new(Arc::new(self.config), self.name)?;
+        Ok(Engine::new(Side::Client(side)))
+    }
 }
 
 /// Closes the socket if the handshake fails or takes too long.

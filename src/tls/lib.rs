@@ -6,6 +6,7 @@
 //! It never owns a socket.
 
 mod acceptor;
+pub mod authority;
 mod certificate;
 mod connector;
 mod error;

@@ -24,6 +24,7 @@ mod recover;
 mod reference;
 mod rejoin;
 mod restored;
+mod secured;
 mod service;
 mod settings;
 mod shares;

@@ -92,14 +92,25 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     nodes[0].kill();
     let (mut fourth, file) = (Node::new(), keys.path().join("token"));
     fs::write(&file, security(&kept, &["token"]).1).unwrap();
-    start(&mut fourth, &nodes[1].name(), &["--token-file", file.to_str().unwrap()]);
+    start(
+        &mut fourth,
+        &nodes[1].name(),
+        &["--token-file", file.to_str().unwrap()],
+    );
     fourth.is_ready();
     let (code, out, error) = security(&kept, &["status"]);
     assert_eq!(code, 4, "{out}{error}");
-    assert!(out.contains("require") && error.contains("node 1 at"), "{out}{error}");
+    assert!(
+        out.contains("require") && error.contains("node 1 at"),
+        "{out}{error}"
+    );
 
     // Nobody takes a secure node for an open one.
-    start(&mut nodes[0], &join, &["--set", "security.dir=off", "--insecure"]);
+    start(
+        &mut nodes[0],
+        &join,
+        &["--set", "security.dir=off", "--insecure"],
+    );
     is_refused(&mut nodes[0], "finds no security directory", 2);
     start_secured(&mut nodes[0], &join, secured.setting(0));
     nodes[0].is_ready();
@@ -116,7 +127,10 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     let secured = Secured::init(BINARY, keys.path());
     let before = fs::read(keys.path().join("authority.key")).unwrap();
     let (code, _, error) = security(keys.path(), &["init"]);
-    assert!(code == 1 && error.contains("has an authority already"), "{error}");
+    assert!(
+        code == 1 && error.contains("has an authority already"),
+        "{error}"
+    );
     assert!(fs::read(keys.path().join("authority.key")).unwrap() == before);
     let brief = security(keys.path(), &["token", "--valid-for", "1s"]).1;
     let (mut first, mut second) = (Node::new(), Node::new());
@@ -128,7 +142,11 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     let cut = &secured.token()[..60];
     for (token, words, code) in [
         (brief.trim(), "the token expired at", 1),
-        (foreign.token(), "the token is for another cluster's authority", 1),
+        (
+            foreign.token(),
+            "the token is for another cluster's authority",
+            1,
+        ),
         (cut, "the token was altered or cut short", 2),
     ] {
         start(&mut second, &name, &["--token", token]);
@@ -158,7 +176,11 @@ fn certificates_renew_themselves() {
     for (index, node) in nodes.iter_mut().enumerate() {
         let (key, value) = secured.setting(index);
         let setting = format!("{key}={value}");
-        start(node, &join, &["-s", &setting, "-s", "security.certificate_seconds=8"]);
+        start(
+            node,
+            &join,
+            &["-s", &setting, "-s", "security.certificate_seconds=8"],
+        );
     }
     nodes.iter().for_each(Node::is_ready);
     let first = of_each(keys.path(), "certificate_expires_ms");
@@ -167,7 +189,12 @@ fn certificates_renew_themselves() {
         (0..3).for_each(|_| drop(node.says("renewed this node's certificate")));
     }
     let later = of_each(keys.path(), "certificate_expires_ms");
-    assert!(first.iter().zip(&later).all(|(a, b)| a.as_i64() < b.as_i64()));
+    assert!(
+        first
+            .iter()
+            .zip(&later)
+            .all(|(a, b)| a.as_i64() < b.as_i64())
+    );
     // A cluster of two needs both, and the command needs the listener's renewed certificate.
     nodes[1].kill();
     start(&mut nodes[1], &join, &[]);
@@ -186,7 +213,10 @@ fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
         node.is_ready();
         if index == 0 {
             let (code, _, error) = security(keys, &["enable"]);
-            assert!(code == 1 && error.contains("start it with --token"), "{error}");
+            assert!(
+                code == 1 && error.contains("start it with --token"),
+                "{error}"
+            );
         }
     }
     assert_eq!(of_each(keys, "stage"), ["off"; 3]);
@@ -197,7 +227,10 @@ fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
     interrupted.kill().unwrap();
     interrupted.wait().unwrap();
     let (code, out, error) = security(keys, &["enable"]);
-    assert!(code == 0 && out.contains("All nodes require TLS"), "{out}{error}");
+    assert!(
+        code == 0 && out.contains("All nodes require TLS"),
+        "{out}{error}"
+    );
     assert_eq!(of_each(keys, "stage"), ["require"; 3]);
     assert_eq!(of_each(keys, "plain_connections"), [0; 3]);
 }
@@ -215,16 +248,25 @@ fn a_running_cluster_turns_tls_on_under_a_producer() {
             }
             writer.end()
         });
-        let turned = scope.spawn(|| turn_on(&mut nodes, &join, keys.path())).join();
+        let turned = scope
+            .spawn(|| turn_on(&mut nodes, &join, keys.path()))
+            .join();
         is_done.store(true, Ordering::Relaxed);
         turned.unwrap();
         writing.join().unwrap()
     });
     until_healthy(&brokers);
     let read = until(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
-    let mut read: Vec<usize> = read.lines().map(|line| line[1..].parse().unwrap()).collect();
+    let mut read: Vec<usize> = read
+        .lines()
+        .map(|line| line[1..].parse().unwrap())
+        .collect();
     read.sort_unstable();
-    assert!(read.iter().copied().eq(0..written), "{} of {written}", read.len());
+    assert!(
+        read.iter().copied().eq(0..written),
+        "{} of {written}",
+        read.len()
+    );
 
     // The stage is kept.
     nodes[1].kill();

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::host::{free_ports, is_started};
+use crate::secured::Secured;
 
 /// `corelog serve`, so that several run beside each other: on one core, at free ports of loopback, and without the native
 /// protocol. Its standard output is piped.
@@ -69,6 +70,12 @@ impl Serve {
 
     pub fn data(self, dir: impl AsRef<Path>) -> Self {
         self.args([OsStr::new("--data"), dir.as_ref().as_os_str()])
+    }
+
+    /// With TLS and logins, as the node of this index from 0: see [`Secured::setting`].
+    pub fn secured(self, secured: &Secured, index: usize) -> Self {
+        let (key, value) = secured.setting(index);
+        self.args(["--set", &format!("{key}={value}")])
     }
 
     pub fn args(self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {

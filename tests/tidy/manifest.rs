@@ -129,7 +129,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     // The binary.
-    ("", &["cli", "log", "node"]),
+    ("", &["base", "tls", "cli", "log", "node"]),
 ];
 
 /// A line of a manifest that names a dependency.

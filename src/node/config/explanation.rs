@@ -85,6 +85,10 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
         .filter(|_| is_placed);
     match key.name {
         "cores" | "join" | "peers.listen" | "peers.advertise" | "rack" | SECRET => None,
+        "security.token" | "security.token_file" | "security.names" => None,
+        "security.dir" => settings
+            .security_dir()
+            .map(|dir| dir.path().display().to_string()),
         "node_id" => is_alone.then(|| key.default().to_owned()),
         "kafka.listen" | "kafka.advertise" => is_placed.then(|| list(settings.kafka_places())),
         "native.listen" => native.map(|at| at.to_string()),

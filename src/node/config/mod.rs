@@ -12,6 +12,7 @@ pub(crate) mod listeners;
 pub(crate) mod peer_name;
 mod properties;
 mod quorum;
+mod security_dir;
 pub(crate) mod settings;
 mod sources;
 mod values;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use corelog_base::Unit;
 use corelog_peers::{Credentials, MutualTls, Stage};
+use corelog_tls::Stores;
 use corelog_tls::authority::{Directory, Token};
 
 use crate::config::Settings;
@@ -98,7 +99,9 @@ impl SecuritySettings {
     }
 
     pub(super) fn set_lifetime(&mut self, value: &str) -> Result<(), String> {
-        let converted = Unit::Seconds.convert(value).and_then(|n| u64::try_from(n).ok());
+        let converted = Unit::Seconds
+            .convert(value)
+            .and_then(|n| u64::try_from(n).ok());
         let seconds = converted.or_else(|| value.parse().ok());
         let seconds = seconds.filter(|n| (LIFETIME_SECONDS_MIN..=LIFETIME_SECONDS_MAX).contains(n));
         let wrong = || format!("is from {LIFETIME_SECONDS_MIN} seconds to 10 years, such as 90d");
@@ -118,7 +121,9 @@ impl SecuritySettings {
                 let shown = path.display();
                 let text = std::fs::read_to_string(path);
                 let text = text.map_err(|e| format!("read the token in {shown}: {e}"))?;
-                text.parse().map(Some).map_err(|why| format!("{shown}: {why}"))
+                text.parse()
+                    .map(Some)
+                    .map_err(|why| format!("{shown}: {why}"))
             }
         }
     }
@@ -127,7 +132,12 @@ impl SecuritySettings {
 impl Settings {
     /// Some if this node has a certificate, or is to get one by its token. The files may not exist before the start.
     pub(crate) fn security_dir(&self) -> Option<Directory> {
-        let SecuritySettings { dir, token, started, .. } = &self.security;
+        let SecuritySettings {
+            dir,
+            token,
+            started,
+            ..
+        } = &self.security;
         match (started, dir) {
             (Some(started), _) => started.dir.clone(),
             (None, DirChoice::Off) => None,
@@ -135,6 +145,15 @@ impl Settings {
             (None, DirChoice::Any) => Directory::find(&self.data)
                 .or_else(|| token.is_some().then(|| Directory::within(&self.data))),
         }
+    }
+
+    /// The node's own certificate, and the authority's, for listeners that have no key store of their own.
+    pub fn node_stores(&self) -> Option<Stores> {
+        self.security_dir().map(|dir| Stores {
+            keystore: Some(dir.node_key_store()),
+            truststore: Some(dir.authority_certificate()),
+            ..Stores::default()
+        })
     }
 
     /// Whether this node requires TLS of other nodes from its start.
@@ -168,7 +187,9 @@ impl Settings {
             return Ok(());
         }
         if self.security.token.is_some() {
-            return Err("security.dir is off, so the token is of no use: leave out one of the two".into());
+            return Err(
+                "security.dir is off, so the token is of no use: leave out one of the two".into(),
+            );
         }
         match Member::load(&self.data) {
             Ok(Some(member)) if member.tls != Stage::Off => Err(format!(

@@ -19,6 +19,7 @@ use corelog_rt::RuntimeKind;
 use crate::config::broker_configs::configured;
 use crate::config::listeners::{HostPort, listeners};
 use crate::config::peer_name::{PeerName, list, names};
+use crate::config::security_dir::SecuritySettings;
 use crate::config::values::{bytes, core_choice, flag, folder, host, number, seconds};
 use crate::data_dir::member::Member;
 
@@ -46,6 +47,7 @@ pub struct Settings {
     pub rack: Option<String>,
     /// What only the nodes of this cluster know.
     pub secret: Option<Secret>,
+    pub(crate) security: SecuritySettings,
     /// Where Kafka's protocol is served; on loopback if nothing is said.
     pub(crate) kafka_listen: Vec<HostPort>,
     /// What clients are told; the listen address where there is none.
@@ -122,6 +124,7 @@ impl Default for Settings {
             peers_advertise: None,
             rack: None,
             secret: None,
+            security: SecuritySettings::default(),
             kafka_listen: Vec::new(),
             kafka_advertise: Vec::new(),
             native: Native::Beside,
@@ -141,8 +144,13 @@ impl Default for Settings {
 }
 
 const BROKER: &str = "broker.";
-/// The only key whose value is never repeated.
 pub(crate) const SECRET: &str = "cluster.secret";
+const TOKEN: &str = "security.token";
+
+/// Whether the key's value is never repeated.
+pub(crate) fn is_secret(name: &str) -> bool {
+    [SECRET, TOKEN].contains(&name)
+}
 
 impl Settings {
     /// Whether this is a setting of corelog's own.
@@ -170,7 +178,7 @@ impl Settings {
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
-        if name == SECRET {
+        if is_secret(name) {
             return (key.set)(self, value).map_err(|why| format!("{name} {why}"));
         }
         (key.set)(self, trimmed).map_err(|why| format!("{name} = {trimmed:?} {why}"))
@@ -208,6 +216,7 @@ impl Settings {
             );
         }
         let others = self.join.iter().find(|name| !name.is_loopback());
+        wrong.extend(self.check_security_dir().err());
         if let Some(other) = others
             && !self.insecure
         {
@@ -310,11 +319,6 @@ impl Settings {
             true => vec![HostPort::loopback(KAFKA_PORT)],
             false => self.kafka_listen.clone(),
         }
-    }
-
-    /// Nodes without one share the empty secret.
-    pub(crate) fn secret(&self) -> Secret {
-        self.secret.clone().unwrap_or_default()
     }
 
     /// What is taken, and may not be what was meant: a sentence each.

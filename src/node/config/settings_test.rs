@@ -9,8 +9,15 @@ fn flip(name: &str, value: &str) -> Settings {
     settings
 }
 
+fn token() -> String {
+    use corelog_tls::{ExposeSecret, authority::Authority, now};
+    let token = Authority::generate(now()).unwrap().token(now());
+    token.text().expose_secret().to_owned()
+}
+
 #[test]
 fn every_key_flips_something() {
+    let token = token();
     let values = [
         ("data", "/x"),
         ("node_id", "7"),
@@ -24,6 +31,11 @@ fn every_key_flips_something() {
         ("peers.advertise", "h:1"),
         ("rack", "r1"),
         ("cluster.secret", "x"),
+        ("security.dir", "/x"),
+        ("security.token", &token),
+        ("security.token_file", "/x"),
+        ("security.names", "a, 10.0.0.1"),
+        ("security.certificate_seconds", "30d"),
         ("kafka.listen", "127.0.0.1:1"),
         ("kafka.advertise", "h:1"),
         ("native.listen", "127.0.0.1:3"),

@@ -12,7 +12,7 @@ use super::kafka_keys::rule;
 use super::quorum::{self, Directory};
 use crate::config::Settings;
 use crate::config::peer_name::first_address;
-use crate::config::settings::{CoreChoice, SECRET};
+use crate::config::settings::{CoreChoice, is_secret};
 
 /// The section of Kafka's settings in TOML, in variables and behind `--set`.
 pub(super) const BROKER: &str = "broker.";
@@ -204,9 +204,9 @@ impl Sources {
             Ok(()) => {
                 self.listens_as_told &= name != LISTEN;
                 let value = Value {
-                    text: match name {
-                        SECRET => HIDDEN.to_owned(),
-                        _ => pair.value.clone(),
+                    text: match is_secret(name) {
+                        true => HIDDEN.to_owned(),
+                        false => pair.value.clone(),
                     },
                     from: pair.from.clone(),
                 };

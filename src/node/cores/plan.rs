@@ -16,6 +16,7 @@ use crate::membership::metadata_link::CoreEnd;
 use crate::membership::monitor::Context;
 use crate::membership::staleness::Staleness;
 use crate::membership::transport::TransportPlan;
+use crate::security::anonymous::AnonymousAcls;
 
 /// What all cores know.
 pub(crate) struct Plan {
@@ -32,6 +33,8 @@ pub(crate) struct Plan {
     /// None in a cluster of one that other nodes can't join.
     pub(crate) transport_plan: Option<TransportPlan>,
     pub(crate) core_end: CoreEnd,
+    /// None if the node has no certificate, or no port for peers.
+    pub(crate) anonymous_acls: Option<AnonymousAcls>,
     /// Why this node takes no writes: see [`crate::membership::split_brain`].
     pub(crate) split_brain: OnceLock<String>,
     pub(crate) findings: Reporter,

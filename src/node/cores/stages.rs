@@ -286,6 +286,9 @@ async fn await_metadata<R: Runtime>(
         plan.findings.forward(broker);
         register(broker, plan).await?;
         run_on_core(broker, &plan.core_end);
+        if let Some(acls) = &plan.anonymous_acls {
+            acls.run_on_core(broker);
+        }
     }
     Ok(())
 }

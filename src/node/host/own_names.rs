@@ -26,7 +26,8 @@ fn addresses(routes: &str, interfaces: &str) -> BTreeSet<IpAddr> {
         Some(Ipv6Addr::from(bits)).filter(|address| !address.is_unicast_link_local())
     });
     let all = v4.chain(v6.map(IpAddr::V6));
-    all.filter(|address: &IpAddr| !address.is_loopback()).collect()
+    all.filter(|address: &IpAddr| !address.is_loopback())
+        .collect()
 }
 
 #[cfg(test)]

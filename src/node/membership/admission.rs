@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_base::NodeId;
 use corelog_cluster::Admission;
-use corelog_peers::{Directories, Introduction, Credentials};
+use corelog_peers::{Credentials, Directories, Introduction};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

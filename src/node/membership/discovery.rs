@@ -270,7 +270,10 @@ mod tests {
         let (_tell, about) = watch::channel(about);
         tokio::spawn(answer_all(
             listener.into(),
-            Credentials { secret: corelog_peers::Secret::new("another one"), tls: None },
+            Credentials {
+                secret: corelog_peers::Secret::new("another one"),
+                tls: None,
+            },
             about,
             drop,
         ));

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use corelog_peers::{Introduction, Credentials};
+use corelog_peers::{Credentials, Introduction};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -63,11 +63,20 @@ pub(crate) async fn check(
 }
 
 /// The answers of this cluster's nodes. This node's own name is asked too: this process doesn't listen yet.
-async fn ask_all(identity: Identity, member: &Member, credentials: &Credentials) -> Vec<Introduction> {
+async fn ask_all(
+    identity: Identity,
+    member: &Member,
+    credentials: &Credentials,
+) -> Vec<Introduction> {
     let mut queries = JoinSet::new();
     for peer in member.all() {
         let (name, credentials) = (peer.name.clone(), credentials.clone());
-        queries.spawn(async move { timeout(ROUND_MAX, ask(&name, &credentials)).await.ok()?.ok() });
+        queries.spawn(async move {
+            timeout(ROUND_MAX, ask(&name, &credentials))
+                .await
+                .ok()?
+                .ok()
+        });
     }
     let answers = queries.join_all().await.into_iter().flatten();
     let is_member = |says: &Introduction| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use corelog_base::{entropy, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
-use corelog_peers::{Introduction, Credentials};
+use corelog_peers::{Credentials, Introduction};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -81,7 +81,8 @@ pub(crate) async fn form(
         hear_contacts(&mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
             if asked.insert(name.clone()) {
-                let (credentials, heard, called) = (credentials.clone(), heard.clone(), called.clone());
+                let (credentials, heard, called) =
+                    (credentials.clone(), heard.clone(), called.clone());
                 tasks.spawn(ask_again(name, credentials, heard, called));
             }
         }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_base::NodeId;
-use corelog_peers::{ClusterView, Directories, Introduction, Credentials};
+use corelog_peers::{ClusterView, Credentials, Directories, Introduction};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};

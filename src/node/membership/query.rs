@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Random, entropy};
 use corelog_front::{Housekeeping, Socket};
-use corelog_peers::{Introduction, Question, Refusal, Credentials, HandshakeFailure, explain_handshake};
+use corelog_peers::{
+    Credentials, HandshakeFailure, Introduction, Question, Refusal, explain_handshake,
+};
 use corelog_rt::Stream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -91,7 +93,11 @@ pub(crate) async fn call(
 
 /// Asks at all addresses of the name at once. The node that has this name counts; otherwise what comes nearest to an
 /// answer.
-async fn query(name: &str, credentials: &Credentials, me: Option<&str>) -> Result<Introduction, Unanswered> {
+async fn query(
+    name: &str,
+    credentials: &Credentials,
+    me: Option<&str>,
+) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
     let addresses = resolve(&parsed).await.map_err(Unanswered::Unreachable)?;
     let mut queries = JoinSet::new();
@@ -101,7 +107,12 @@ async fn query(name: &str, credentials: &Credentials, me: Option<&str>) -> Resul
         let question = Question::new(nonce, credentials.secret.clone());
         let credentials = credentials.clone();
         let (address, me) = (SocketAddr::new(address, parsed.port), me.map(str::to_owned));
-        queries.spawn(async move { (place, query_at(address, &credentials, &question, me.as_deref()).await) });
+        queries.spawn(async move {
+            (
+                place,
+                query_at(address, &credentials, &question, me.as_deref()).await,
+            )
+        });
     }
     let mut outcomes = Vec::new();
     while let Some(Ok((place, outcome))) = queries.join_next().await {

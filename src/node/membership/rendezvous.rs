@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corelog_cluster::ClusterId;
-use corelog_peers::{Introduction, MemberInfo, Credentials};
+use corelog_peers::{Credentials, Introduction, MemberInfo};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -61,7 +61,8 @@ impl Rendezvous<'_> {
             for name in std::mem::take(&mut names) {
                 if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
                     heard.insert(name.clone(), Err(NOT_ASKED.to_owned()));
-                    let (credentials, cluster) = (self.settings.credentials(), self.identity.cluster);
+                    let (credentials, cluster) =
+                        (self.settings.credentials(), self.identity.cluster);
                     tasks.spawn(seek(name, credentials, (cluster, me.clone()), told.clone()));
                 }
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
 use corelog_front::{Housekeeping, SocketListener};
-use corelog_peers::{Introduction, Knock, REDIAL_MAX, Credentials, respond};
+use corelog_peers::{Credentials, Introduction, Knock, REDIAL_MAX, respond};
 use corelog_rt::{Listener, Stream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -84,7 +84,8 @@ pub(crate) async fn answer_all(
             sleep(ASK_EVERY).await;
             continue;
         };
-        let (credentials, about, knocked) = (credentials.clone(), about.borrow().clone(), knocked.clone());
+        let (credentials, about, knocked) =
+            (credentials.clone(), about.borrow().clone(), knocked.clone());
         askers.spawn(async move {
             let from = stream.peer_addr().ip();
             let knocked = |knock| match knock {

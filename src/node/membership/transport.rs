@@ -15,8 +15,8 @@ use corelog_base::{CoreId, NodeId};
 use corelog_broker::{Broker, Traffic};
 use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
 use corelog_peers::{
-    AgeKeeper, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver, Relays, Credentials,
-    Sent,
+    AgeKeeper, Credentials, Directories, Frame, Lane, Me, Peers, Place, Quorum, Reach, Receiver,
+    Relays, Sent,
 };
 use corelog_rt::{Runtime, Shared};
 use futures_lite::future::zip;

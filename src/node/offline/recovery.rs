@@ -22,8 +22,8 @@ use crate::data_dir::identity::{Identity, known, lock, new_cluster, store_recove
 use crate::data_dir::member::{self, Member, Peer};
 use crate::data_dir::placement::Placement;
 use crate::membership::query::{Unanswered, ask};
-use crate::security::tls_of_a_tool;
 use crate::offline::log_tools::on_core;
+use crate::security::tls_of_a_tool;
 
 /// Free space that each core's log needs, beside what is not in segments yet.
 const SPACE_BYTES: u64 = 64 << 20;
@@ -144,8 +144,7 @@ fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
 }
 
 /// Without it, a copy is taken for the node itself.
-const NEEDS_SECRET: &str =
-    "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
+const NEEDS_SECRET: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
     the node's security directory in CORELOG_SECURITY__DIR";
 
 fn credentials(dir: &Path, member: &Member) -> Result<Credentials, String> {

@@ -49,7 +49,8 @@ impl AnonymousAcls {
         let (this, core) = (self.clone(), broker.clone());
         broker.runtime().spawn(async move {
             while let Ok(attempt) = this.receiver.recv_async().await {
-                let created = core.change_policy(PolicyRequest::CreateAcls(acls()), CREATE_WAIT_MAX);
+                let created =
+                    core.change_policy(PolicyRequest::CreateAcls(acls()), CREATE_WAIT_MAX);
                 let failed = created.await.into_iter().find_map(Result::err);
                 let outcome = failed.map_or(Ok(()), |error| Err(error.to_string()));
                 if outcome.is_ok() {

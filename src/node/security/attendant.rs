@@ -51,7 +51,10 @@ impl Attendant {
     }
 
     pub(super) fn enter(&self, cluster: Cluster) {
-        assert!(self.cluster.set(cluster).is_ok(), "a node enters one cluster");
+        assert!(
+            self.cluster.set(cluster).is_ok(),
+            "a node enters one cluster"
+        );
     }
 
     pub(super) fn answer(&self, tls: &MutualTls, from: Requester, request: &[u8]) -> Vec<u8> {
@@ -65,7 +68,9 @@ impl Attendant {
     fn reply(&self, tls: &MutualTls, from: Requester, request: Request) -> Reply {
         match request {
             Request::Join { token } => self.join(&token, from.address),
-            _ if from.holder == Holder::Other => Reply::Refused("this needs a node's certificate".into()),
+            _ if from.holder == Holder::Other => {
+                Reply::Refused("this needs a node's certificate".into())
+            }
             Request::Status => Reply::Status(self.status(tls)),
             Request::Advance { stage } => {
                 tls.want(stage);
@@ -155,7 +160,10 @@ mod tests {
             assert!(matches!(ask(Holder::Other, request), Reply::Refused(_)));
         }
         assert_eq!(tls.take_wanted(), None);
-        assert!(matches!(ask(Holder::Other, join(600_000)), Reply::Authority { .. }));
+        assert!(matches!(
+            ask(Holder::Other, join(600_000)),
+            Reply::Authority { .. }
+        ));
         let Reply::Status(status) = ask(Holder::Blank, Request::Advance { stage }) else {
             panic!("a node is told the status");
         };

@@ -53,7 +53,11 @@ impl fmt::Display for NoReply {
 }
 
 /// Tries each address of the name in turn.
-pub(super) async fn send(name: &str, connector: &Connector, request: &Request) -> Result<Reply, NoReply> {
+pub(super) async fn send(
+    name: &str,
+    connector: &Connector,
+    request: &Request,
+) -> Result<Reply, NoReply> {
     let name: PeerName = name.parse().map_err(NoReply::new)?;
     let content = serde_json::to_vec(request).expect("numbers and text are JSON");
     let mut failure = NoReply::new("it has no address");
@@ -70,7 +74,11 @@ pub(super) async fn send(name: &str, connector: &Connector, request: &Request) -
     Err(failure)
 }
 
-async fn send_to(address: SocketAddr, connector: &Connector, content: &[u8]) -> Result<Reply, NoReply> {
+async fn send_to(
+    address: SocketAddr,
+    connector: &Connector,
+    content: &[u8],
+) -> Result<Reply, NoReply> {
     let stream = corelog_front::connect(address).await?;
     let stream = dial_tls(&Housekeeping, connector, stream).await?;
     let reply = corelog_peers::request(&stream, content).await?;

@@ -42,7 +42,10 @@ pub(super) async fn enrol(token: &Token, names: &[String]) -> Result<Authority, 
             return Err(why);
         }
         if Instant::now() >= due {
-            let each: Vec<_> = silent.iter().map(|(name, why)| format!("{name} ({why})")).collect();
+            let each: Vec<_> = silent
+                .iter()
+                .map(|(name, why)| format!("{name} ({why})"))
+                .collect();
             tracing::info!("waits for a node that takes its token: {}", each.join(", "));
             due = Instant::now() + SAY_EVERY;
         }
@@ -62,9 +65,16 @@ fn accept(token: &Token, name: &str, reply: Reply) -> Result<Authority, String> 
 
 /// Why none of these nodes will ever take the token. One that isn't started may still do so.
 fn hopeless(silent: &[(&String, NoReply)]) -> Option<String> {
-    let with = |failure| silent.iter().filter(move |(_, why)| why.handshake == Some(failure));
+    let with = |failure| {
+        silent
+            .iter()
+            .filter(move |(_, why)| why.handshake == Some(failure))
+    };
     if let Some((name, _)) = with(HandshakeFailure::Foreign).next() {
-        return Some(format!("this node can't join {name}: {}", TokenRefusal::Foreign));
+        return Some(format!(
+            "this node can't join {name}: {}",
+            TokenRefusal::Foreign
+        ));
     }
     let (name, _) = silent.first()?;
     (with(HandshakeFailure::Plain).count() == silent.len()).then(|| {

@@ -55,7 +55,10 @@ pub(super) fn order(settings: &Settings, holder: Holder, own: Option<&PeerAddres
         listens.push(listen);
     }
     hosts.extend(own.map(|own| own.name.host.clone()));
-    let addresses = listens.iter().map(|at| at.ip()).filter(|at| !at.is_unspecified());
+    let addresses = listens
+        .iter()
+        .map(|at| at.ip())
+        .filter(|at| !at.is_unspecified());
     hosts.extend(addresses.map(|address| address.to_string()));
     hosts.sort();
     hosts.dedup();
@@ -78,7 +81,8 @@ impl Keeper {
         stage: Stage,
     ) -> Result<Self, String> {
         let is_good = |found: &Identity| {
-            order.is_met_by(found, now()) && authority.anchor().holder(found.chain()) == order.holder
+            order.is_met_by(found, now())
+                && authority.anchor().holder(found.chain()) == order.holder
         };
         let stored = match dir.node_key().filter(is_good) {
             Some(found) => found,
@@ -129,7 +133,8 @@ impl Keeper {
         self.tls.renew(&key.identity);
         let dir = self.dir.clone();
         self.stored = on_disk(move || dir.store_node_key(&key).map(|()| key.identity)).await?;
-        self.attendant.note_expiry(self.stored.certificate().not_after);
+        self.attendant
+            .note_expiry(self.stored.certificate().not_after);
         Ok(())
     }
 

@@ -9,12 +9,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Request {
-    Join { token: String },
+    Join {
+        token: String,
+    },
     Status,
     /// Its reply is the status.
-    Advance { stage: Stage },
+    Advance {
+        stage: Stage,
+    },
     /// Creates the ACLs of `anonymous.rs`. A new number starts a new attempt.
-    AllowAnonymous { attempt: u64 },
+    AllowAnonymous {
+        attempt: u64,
+    },
 }
 
 /// It has no `Debug`, because of the key.

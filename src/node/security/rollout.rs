@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use corelog_base::entropy;
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_peers::Stage;
-use corelog_tls::authority::{Authority, client_config};
 use corelog_tls::Connector;
+use corelog_tls::authority::{Authority, client_config};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -91,7 +91,10 @@ impl Operator {
     }
 
     async fn allow_anonymous(&self) -> Result<(), String> {
-        let (request, since) = (Request::AllowAnonymous { attempt: entropy() }, Instant::now());
+        let (request, since) = (
+            Request::AllowAnonymous { attempt: entropy() },
+            Instant::now(),
+        );
         let why = loop {
             match send(&self.first, &self.connector, &request).await {
                 Ok(Reply::Done) => return Ok(()),
@@ -101,7 +104,10 @@ impl Operator {
                 _ => sleep(ASK_EVERY).await,
             }
         };
-        Err(format!("create the ACLs for User:ANONYMOUS on {}: {why}", self.first))
+        Err(format!(
+            "create the ACLs for User:ANONYMOUS on {}: {why}",
+            self.first
+        ))
     }
 
     /// Until all members confirm the stage.
@@ -131,10 +137,17 @@ impl Operator {
         let first = status(&self.first, &self.connector, &Request::Status).await;
         let first = first.map_err(|why| format!("ask the node at {}: {why}", self.first))?;
         let Some(own) = first.node else {
-            return Err(format!("the node at {} is no member of a cluster yet", self.first));
+            return Err(format!(
+                "the node at {} is no member of a cluster yet",
+                self.first
+            ));
         };
         let ask = |(node, name): (i32, String)| {
-            let name = if node == own { self.first.clone() } else { name };
+            let name = if node == own {
+                self.first.clone()
+            } else {
+                name
+            };
             let connector = self.connector.clone();
             async move {
                 let status = status(&name, &connector, &Request::Advance { stage }).await;
@@ -181,15 +194,17 @@ fn check(reports: &[NodeReport]) -> Result<(), String> {
 
 /// The nodes that don't confirm the stage, each with the reason.
 fn lagging(reports: &[NodeReport], stage: Stage) -> Option<String> {
-    let each = reports.iter().filter_map(|NodeReport { node, name, status }| {
-        let why = match status {
-            Ok(status) if status.confirms(stage) => return None,
-            Ok(status) if status.stage < stage => "it has not stored the stage; see its log",
-            Ok(_) => "it still has connections without TLS; see its log",
-            Err(why) => why,
-        };
-        Some(format!("node {node} at {name} ({why})"))
-    });
+    let each = reports
+        .iter()
+        .filter_map(|NodeReport { node, name, status }| {
+            let why = match status {
+                Ok(status) if status.confirms(stage) => return None,
+                Ok(status) if status.stage < stage => "it has not stored the stage; see its log",
+                Ok(_) => "it still has connections without TLS; see its log",
+                Err(why) => why,
+            };
+            Some(format!("node {node} at {name} ({why})"))
+        });
     let each: Vec<String> = each.collect();
     (!each.is_empty()).then(|| each.join(", "))
 }

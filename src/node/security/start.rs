@@ -65,7 +65,10 @@ pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Str
 ///
 /// # Errors
 /// The token is refused, or what could not be read or written.
-pub(crate) async fn start(settings: &mut Settings, past: &mut DirState) -> Result<Option<Security>, String> {
+pub(crate) async fn start(
+    settings: &mut Settings,
+    past: &mut DirState,
+) -> Result<Option<Security>, String> {
     let Some(dir) = settings.security_dir() else {
         settings.start_security(None);
         return Ok(None);
@@ -108,7 +111,9 @@ pub(crate) async fn start(settings: &mut Settings, past: &mut DirState) -> Resul
 /// The nodes that may take the token.
 fn others(settings: &Settings, member: &Member) -> Vec<String> {
     let join = settings.join.iter().map(ToString::to_string);
-    let mut names: Vec<String> = join.chain(member.all().map(|peer| peer.name.clone())).collect();
+    let mut names: Vec<String> = join
+        .chain(member.all().map(|peer| peer.name.clone()))
+        .collect();
     names.retain(|name| !name.is_empty() && Some(name) != member.name.as_ref());
     names.sort();
     names.dedup();
@@ -135,7 +140,9 @@ impl Security {
         };
         let dir = self.dir.clone();
         if let Err(why) = on_disk(move || dir.store_address(&address)).await {
-            tracing::warn!("commands on this machine have to be told where this node listens: {why}");
+            tracing::warn!(
+                "commands on this machine have to be told where this node listens: {why}"
+            );
         }
         Ok(())
     }
@@ -170,7 +177,9 @@ pub(crate) async fn leave(settings: &Settings) {
     });
     let deleted = timeout(DELETE_MAX, deleting).await;
     if let Err(why) = deleted.unwrap_or_else(|_| Err("the disk hangs".into())) {
-        tracing::warn!("delete authority.key and node.pem in this node's security directory: {why}");
+        tracing::warn!(
+            "delete authority.key and node.pem in this node's security directory: {why}"
+        );
     }
 }
 

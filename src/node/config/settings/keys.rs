@@ -127,6 +127,31 @@ pub const KEYS: &[Key] = &[
         }
     ),
     key!(
+        "security.dir",
+        "this node's certificate and its cluster's authority, or off (the folder security in the data directory, or /etc/corelog, if it has an authority)",
+        |s, v| s.security.set_dir(v)
+    ),
+    key!(
+        TOKEN,
+        "lets this node get its certificate, from `corelog security token`; needed once (none)",
+        |s, v| s.security.set_token(v)
+    ),
+    key!(
+        "security.token_file",
+        "a file that holds the token (none)",
+        |s, v| s.security.set_token_file(v)
+    ),
+    key!(
+        "security.names",
+        "more hosts for this node's certificate, such as a load balancer's: HOST,… (none)",
+        |s, v| s.security.set_names(v)
+    ),
+    key!(
+        "security.certificate_seconds",
+        "lifetime of this node's certificate; it is renewed after half of it (90 days)",
+        |s, v| s.security.set_lifetime(v)
+    ),
+    key!(
         "kafka.listen",
         "address, or several as NAME://HOST:PORT,… (127.0.0.1:9092; with join, this node's address there)",
         |s, v| {

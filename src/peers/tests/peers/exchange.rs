@@ -1,7 +1,9 @@
 //! Questions and calls to a node that has no cluster yet, on simulated sockets.
 
 use corelog_base::{CoreId, NodeId};
-use corelog_peers::{Credentials, Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond};
+use corelog_peers::{
+    Credentials, Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond,
+};
 use corelog_rt::{Listener, Runtime, Shared};
 use corelog_tls_stream::MaybeTls;
 
@@ -21,7 +23,9 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
         .block_on(&world.hosts[1], rt.listen(address))
         .unwrap();
     let known = Credentials {
- secret: secret.clone(), tls: None };
+        secret: secret.clone(),
+        tls: None,
+    };
     let (told, noted) = (about.clone(), knocks.clone());
     rt.spawn(async move {
         loop {
@@ -33,7 +37,8 @@ fn a_blank_node_answers_questions_and_notes_who_expects_a_member() {
     let query = |secret: &Secret, me: Option<&'static str>| {
         let connecting = world.hosts[0].runtime(CoreId(0)).connect(address);
         let question = Question::new([3; 16], secret.clone());
-        let asking = async move { ask(&MaybeTls::Plain(connecting.await.unwrap()), &question, me).await };
+        let asking =
+            async move { ask(&MaybeTls::Plain(connecting.await.unwrap()), &question, me).await };
         world.sim.block_on(&world.hosts[0], asking).unwrap()
     };
     assert_eq!(query(&secret, None), Ok(about));

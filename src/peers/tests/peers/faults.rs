@@ -38,7 +38,9 @@ impl Run {
         let world = World::new(seed, NODES as usize);
         let tls = stage.map_or_else(Vec::new, |stage| {
             let authority = Certificates::new(&world);
-            (0..NODES).map(|node| authority.tls(&world, member(node), stage)).collect()
+            (0..NODES)
+                .map(|node| authority.tls(&world, member(node), stage))
+                .collect()
         });
         let random = world.sim.fork_random();
         let mut run = Self {

@@ -55,7 +55,12 @@ fn start(world: &World, node: i32, tls: Option<&MutualTls>) -> Core {
 
 /// What node 0 says of a cluster that has given out replicas for two nodes.
 fn about(members: &[i32]) -> Introduction {
-    let member = |node| format!(r#"{{"node":{node},"name":"n","incarnation":{}}}"#, 100 + node);
+    let member = |node| {
+        format!(
+            r#"{{"node":{node},"name":"n","incarnation":{}}}"#,
+            100 + node
+        )
+    };
     let members: Vec<String> = members.iter().map(member).collect();
     let text = format!(
         r#"{{"incarnation":100,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},
@@ -107,7 +112,11 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
     ] {
         let world = World::new(1, 2);
         let (ours, theirs) = (Certificates::new(&world), Certificates::new(&world));
-        let first = start(&world, 0, Some(&ours.tls(&world, member(0), Stage::Require)));
+        let first = start(
+            &world,
+            0,
+            Some(&ours.tls(&world, member(0), Stage::Require)),
+        );
         first.peers.introduce(about(&[0, 1, 2]));
         // It trusts the cluster in any case, so node 0 is who refuses.
         let shown = holder.map(|holder| {
@@ -152,10 +161,17 @@ fn without_a_certificate_only_a_request_is_answered() {
 fn a_node_cannot_answer_as_another_member() {
     let world = World::new(1, 2);
     let ours = Certificates::new(&world);
-    let first = start(&world, 0, Some(&ours.tls(&world, member(2), Stage::Require)));
+    let first = start(
+        &world,
+        0,
+        Some(&ours.tls(&world, member(2), Stage::Require)),
+    );
     first.peers.introduce(about(&[0, 1]));
     let asker = ours.tls(&world, member(1), Stage::Require);
-    assert_eq!(question(&world, Some(asker)), Some(Err(Refusal::Certificate)));
+    assert_eq!(
+        question(&world, Some(asker)),
+        Some(Err(Refusal::Certificate))
+    );
 }
 
 #[test]
@@ -163,7 +179,10 @@ fn a_removed_node_is_cut_off_and_can_still_learn_why() {
     let world = World::new(1, 2);
     let ours = Certificates::new(&world);
     let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Require));
-    let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+    let cores = [
+        start(&world, 0, Some(&tls[0])),
+        start(&world, 1, Some(&tls[1])),
+    ];
     let directories = Directories::default();
     cores[0].peers.share(&directories);
     directories.introduce(about(&[0, 1]));
@@ -178,8 +197,14 @@ fn a_removed_node_is_cut_off_and_can_still_learn_why() {
 /// Both nodes send all the time. Gives how many frames each has sent by the end.
 fn keep_sending(world: &World, cores: &[Core; 2], mut sent: u64, time: Duration) -> u64 {
     for _ in 0..time.as_millis() / 5 {
-        assert_eq!(send(&cores[0], (1, 0), Lane::Bulk, sent, 3000), Sent::Queued);
-        assert_eq!(send(&cores[1], (0, 0), Lane::Urgent, sent, 10), Sent::Queued);
+        assert_eq!(
+            send(&cores[0], (1, 0), Lane::Bulk, sent, 3000),
+            Sent::Queued
+        );
+        assert_eq!(
+            send(&cores[1], (0, 0), Lane::Urgent, sent, 10),
+            Sent::Queued
+        );
         sent += 1;
         world.sim.run_for(MS * 5);
     }
@@ -192,8 +217,14 @@ fn check_undisturbed(world: &World, cores: &[Core; 2], sent: u64) {
     world.sim.run_for(SECOND);
     for core in cores {
         let numbers: Vec<u64> = core.frames().iter().map(number).collect();
-        assert!(numbers.iter().copied().eq(0..sent), "{} of {sent}", numbers.len());
-        let reaches: Vec<Reach> = core.log.with(|log| log.reaches.iter().map(|r| r.2).collect());
+        assert!(
+            numbers.iter().copied().eq(0..sent),
+            "{} of {sent}",
+            numbers.len()
+        );
+        let reaches: Vec<Reach> = core
+            .log
+            .with(|log| log.reaches.iter().map(|r| r.2).collect());
         assert_eq!(reaches, [Reach::Connected]);
     }
 }
@@ -204,13 +235,20 @@ fn tls_is_turned_on_without_a_lost_node_or_frame() {
         let world = World::new(seed, 2);
         let ours = Certificates::new(&world);
         let tls = [0, 1].map(|node| ours.tls(&world, member(node), Stage::Off));
-        let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+        let cores = [
+            start(&world, 0, Some(&tls[0])),
+            start(&world, 1, Some(&tls[1])),
+        ];
         let mut sent = 0;
         for stage in [Stage::Accept, Stage::Dial, Stage::Require] {
             for one in &tls {
                 one.advance(stage);
                 sent = keep_sending(&world, &cores, sent, MS * 400);
-                assert_eq!(one.plain_links(), u32::from(stage < Stage::Dial), "seed {seed}");
+                assert_eq!(
+                    one.plain_links(),
+                    u32::from(stage < Stage::Dial),
+                    "seed {seed}"
+                );
             }
         }
         check_undisturbed(&world, &cores, sent);
@@ -236,8 +274,12 @@ fn connections_outlive_their_certificates_and_new_ones_need_renewed_ones() {
     let world = World::new(1, 2);
     let ours = Certificates::new(&world);
     let issue = |node, lifetime| ours.issue(&world, member(node), lifetime);
-    let tls = [0, 1].map(|n| MutualTls::new(ours.0.anchor(), &issue(n, SECOND * 2), Stage::Require));
-    let cores = [start(&world, 0, Some(&tls[0])), start(&world, 1, Some(&tls[1]))];
+    let tls =
+        [0, 1].map(|n| MutualTls::new(ours.0.anchor(), &issue(n, SECOND * 2), Stage::Require));
+    let cores = [
+        start(&world, 0, Some(&tls[0])),
+        start(&world, 1, Some(&tls[1])),
+    ];
     let sent = keep_sending(&world, &cores, 0, SECOND);
     tls[0].renew(&issue(0, HOUR));
     let sent = keep_sending(&world, &cores, sent, SECOND * 3);
