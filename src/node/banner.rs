@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use corelog_rt::RuntimeKind;
+use corelog_tls::authority::Directory;
 
 use crate::config::Settings;
 use crate::config::broker_configs::creates_topics;
@@ -61,12 +62,8 @@ pub(crate) fn print_banner(
             "  peers       {listen} to {last}, one port per core (other nodes are told {name})"
         )?;
     }
-    if let Some(dir) = settings.security_dir() {
-        let between = match settings.is_secure() {
-            true => "nodes require TLS of each other",
-            false => "nodes don't require TLS of each other yet: `corelog security enable`",
-        };
-        writeln!(out, "  security    {} ({between})", dir.path().display())?;
+    if let Some(security) = security(settings) {
+        writeln!(out, "  security    {security}")?;
     }
     writeln!(
         out,
@@ -76,16 +73,34 @@ pub(crate) fn print_banner(
     writeln!(out, "  durability  {}", durability(settings))?;
     if let Some(first) = plan.listeners.first() {
         let told = HostPort::of(first.host.clone(), first.port);
-        let create = match creates_topics_now(settings) {
-            true => String::new(),
-            false => format!("corelog topic create greetings --if-not-exists -b {told} && "),
-        };
-        writeln!(
-            out,
-            "Try: {create}echo hello | corelog produce greetings -b {told}"
-        )?;
+        writeln!(out, "Try: {}", first_command(settings, &told))?;
     }
     out.flush()
+}
+
+/// It works in another terminal of this machine.
+fn first_command(settings: &Settings, told: &HostPort) -> String {
+    let dir = settings.security_dir().filter(|_| settings.is_secure());
+    let dir = dir.and_then(|dir| std::path::absolute(dir.path()).ok());
+    let export = match dir.filter(|dir| dir.as_os_str() != Directory::DEFAULT) {
+        Some(dir) => format!("export {}='{}' && ", Directory::VARIABLE, dir.display()),
+        None => String::new(),
+    };
+    let create = match creates_topics_now(settings) {
+        true => String::new(),
+        false => format!("corelog topic create greetings --if-not-exists -b {told} && "),
+    };
+    format!("{export}{create}echo hello | corelog produce greetings -b {told}")
+}
+
+/// None if the node has no certificate.
+fn security(settings: &Settings) -> Option<String> {
+    let between = match settings.is_secure() {
+        true => "nodes require TLS of each other",
+        false => "nodes don't require TLS of each other yet: `corelog security enable`",
+    };
+    let dir = settings.security_dir()?;
+    Some(format!("{} ({between})", dir.path().display()))
 }
 
 /// Whether `produce` finds its topic without help.

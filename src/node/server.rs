@@ -1,6 +1,7 @@
 //! `corelog serve`: checks, boot, service, drain.
 
 use std::mem::ManuallyDrop;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -129,19 +130,15 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     };
     // Before a cluster is formed with this node. The others' cores are a guess so far.
     let limits = Limits::of_host(descriptors);
-    limits.connections_max(
-        settings,
-        cores,
-        &vec![cores; bootstrap::others(settings, &past)],
-    )?;
+    let guessed = vec![cores; bootstrap::others(settings, &past)];
+    limits.connections_max(settings, cores, &guessed)?;
     let copy = settings.clone();
     let looked = on_disk(move || look_at_disk(&copy, cores));
     let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board, security);
     let (mut plan, link, identity, member) = signals.unless(joined).await??;
-    let others = signals
-        .unless(cores_of_others(settings, identity, &member, cores))
-        .await??;
+    let others = cores_of_others(settings, identity, &member, cores);
+    let others = signals.unless(others).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
     plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
     let mut supervisor = Supervisor::start(plan, settings.runtime, &cpus, options)?;
@@ -410,16 +407,7 @@ fn plan(
         frame_wait: settings.request_wait,
         send_wait: settings.response_wait,
     };
-    let native = match settings.native_listen()? {
-        Some(listen) => {
-            let told = Address {
-                host: settings.native_host(listen),
-                port: listen.port(),
-            };
-            Some((core_ports(listen, cores)?, told))
-        }
-        None => None,
-    };
+    let native = native(settings, cores)?;
     Ok(Plan {
         dir: settings.data.clone(),
         cluster: identity.cluster,
@@ -457,6 +445,18 @@ fn plan(
         recovered_bytes: AtomicU64::new(0),
         recovered: AtomicBool::new(false),
     })
+}
+
+/// See [`Plan::native`].
+fn native(settings: &Settings, cores: u16) -> Result<Option<(Vec<SocketAddr>, Address)>, String> {
+    let Some(listen) = settings.native_listen()? else {
+        return Ok(None);
+    };
+    let told = Address {
+        host: settings.native_host(listen),
+        port: listen.port(),
+    };
+    Ok(Some((core_ports(listen, cores)?, told)))
 }
 
 /// As the other nodes tell it to their clients.

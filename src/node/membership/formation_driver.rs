@@ -81,9 +81,8 @@ pub(crate) async fn form(
         hear_contacts(&mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
             if asked.insert(name.clone()) {
-                let (credentials, heard, called) =
-                    (credentials.clone(), heard.clone(), called.clone());
-                tasks.spawn(ask_again(name, credentials, heard, called));
+                let (heard, called) = (heard.clone(), called.clone());
+                tasks.spawn(ask_again(name, credentials.clone(), heard, called));
             }
         }
         match formation.decide_unless(listening.waits(Instant::now())) {
