@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, LogIndex, Monotonic, NodeId, Offset, TopicId};
 use corelog_cluster::{Change, Image, Node};
 use corelog_consensus::PeerMessage;
@@ -166,6 +167,12 @@ impl Request {
                 }],
                 arm: None,
             }),
+            Forwarded::Offset(group, query) => Request::Offsets(vec![OffsetItem {
+                group,
+                isolation: Isolation::Uncommitted,
+                leader_epoch: None,
+                query,
+            }]),
             Forwarded::Append(group, header, batch) => Request::Produce(ProduceVisit {
                 acks: Acks::InSync,
                 wait: now..now + FORWARDED_WAIT_MAX,
@@ -197,12 +204,9 @@ impl Request {
                 verified: Verified::No,
                 request: corelog_coordinator::Request::Share(request),
             }),
-            Question::End(group) => Request::Offsets(vec![OffsetItem {
-                group,
-                isolation: Isolation::Uncommitted,
-                leader_epoch: None,
-                query: OffsetQuery::Latest,
-            }]),
+            Question::End(group) => {
+                Request::forwarded(Forwarded::Offset(group, OffsetQuery::Latest), now)
+            }
             Question::Forwarded(forwarded) => Request::forwarded(forwarded, now),
             Question::Remains(group) => Request::Remains(group),
             Question::Inspect(group, inspection) => Request::Inspect(group, inspection),
@@ -237,6 +241,8 @@ pub(crate) enum Reply {
     Remains(Result<Option<RemainingReplica>>),
     Inspected(Option<Inspected>),
     Testimony(Testimony),
+    /// Of another node.
+    Bulletin(Bytes),
     /// For another broker.
     Segment(Result<SegmentPiece>),
 }

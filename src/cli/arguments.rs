@@ -35,6 +35,7 @@ enum Command<L: Local> {
     #[command(alias = "transactions")]
     Txn(txn::Txn),
     Cluster(cluster::Cluster),
+    Top(super::top::Top),
     Bench(bench::Bench),
     Completions(completions::Completions),
     /// Print the help of all commands as Markdown.
@@ -54,6 +55,7 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Group(group) => group.run(),
         Command::Txn(txn) => txn.run(),
         Command::Cluster(cluster) => cluster.run(),
+        Command::Top(top) => top.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
         Command::Reference => {

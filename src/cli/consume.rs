@@ -1,7 +1,9 @@
 //! `corelog consume`.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -39,6 +41,10 @@ pub(crate) struct Consume {
     /// without a committed offset, --offset says where to begin: start or end.
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
     group: Option<String>,
+    /// Print only the records with exactly this key. All chosen partitions are read, because producers differ in where
+    /// they put a key.
+    #[arg(short, long, value_name = "KEY", conflicts_with = "group")]
+    key: Option<OsString>,
     /// Stop after this many records.
     #[arg(short, long, alias = "max-messages", value_name = "N")]
     num: Option<u64>,
@@ -262,7 +268,7 @@ impl Consume {
         let mut out = Vec::new();
         loop {
             let records = consumer.poll().await?;
-            for record in &records {
+            for record in records.iter().filter(|record| self.has_key(record)) {
                 let end = ends.as_ref().and_then(|e| e.get(&*record.partition));
                 if ends.is_some() && end.is_none_or(|end| record.offset >= *end) {
                     continue;
@@ -296,6 +302,11 @@ impl Consume {
                 return Ok(());
             }
         }
+    }
+
+    fn has_key(&self, record: &ConsumedRecord) -> bool {
+        let wanted = self.key.as_deref().map(OsStrExt::as_bytes);
+        wanted.is_none() || wanted == record.key.as_deref()
     }
 
     fn write(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {

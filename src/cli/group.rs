@@ -12,6 +12,7 @@ use super::common::{
     Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named,
 };
 use super::group_details::{Describe, no_such_group, shown};
+use super::group_lags::lags;
 use super::listing::GROUPS;
 use super::selection::Partitions;
 use super::start::{Located, PLACE_HELP, Place, parse_place};
@@ -26,7 +27,7 @@ pub(crate) struct Group {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List groups.
+    /// List groups, with their lag in records.
     #[command(visible_alias = "ls")]
     List(List),
     /// Show a group's members, its committed offsets and its lag.
@@ -129,7 +130,8 @@ impl List {
         let client = self.common.client().await?;
         let list = async || client.list_known_groups().await;
         let ((groups, failed), whole) = GROUPS.ask(&client, list).await?;
-        self.print(groups)?;
+        let lags = lags(&client, &groups).await;
+        self.print(groups, &lags)?;
         let answered = client.known().brokers.len().saturating_sub(failed.len());
         let failed = failed.into_iter().map(|(broker, error)| {
             let name = format!("broker {} at {}", broker.node, broker.address());
@@ -139,7 +141,7 @@ impl List {
         whole
     }
 
-    fn print(&self, groups: Vec<ListedGroup>) -> Result<(), Failure> {
+    fn print(&self, groups: Vec<ListedGroup>, lags: &BTreeMap<String, i64>) -> Result<(), Failure> {
         if self.common.is_json() {
             let groups = groups.iter().map(|group| {
                 json!({
@@ -148,16 +150,20 @@ impl List {
                     "protocol_type": group.protocol_type,
                     "state": group.state,
                     "coordinator": group.coordinator.0,
+                    "lag": lags.get(&group.id),
                 })
             });
             return print_json(&groups.collect());
         }
         let rows = groups.into_iter().map(|group| {
-            let coordinator = group.coordinator.to_string();
-            vec![group.id, group.kind, group.state, coordinator]
+            let (coordinator, lag) = (group.coordinator.to_string(), shown(lags.get(&group.id)));
+            vec![group.id, group.kind, group.state, coordinator, lag]
         });
         let rows: Vec<Vec<String>> = rows.collect();
-        print(&table(&["GROUP", "TYPE", "STATE", "COORDINATOR"], &rows))
+        print(&table(
+            &["GROUP", "TYPE", "STATE", "COORDINATOR", "LAG"],
+            &rows,
+        ))
     }
 }
 

@@ -11,6 +11,7 @@ use super::common::{
     Common, EXIT_PARTIAL, Failure, despite_offline, has_code, outcomes, print, print_json, say,
     table, topics_named,
 };
+use super::screen::{REDRAW_EVERY, impatient, redraw};
 use super::terminal::{fields, visible};
 
 #[derive(Args)]
@@ -18,8 +19,19 @@ pub(super) struct Describe {
     /// The groups, by their ids.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
+    /// Go on, and show each change, until interrupted.
+    #[arg(short, long)]
+    watch: bool,
     #[command(flatten)]
     common: Common,
+}
+
+/// What one look at the groups has found.
+struct Looked {
+    text: String,
+    value: serde_json::Value,
+    warnings: Vec<String>,
+    outcome: Result<(), Failure>,
 }
 
 /// One partition that a group has to do with.
@@ -50,7 +62,7 @@ impl Row {
     }
 }
 
-async fn positions(
+pub(super) async fn positions(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
     at: OffsetAt,
@@ -65,7 +77,7 @@ async fn positions(
 
 /// The partitions that have a leader, and the topics that were deleted. Offline partitions are waited for here, and
 /// not once more with each later request.
-async fn led(
+pub(super) async fn led(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
 ) -> Result<(BTreeSet<TopicPartition>, Vec<String>), Error> {
@@ -121,7 +133,44 @@ pub(super) fn shown<T: std::fmt::Display>(value: Option<T>) -> String {
 
 impl Describe {
     pub(super) async fn run(self) -> Result<(), Failure> {
-        let client = self.common.client().await?;
+        if self.watch {
+            return self.follow().await;
+        }
+        let looked = self.look(&self.common.client().await?).await;
+        looked.warnings.iter().for_each(|warning| say(warning));
+        match self.common.is_json() {
+            true => print_json(&looked.value)?,
+            false => print(&looked.text)?,
+        }
+        looked.outcome
+    }
+
+    /// A failure is shown as a change, and ends nothing. JSON is one line per change.
+    async fn follow(self) -> Result<(), Failure> {
+        let client = self.common.client_with(impatient()).await?;
+        let mut last = None;
+        loop {
+            let looked = self.look(&client).await;
+            let mut notes = looked.warnings;
+            let failure = looked.outcome.err();
+            notes.extend(failure.map(|failure| format!("corelog: {}", failure.message)));
+            let notes_text: String = notes.iter().map(|note| visible(note) + "\n").collect();
+            let text = looked.text + &notes_text;
+            if last.as_ref() != Some(&text) {
+                if self.common.is_json() {
+                    notes.iter().for_each(|note| say(note));
+                    print(&format!("{}\n", looked.value))?;
+                } else {
+                    redraw(&text)?;
+                }
+                last = Some(text);
+            }
+            tokio::time::sleep(REDRAW_EVERY).await;
+        }
+    }
+
+    async fn look(&self, client: &Client) -> Looked {
+        let mut warnings = Vec::new();
         let mut texts = Vec::new();
         let mut values = Vec::new();
         let (mut failed, mut missing, mut offline) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -133,14 +182,14 @@ impl Describe {
             }
             let found = match described {
                 Ok(described) => {
-                    let rows = rows(&client, group, &described).await;
+                    let rows = rows(client, group, &described).await;
                     rows.map(|rows| (described, rows))
                 }
                 Err(error) => Err(error),
             };
             match found {
                 Ok((described, rows)) => {
-                    warn_of_commits(group, &rows);
+                    warnings.extend(rows.iter().filter_map(|row| warning(group, row)));
                     offline.extend(rows.iter().filter(|row| row.is_unknown()).map(Row::name));
                     texts.push(text(group, &described, &rows));
                     values.push(value(group, &described, &rows));
@@ -148,18 +197,19 @@ impl Describe {
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
-        match self.common.is_json() {
-            true => print_json(&json!(values))?,
-            false => print(&texts.join("\n"))?,
-        }
-        outcomes(texts.len(), &failed, "describe group")?;
-        match (missing.is_empty(), texts.is_empty()) {
+        let rest = match (missing.is_empty(), texts.is_empty()) {
             (true, _) => despite_offline("the lag is unknown", &Vec::from_iter(offline)),
             (false, true) => Err(no_such_group(&missing)),
             (false, false) => Err(Failure {
                 code: EXIT_PARTIAL,
                 ..no_such_group(&missing)
             }),
+        };
+        Looked {
+            text: texts.join("\n"),
+            value: json!(values),
+            warnings,
+            outcome: outcomes(texts.len(), &failed, "describe group").and(rest),
         }
     }
 }
@@ -172,17 +222,14 @@ pub(super) fn no_such_group(groups: &[&str]) -> Failure {
 }
 
 /// A lag of 0 would hide that a group has committed an offset that doesn't exist.
-fn warn_of_commits(group: &str, rows: &[Row]) {
-    for row in rows {
-        if let (Some(committed), Some(end)) = (row.committed, row.end)
-            && committed > end
-        {
-            say(&format!(
-                "corelog: warning: group {group} has committed offset {committed} of {}, which ends at {end}",
-                row.name()
-            ));
-        }
-    }
+fn warning(group: &str, row: &Row) -> Option<String> {
+    let (committed, end) = (row.committed?, row.end?);
+    (committed > end).then(|| {
+        format!(
+            "corelog: warning: group {group} has committed offset {committed} of {}, which ends at {end}",
+            row.name()
+        )
+    })
 }
 
 /// None if the lag of one partition is unknown.

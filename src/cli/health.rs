@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use clap::Args;
 use corelog_base::{NodeId, TimestampMs};
-use corelog_client::{Client, ClusterHealth, LackingPartition, Options};
+use corelog_client::{Client, ClusterHealth, LackingPartition};
 use serde_json::{Value, json};
 
 use super::common::{Common, EXIT_REFUSED, Failure, print, run};
 use super::findings::{documents, line};
+use super::hints::Hints;
+use super::screen::impatient;
 use super::start::now;
 
 /// Between two looks of `--watch`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// With `--watch`, brokers that are silent for longer are told to be so.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// So many partitions are named for one reason; the others are counted.
 const NAMED_MAX: usize = 3;
 /// The kind of the problem that keeps all replicas of a node out of sync.
 const DISK_FULL: &str = "disk_full";
 
 /// Say whether every partition takes writes and has all its replicas in sync, and no node has a problem: exit code 0 if so, 1 if not, 3 if
-/// no broker was reached. Warnings don't change the exit code.
+/// no broker was reached. Warnings and hints don't change the exit code.
 #[derive(Args)]
 pub(super) struct Health {
     #[command(flatten)]
@@ -43,8 +43,9 @@ impl Health {
             return self.follow().await;
         }
         let client = self.common.client().await?;
-        let health = client.health().await?;
-        print(&self.told(&client, &health).await?)?;
+        let (health, hints) = tokio::join!(client.health(), Hints::of(&client));
+        let health = health?;
+        print(&self.told(&client, &health, &hints).await?)?;
         match health.is_healthy() {
             true => Ok(()),
             // What is wrong was printed already.
@@ -58,24 +59,18 @@ impl Health {
 
     /// Prints each change. Brokers that don't answer are one, too.
     async fn follow(self) -> Result<(), Failure> {
-        let options = Options {
-            connect_timeout: SILENCE_MAX,
-            request_timeout: SILENCE_MAX,
-            retry_for: SILENCE_MAX,
-            ..Options::default()
-        };
-        let client = self.common.client_with(options).await?;
+        let client = self.common.client_with(impatient()).await?;
         let mut last = None;
         loop {
-            let looked = client.health().await;
+            let (looked, hints) = tokio::join!(client.health(), Hints::of(&client));
             // How long something lasts changes with every look.
             let lasting = looked
                 .as_ref()
                 .map(|health| (reasons(health, None), warnings(health)));
-            let lasting = lasting.map_err(drop);
+            let lasting = (lasting.map_err(drop), hints);
             if last.as_ref() != Some(&lasting) {
                 let told = match looked {
-                    Ok(health) => self.told(&client, &health).await,
+                    Ok(health) => self.told(&client, &health, &lasting.1).await,
                     Err(error) => Ok(self.unknown(&error.to_string())),
                 };
                 // If they fall silent in between, the next look says so.
@@ -96,16 +91,22 @@ impl Health {
         }
     }
 
-    async fn told(&self, client: &Client, health: &ClusterHealth) -> Result<String, Failure> {
+    async fn told(
+        &self,
+        client: &Client,
+        health: &ClusterHealth,
+        hints: &Hints,
+    ) -> Result<String, Failure> {
         let reasons = reasons(health, health.now.or(Some(now())));
         if !self.common.is_json() {
             let state = match health.is_healthy() {
                 true => healthy(client, health).await?,
                 false => format!("not healthy\n  {}\n", reasons.join("\n  ")),
             };
-            return Ok(state + &warnings(health));
+            return Ok(state + &warnings(health) + &hints.lines());
         }
-        let document = document(health, &reasons);
+        let mut document = document(health, &reasons);
+        document["hints"] = hints.document();
         Ok(match self.watch {
             true => format!("{document}\n"),
             false => format!("{document:#}\n"),

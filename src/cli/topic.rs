@@ -10,12 +10,13 @@ use corelog_client::{
 use serde_json::json;
 
 use super::common::{
-    Common, Failure, has_code, outcomes, print, print_json, run, say, table, topics_named,
+    Common, Failure, has_code, outcomes, print, print_json, run, say, topics_named,
 };
 use super::quantity::with_unit;
 use super::selection::Topics;
 use super::terminal::{counted, visible};
 use super::topic_details::describe;
+use super::topic_list::{list, replicas};
 use super::topic_trim::Trim;
 
 /// Create, list, describe, change, trim and delete topics.
@@ -29,7 +30,7 @@ pub(crate) struct Topic {
 enum Command {
     /// Create topics.
     Create(Create),
-    /// List topics.
+    /// List topics, with the size of all their replicas and the bytes per second that clients write and read.
     #[command(visible_alias = "ls")]
     List(List),
     /// Show a topic's partitions, offsets and settings.
@@ -272,11 +273,6 @@ async fn existing(client: &Client, name: &str) -> Done {
     }
 }
 
-fn replicas(topic: &TopicMetadata) -> usize {
-    let counts = topic.partitions.values().map(|p| p.replicas.len());
-    counts.max().unwrap_or(0)
-}
-
 impl Create {
     async fn run(self) -> Result<(), Failure> {
         say_understood(&self.configs);
@@ -348,27 +344,7 @@ impl List {
         let shown = found
             .iter()
             .filter(|(_, topic)| self.internal || !topic.internal || !all);
-        if self.common.is_json() {
-            let values: Vec<_> = shown
-                .map(|(name, topic)| {
-                    json!({
-                        "name": name,
-                        "id": topic.id.to_string(),
-                        "partitions": topic.partitions.len(),
-                        "replicas": replicas(topic),
-                        "internal": topic.internal,
-                    })
-                })
-                .collect();
-            return print_json(&json!(values));
-        }
-        let rows: Vec<Vec<String>> = shown
-            .map(|(name, topic)| {
-                let count = topic.partitions.len();
-                vec![name.clone(), count.to_string(), replicas(topic).to_string()]
-            })
-            .collect();
-        print(&table(&["NAME", "PARTITIONS", "REPLICAS"], &rows))
+        list(&client, &self.common, &shown.collect::<Vec<_>>()).await
     }
 }
 

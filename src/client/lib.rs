@@ -37,6 +37,7 @@ mod pool;
 mod producer;
 mod reply;
 mod routed;
+mod status;
 #[cfg(test)]
 mod testing;
 mod topics;

@@ -18,8 +18,10 @@ mod node;
 mod operation;
 mod recovering;
 mod socket;
+mod status;
 
 pub use access::Access;
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;
 pub use socket::{Socket, SocketListener, connect, listen};
+pub use status::Desk;

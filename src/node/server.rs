@@ -296,6 +296,8 @@ async fn join(
     }
     let (core_end, link) = metadata_link::open();
     let mut plan = plan(settings, identity, cores, core_end)?;
+    board.desk().open(identity.node, board.figures());
+    plan.door.desk = Some(board.desk());
     plan.voters = replicas(&member.voters);
     plan.learners = replicas(&member.learners);
     plan.is_replaced = member.replaces;
@@ -395,7 +397,6 @@ fn plan(
     let broker = resolved.broker_settings();
     let listeners = settings.listeners()?;
     let first = listeners.first().ok_or("no listener for clients")?;
-    let (host, port) = (first.host.clone(), first.port);
     let mut log = settings.log.clone();
     log.dir = settings.data.clone();
     let door = corelog_front::Options {
@@ -406,6 +407,7 @@ fn plan(
         connections_max: settings.connections_max,
         frame_wait: settings.request_wait,
         send_wait: settings.response_wait,
+        desk: None,
     };
     let native = native(settings, cores)?;
     Ok(Plan {
@@ -422,8 +424,8 @@ fn plan(
         findings: Reporter::new(),
         node: Node {
             id: identity.node,
-            host,
-            port,
+            host: first.host.clone(),
+            port: first.port,
             // A single listener is everybody's. Several are told apart by their names, the first one too.
             listeners: match listeners.len() {
                 1 => Vec::new(),

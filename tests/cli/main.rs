@@ -28,6 +28,7 @@ mod secured;
 mod service;
 mod settings;
 mod shares;
+mod status;
 mod throttled;
 mod typed;
 mod unheard;

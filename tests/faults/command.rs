@@ -20,6 +20,9 @@ struct Arguments {
     /// How long `nodes-degraded` lasts at least. It takes 100 s in any case.
     #[arg(long, default_value_t = 100)]
     seconds: u64,
+    /// What `nodes-explain` provokes; all by default.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<scenarios::Situation>,
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The broker to test.
@@ -59,6 +62,8 @@ enum Name {
     NodesCut,
     /// Three nodes on small disks, for `--seconds`: one is dead, then one is slow, then one is full.
     NodesDegraded,
+    /// Seven troubles on three nodes: keeps what the status page, `top` and `cluster health` say of each.
+    NodesExplain,
     NodesMembers,
     /// A random operator, on one to five nodes whatever `--nodes` says.
     NodesOperator,
@@ -79,7 +84,12 @@ impl Name {
             .unwrap_or_default()
     }
 
-    async fn run(self, run: &mut Run, duration: Duration) -> Result<(), String> {
+    async fn run(
+        self,
+        run: &mut Run,
+        duration: Duration,
+        only: &[scenarios::Situation],
+    ) -> Result<(), String> {
         match self {
             Self::Kill => scenarios::kill(run).await,
             Self::Cores => scenarios::cores(run).await,
@@ -100,6 +110,7 @@ impl Name {
             Self::NodesStop => scenarios::nodes_stop(run).await,
             Self::NodesCut => scenarios::nodes_cut(run).await,
             Self::NodesDegraded => scenarios::nodes_degraded(run, duration).await,
+            Self::NodesExplain => scenarios::nodes_explain(run, only).await,
             Self::NodesMembers => scenarios::nodes_members(run).await,
             Self::NodesOperator => scenarios::nodes_operator(run).await,
             Self::NodesTransactions => scenarios::nodes_transactions(run).await,
@@ -131,7 +142,10 @@ async fn run(arguments: Arguments) -> Result<Outcome, String> {
     };
     let mut run = Run::new(&name, plan)?;
     let duration = Duration::from_secs(arguments.seconds);
-    arguments.name.run(&mut run, duration).await?;
+    arguments
+        .name
+        .run(&mut run, duration, &arguments.only)
+        .await?;
     if run.outcome.is_clean() {
         remove(&dir)?;
     }

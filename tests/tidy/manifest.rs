@@ -13,6 +13,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("tls", &["base"]),
     ("auth", &["base", "tls"]),
     ("metrics", &["base"]),
+    ("status", &["metrics"]),
     ("rt", &["base"]),
     ("tls-stream", &["base", "rt", "tls"]),
     ("log", &["metrics", "base", "record", "rt"]),
@@ -52,6 +53,7 @@ const FLOORS: &[(&str, &[&str])] = &[
             "broker",
             "cluster",
             "coordinator",
+            "status",
         ],
     ),
     (
@@ -76,7 +78,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ),
     (
         "client",
-        &["tls", "auth", "metrics", "base", "record", "wire"],
+        &["tls", "auth", "metrics", "base", "record", "wire", "status"],
     ),
     ("native", &["tls", "auth", "base", "record", "wire"]),
     (
@@ -125,7 +127,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench",
+            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench", "status",
         ],
     ),
     // The binary.

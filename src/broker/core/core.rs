@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::Local;
 use corelog_log::Log;
@@ -43,6 +44,8 @@ pub(crate) struct Core<R: Runtime> {
     pub(super) peers: Box<dyn Peers>,
     /// The nodes that know which partitions are led here.
     pub(super) told: Shared<BTreeSet<NodeId>>,
+    /// What other nodes get who ask for this one's figures.
+    pub(crate) bulletin: Shared<Bytes>,
     pub(crate) producer_ids: Shared<ProducerIds>,
     /// Proposals wait in the groups for the flush task.
     pub(super) proposals: Notify,

@@ -181,7 +181,7 @@ pub(super) fn stopping() -> Reply {
 
 /// Asks cores of other nodes side by side, until each has answered or its node can't be reached, at most for `limit`.
 /// `question` gets this core and the slot for the answer.
-async fn ask_all<R: Runtime>(
+pub(super) async fn ask_all<R: Runtime>(
     here: &Core<R>,
     targets: BTreeSet<(NodeId, CoreId)>,
     limit: Duration,

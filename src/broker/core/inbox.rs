@@ -8,7 +8,7 @@ use corelog_consensus::{In, PeerMessage};
 use corelog_rt::Runtime;
 
 use super::core::Core;
-use super::{health, witness};
+use super::{bulletin, health, witness};
 use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::remote::{Frame, LeaderNews};
 use crate::replication::follower;
@@ -101,6 +101,7 @@ pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: By
         Ok(Frame::Disk(report)) => here.shard.with(|shard| shard.hear_disk(from, &report)),
         Ok(Frame::AskWitness(slot, core, lost)) => witness::answer(here, (from, core), slot, &lost),
         Ok(Frame::Testimony(slot, told)) => witness::hear(here, from, slot, told),
+        Ok(Frame::Bulletin(frame)) => bulletin::hear(here, from, frame),
         Ok(Frame::Leaders(news)) => hear_leaders(here, from, &news),
         Ok(Frame::Isr(news)) => {
             // The other cores get all of it: one may have heard something else from a leader on this node.

@@ -5,6 +5,7 @@
 
 mod announce;
 mod answer;
+pub(crate) mod bulletin;
 pub(crate) mod controller;
 // A core of the machine, as everywhere else.
 #[allow(clippy::module_inception)]
@@ -16,6 +17,7 @@ mod driver;
 mod effects;
 #[cfg(test)]
 mod findings_test;
+mod forward;
 pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod inspect;
@@ -38,6 +40,7 @@ mod transport;
 pub(crate) mod witness;
 
 pub(crate) use core::Core;
+pub(crate) use forward::ask_leader;
 pub(crate) use permit::wait_for_permit;
 pub(crate) use scatter::{ANSWER_MAX, led_elsewhere, route, scatter, spread, write_markers};
 pub use start::{Lanes, Opened, Setup, lanes};

@@ -125,6 +125,7 @@ impl<R: Runtime> Opened<R> {
                 .collect(),
             peers: setup.peers,
             told: Shared::new(BTreeSet::new()),
+            bulletin: Shared::new(bytes::Bytes::new()),
             producer_ids: Shared::new(ProducerIds::default()),
             proposals: Notify::new(),
             disk_turns: Turns::new(DISK_TURNS),

@@ -11,6 +11,7 @@ mod produce;
 mod repair;
 mod routing;
 mod scatter;
+mod status;
 mod transactions;
 
 pub use broker::{Broker, Stats};

@@ -1,16 +1,17 @@
-//! Reads and appends that one node asks of a partition's leader on another, for dead letters. Frozen: a change is a new
-//! version beside it. Only a node whose version knows feature level 5 is asked so.
+//! Reads and appends that one node asks of a partition's leader on another, for dead letters and the status page.
+//! Frozen: a change is a new version beside it. Only a node whose version knows feature level 5 is asked so.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{GroupId, Offset};
+use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_record::BatchHeader;
 
 use super::frame::FrameError;
 use super::v1::ErrorV1;
 use super::{Answer, Question};
 use crate::Error;
+use crate::api::OffsetQuery;
 
 #[derive(Debug)]
 pub(crate) enum Forwarded {
@@ -18,12 +19,25 @@ pub(crate) enum Forwarded {
     Read(GroupId, Offset),
     /// One batch, as from a producer with `acks=all`. The answer is `Produced`.
     Append(GroupId, BatchHeader, BytesMut),
+    /// The answer is `End`.
+    Offset(GroupId, OffsetQuery),
 }
 
 #[derive(Archive, Serialize, Deserialize)]
 pub(super) enum ForwardedV1 {
-    Read { group: u64, offset: i64 },
-    Append { group: u64, batch: Vec<u8> },
+    Read {
+        group: u64,
+        offset: i64,
+    },
+    Append {
+        group: u64,
+        batch: Vec<u8>,
+    },
+    /// `at` is as in ListOffsets: a time, or -1 latest, -2 earliest, -3 largest timestamp, -4 earliest local, -5 latest tiered.
+    Offset {
+        group: u64,
+        at: i64,
+    },
 }
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -40,6 +54,17 @@ impl From<&Forwarded> for ForwardedV1 {
                 group: *group,
                 batch: batch.to_vec(),
             },
+            Forwarded::Offset(GroupId(group), query) => Self::Offset {
+                group: *group,
+                at: match query {
+                    OffsetQuery::AtTime(time) => time.0.max(0),
+                    OffsetQuery::Latest => -1,
+                    OffsetQuery::Earliest => -2,
+                    OffsetQuery::MaxTimestamp => -3,
+                    OffsetQuery::EarliestLocal => -4,
+                    OffsetQuery::LatestTiered => -5,
+                },
+            },
         }
     }
 }
@@ -53,6 +78,18 @@ impl TryFrom<ForwardedV1> for Question {
             ForwardedV1::Append { group, batch } => {
                 let header = corelog_record::verify(&batch).map_err(|_| FrameError)?;
                 Forwarded::Append(GroupId(group), header, Bytes::from(batch).into())
+            }
+            ForwardedV1::Offset { group, at } => {
+                let query = match at {
+                    0.. => OffsetQuery::AtTime(TimestampMs(at)),
+                    -1 => OffsetQuery::Latest,
+                    -2 => OffsetQuery::Earliest,
+                    -3 => OffsetQuery::MaxTimestamp,
+                    -4 => OffsetQuery::EarliestLocal,
+                    -5 => OffsetQuery::LatestTiered,
+                    _ => return Err(FrameError),
+                };
+                Forwarded::Offset(GroupId(group), query)
             }
         }))
     }
@@ -81,7 +118,7 @@ impl TryFrom<RecordsV1> for Answer {
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{CoreId, TimestampMs};
+    use corelog_base::CoreId;
     use corelog_record::{BatchBuilder, Codec};
 
     use super::*;
@@ -105,6 +142,11 @@ mod tests {
         };
         for frame in [
             asks(Forwarded::Read(group, start)),
+            asks(Forwarded::Offset(group, OffsetQuery::Earliest)),
+            asks(Forwarded::Offset(
+                group,
+                OffsetQuery::AtTime(TimestampMs(5)),
+            )),
             asks(Forwarded::Append(group, header, batch.clone())),
             answers(Ok(batch.freeze())),
             answers(Err(Error::OffsetOutOfRange { start, end })),

@@ -9,7 +9,7 @@
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
 //!
 //! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer. Kind 21 asks the controller to
-//! change users, ACLs or quotas.
+//! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
@@ -21,6 +21,7 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
+use super::bulletin::Bulletin;
 use super::file::FileReportV1;
 use super::forwarded::{Forwarded, ForwardedV1, RecordsV1};
 use super::inspect::{InspectV1, InspectedV1};
@@ -93,6 +94,7 @@ pub(crate) enum Frame {
     /// With its slot: what the node knows of these nodes, which the asker can't reach.
     AskWitness(u64, CoreId, Vec<NodeId>),
     Testimony(u64, Testimony),
+    Bulletin(Bulletin),
 }
 
 /// What a broker asks of another one.
@@ -225,6 +227,7 @@ impl Frame {
             Frame::Disk(report) => (DISK, 0, vec![archive(&DiskV1::new(report))]),
             Frame::AskWitness(slot, core, lost) => (WITNESS, *slot, WitnessV1::body(*core, lost)),
             Frame::Testimony(slot, told) => (TESTIMONY, *slot, TestimonyV1::body(told)),
+            Frame::Bulletin(bulletin) => return bulletin.encode(),
             Frame::Leaders(news) => {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
@@ -309,7 +312,7 @@ impl Frame {
                 let news: Vec<IsrV1> = read(&bytes)?;
                 Ok(Frame::Isr(news.into_iter().map(Into::into).collect()))
             }
-            _ => Err(FrameError),
+            _ => Bulletin::decode(kind, core, slot, &bytes),
         }
     }
 }
@@ -319,7 +322,7 @@ fn policy_question(bytes: &[u8]) -> std::result::Result<Question, FrameError> {
     Ok(Question::Admin(AdminRequest::Policy(request)))
 }
 
-fn header(kind: u8, sender: u64, slot: u64) -> Bytes {
+pub(super) fn header(kind: u8, sender: u64, slot: u64) -> Bytes {
     let mut header = BytesMut::with_capacity(HEADER_BYTES);
     header.put_u8(VERSION);
     header.put_u8(kind);

@@ -5,6 +5,7 @@
 //! may be lost at any time: Raft repeats its messages, a request ends with its deadline or with the
 //! connection, and leaderships are told again once a node is reachable again.
 
+mod bulletin;
 mod file;
 mod forwarded;
 mod frame;
@@ -16,6 +17,7 @@ mod v2;
 mod v3;
 mod witness;
 
+pub(crate) use bulletin::Bulletin;
 pub(crate) use forwarded::Forwarded;
 pub(crate) use frame::{Answer, Frame, LeaderNews, Question};
 pub(crate) use segments::{SegmentPart, SegmentPiece};

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use corelog_metrics::Figures;
 use tokio::sync::watch;
 
+use crate::status::Desk;
+
 /// What the listener shows.
 #[derive(Default)]
 pub struct Board(Mutex<Shown>);
@@ -16,6 +18,7 @@ struct Shown {
     /// In Prometheus' text format.
     metrics: String,
     figures: watch::Sender<Arc<Figures>>,
+    desk: Desk,
 }
 
 impl Board {
@@ -44,6 +47,11 @@ impl Board {
     /// Changes about once a second while the cores serve. Before that, it has an interval of no length.
     pub fn figures(&self) -> watch::Receiver<Arc<Figures>> {
         self.with(|shown| shown.figures.subscribe())
+    }
+
+    /// Where the status page gets what it shows.
+    pub fn desk(&self) -> Desk {
+        self.with(|shown| shown.desk.clone())
     }
 
     pub(super) fn unready(&self) -> Option<String> {

@@ -73,6 +73,11 @@ pub(super) struct Guarded {
 }
 
 impl Guarded {
+    /// An error if the peer has gone already.
+    pub(super) fn peer(&self) -> io::Result<std::net::SocketAddr> {
+        self.stream.peer_addr()
+    }
+
     /// Whether it may go on; asked at every poll, so that the task is woken when it may not.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if Pin::new(&mut self.ended).poll(cx).is_ready() {

@@ -1,13 +1,14 @@
-//! The HTTP listener: liveness, readiness and metrics, on the housekeeping thread.
+//! The HTTP listener: liveness, readiness, metrics and the status page, on the housekeeping thread.
 //!
 //! Anyone may connect to it, so a connection has a deadline, and the oldest gives way to one too
 //! many: what asks whether the broker lives is answered under a flood too.
 //!
-//! It never touches a core: what it shows is put on its [`Board`] by the node. So it answers also
-//! while a core is stuck, and says so.
+//! Probes and metrics never touch a core: what they show is put on the [`Board`] by the node. So they
+//! are answered also while a core is stuck, and say so.
 
 mod board;
 mod guard;
+mod page;
 mod server;
 
 pub use board::Board;

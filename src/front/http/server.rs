@@ -1,7 +1,6 @@
 //! Listens and answers.
 
 use std::convert::Infallible;
-use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use tokio::net::TcpListener;
 
 use super::board::Board;
 use super::guard::Guard;
+use super::page::{self, Visit};
 
 /// Listens; [`serve`] answers.
 ///
@@ -29,21 +29,17 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers for ever: `/live` is 200 while this thread runs, `/ready` 200 while the broker serves
-/// and 503 with the reason otherwise, `/metrics` the figures. A connection that goes without a
+/// and 503 with the reason otherwise, `/metrics` the figures, `/` the status page.
+/// A connection that goes without a
 /// response for `wait` is closed.
 pub async fn serve(listener: TcpListener, board: Arc<Board>, wait: Duration) -> ! {
     let mut guard = Guard::new(listener, wait);
     loop {
-        let stream = TokioIo::new(guard.accept().await);
-        let board = Arc::clone(&board);
+        let stream = guard.accept().await;
+        let Ok(peer) = stream.peer() else { continue };
+        let (stream, board) = (TokioIo::new(stream), Arc::clone(&board));
         tokio::spawn(async move {
-            let service = service_fn(|asked: Request<Incoming>| {
-                ready(Ok::<_, Infallible>(answer(
-                    &board,
-                    asked.method(),
-                    asked.uri().path(),
-                )))
-            });
+            let service = service_fn(|asked| route(&board, asked, peer));
             let served = http1::Builder::new()
                 .serve_connection(stream, service)
                 .await;
@@ -52,6 +48,19 @@ pub async fn serve(listener: TcpListener, board: Arc<Board>, wait: Duration) -> 
             }
         });
     }
+}
+
+async fn route(
+    board: &Board,
+    asked: Request<Incoming>,
+    peer: SocketAddr,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    let (method, uri, headers) = (asked.method(), asked.uri(), asked.headers());
+    let page = match *method {
+        Method::GET | Method::HEAD => page::answer(board, &Visit { uri, headers, peer }).await,
+        _ => None,
+    };
+    Ok(page.unwrap_or_else(|| answer(board, method, uri.path())))
 }
 
 fn answer(board: &Board, method: &Method, path: &str) -> Response<Full<Bytes>> {
@@ -70,7 +79,7 @@ fn answer(board: &Board, method: &Method, path: &str) -> Response<Full<Bytes>> {
         },
         "/metrics" => (StatusCode::OK, METRICS, board.metrics()),
         _ => {
-            let known = "here are /live, /ready and /metrics\n";
+            let known = "here are / (the status page), /live, /ready and /metrics\n";
             (StatusCode::NOT_FOUND, TEXT, known.into())
         }
     };

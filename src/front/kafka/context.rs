@@ -12,12 +12,14 @@ use super::door::Listener;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
+use crate::status::Desk;
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
     #[allow(dead_code)]
     pub(super) access: Access,
     pub(super) broker: Broker<R>,
+    pub(super) desk: Option<Desk>,
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,
     /// Memory for decoding and for responses without records. Who waits for it holds a frame at

@@ -58,6 +58,7 @@ pub async fn open<R: Runtime>(
     let context = Rc::new(Context {
         access: options.access.clone(),
         broker,
+        desk: options.desk.clone(),
         sessions: Shared::new(Sessions::default()),
         shares: Shared::new(ShareSessions::default()),
         work: budget.work.clone(),

@@ -284,6 +284,7 @@ async fn await_metadata<R: Runtime>(
     }
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
+        plan.door.desk.iter().for_each(|desk| desk.attach(broker));
         register(broker, plan).await?;
         run_on_core(broker, &plan.core_end);
         if let Some(acls) = &plan.anonymous_acls {

@@ -20,6 +20,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_health: ",
         "corelog_findings: ",
         "corelog_may_stop: ",
+        "corelog_status: ",
         "corelog_verdict: ",
         "corelog_obstacles: ",
         "corelog_version: ",

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{GroupId, Offset, PartitionIndex};
+use corelog_base::{Offset, PartitionIndex};
 use corelog_cluster::{Image, Kind, TopicSpec};
 use corelog_coordinator::Event;
 use corelog_coordinator::shares::{DeadLetter, DeadLetters, Key};
@@ -18,13 +18,12 @@ use super::markers::report;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::PartitionKey;
 use crate::coordinators::{Destination, Originals, label};
+use crate::core::controller;
 use crate::core::core::Core;
+use crate::core::forward::ask_leader;
 use crate::core::permit::wait_for_permit;
-use crate::core::scatter::{led_elsewhere, route};
-use crate::core::{answer, controller, peers};
 use crate::job::DeadLettersJob;
-use crate::message::{FORWARDED_WAIT_MAX, Request};
-use crate::remote::{Answer, Forwarded, Question};
+use crate::remote::{Answer, Forwarded};
 use crate::{Error, Result};
 
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -179,28 +178,6 @@ async fn append<R: Runtime>(here: &Rc<Core<R>>, to: PartitionKey, batch: BytesMu
         Answer::Produced(mut outcomes) => outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop),
         _ => Err(Error::TimedOut),
     }
-}
-
-/// Asks the leader of a partition, on whichever node it is.
-async fn ask_leader<R: Runtime>(
-    here: &Rc<Core<R>>,
-    partition: PartitionKey,
-    forwarded: impl FnOnce(GroupId) -> Forwarded,
-) -> Result<Answer> {
-    let (group, core) = route(here, partition)?;
-    let forwarded = forwarded(group);
-    if let Some(leader) = led_elsewhere(here, partition) {
-        let question = Question::Forwarded(forwarded);
-        let asked = peers::ask_node(here, leader.node, leader.core, question, FORWARDED_WAIT_MAX);
-        return asked.await.map_err(|_| Error::TimedOut);
-    }
-    let request = Request::forwarded(forwarded, here.rt.now());
-    let reply = here.ask_within(core, request, FORWARDED_WAIT_MAX).await?;
-    let (answer, _) = here
-        .shard
-        .with(|shard| answer::answer(shard, reply))
-        .expect("a partition answers at once");
-    Ok(answer)
 }
 
 fn source(key: &Key) -> PartitionKey {

@@ -4,6 +4,7 @@ use corelog_base::NodeId;
 use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
 use corelog_rt::Runtime;
+use corelog_status::Detail;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
     ClusterHealthPartition, ClusterStopObstacle, DescribeClusterBroker, DescribeClusterRequest,
@@ -30,6 +31,9 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             error_message: Some(why),
             ..Default::default()
         }));
+    }
+    if let Some(detail) = Detail::of_number(request.corelog_status) {
+        return Ok(status(call, detail).await);
     }
     let (found, stop) = match request.corelog_health {
         true => (Some(cluster_health(call, &request).await), None),
@@ -88,6 +92,25 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
             "no such type of endpoint",
         )),
     }
+}
+
+/// The answer to `corelog top`. It has none of Kafka's fields.
+async fn status<R: Runtime>(call: &Call<R>, detail: Detail) -> Reply {
+    let status = match &call.context.desk {
+        Some(desk) => desk.inquire(call.context.broker.runtime(), detail).await,
+        None => Ok(String::new()),
+    };
+    call.reply(&match &status {
+        Ok(json) => DescribeClusterResponse {
+            corelog_status: json.as_bytes(),
+            ..Default::default()
+        },
+        Err(why) => DescribeClusterResponse {
+            error_code: ErrorCode::UNKNOWN_SERVER_ERROR,
+            error_message: Some(why),
+            ..Default::default()
+        },
+    })
 }
 
 async fn cluster_health<R: Runtime>(

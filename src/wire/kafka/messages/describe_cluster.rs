@@ -18,6 +18,8 @@ message! {
             10_001: corelog_findings: bool [0..],
             /// Asks whether this node may stop.
             10_002: corelog_may_stop: i32 [0..] = -1,
+            /// Asks for the status: 1 its hints, 2 also its figures, 3 also its findings.
+            10_100: corelog_status: i8 [0..],
         }
     }
 }
@@ -48,6 +50,8 @@ message! {
             10_004: corelog_verdict: i8 [0..],
             /// Why the node may not stop.
             10_005: corelog_obstacles: Array<'a, ClusterStopObstacle<'a>> [0..],
+            /// What the status page shows, as JSON.
+            10_100: corelog_status: &'a [u8] [0..],
         }
     }
 

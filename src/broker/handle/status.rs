@@ -1,0 +1,53 @@
+//! What the status page needs from other nodes: their figures, and the records of partitions that they lead.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use corelog_base::{NodeId, Offset};
+use corelog_cluster::Image;
+use corelog_rt::Runtime;
+
+use crate::api::{OffsetQuery, PartitionKey};
+use crate::core::{ask_leader, bulletin};
+use crate::remote::{Answer, Forwarded};
+use crate::{Broker, Error, Result};
+
+impl<R: Runtime> Broker<R> {
+    /// This core's image, for another thread to read at its leisure.
+    pub fn shared_image(&self) -> Arc<Image> {
+        self.0.shard.with(|shard| Arc::clone(shard.image()))
+    }
+
+    /// Sets what other nodes get from [`Broker::bulletins`]. They ask core 0. It must be short, because votes and
+    /// heartbeats wait behind it.
+    pub fn set_bulletin(&self, text: Bytes) {
+        self.0.bulletin.with(|own| *own = text);
+    }
+
+    /// The bulletins of the other nodes that answer within a second. Empty until the upgrade is finalized.
+    pub async fn bulletins(&self) -> Vec<(NodeId, Bytes)> {
+        bulletin::of_others(&self.0).await
+    }
+
+    /// An offset of a partition, whichever node leads it. It is negative if no record matches.
+    ///
+    /// # Errors
+    /// Those of [`Broker::list_offsets`]; `TimedOut` if the other node doesn't answer.
+    pub async fn offset_at_leader(&self, key: PartitionKey, query: OffsetQuery) -> Result<Offset> {
+        match ask_leader(&self.0, key, |group| Forwarded::Offset(group, query)).await? {
+            Answer::End(found) => found,
+            _ => Err(Error::TimedOut),
+        }
+    }
+
+    /// Committed batches from `offset` on, whichever node leads the partition: 256 KiB, or one batch that is larger.
+    ///
+    /// # Errors
+    /// Those of a fetch; `TooLarge` for a batch above 32 MiB; `TimedOut` if the other node doesn't answer.
+    pub async fn read_at_leader(&self, key: PartitionKey, offset: Offset) -> Result<Bytes> {
+        match ask_leader(&self.0, key, |group| Forwarded::Read(group, offset)).await? {
+            Answer::Records(read) => read,
+            _ => Err(Error::TimedOut),
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! A cluster's status as text.
+
+use corelog_status::words::{bytes, count, counted, micros, name, seconds, trend};
+use corelog_status::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
+
+use super::screen::wrapped;
+use super::terminal::{table, visible};
+
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    /// Sentences are wrapped here.
+    pub(super) columns: usize,
+    /// Of each table but that of the nodes.
+    pub(super) rows: usize,
+}
+
+pub(super) fn text(status: &Status, layout: Layout) -> String {
+    let wrap = |sentence: String| wrapped(&visible(&sentence), layout.columns);
+    let hints = status
+        .hints
+        .iter()
+        .map(|hint| format!("hint: {}", hint.message));
+    let sentences = hints.chain(status.findings.iter().map(finding));
+    let nodes = [
+        "NODE",
+        "STATE",
+        "LEADS",
+        "IN/S",
+        "OUT/S",
+        "P99",
+        "FLUSH",
+        "DISK",
+        "FULL-IN",
+        "BUSIEST-CORE",
+    ];
+    let topics = ["TOPIC", "PARTITIONS", "IN/S", "OUT/S", "SIZE"];
+    let groups = ["GROUP", "MEMBERS", "LAG", "LAG-TIME", "TREND"];
+    let clients = [
+        "CLIENT",
+        "ADDRESS",
+        "REQUESTS/S",
+        "IN/S",
+        "OUT/S",
+        "PER-PRODUCE",
+        "CORE",
+        "PRINCIPAL",
+    ];
+    let moves = ["MOVING", "FROM", "TO", "REASON"];
+    let sections: [String; 7] = [
+        summary(status).into_iter().map(wrap).collect(),
+        sentences.map(wrap).collect(),
+        listed(&nodes, &status.nodes, (usize::MAX, 0), |one| {
+            node(one, status.now_ms)
+        }),
+        listed(
+            &topics,
+            &status.topics,
+            (layout.rows, status.topic_count),
+            topic,
+        ),
+        listed(
+            &groups,
+            &status.groups,
+            (layout.rows, status.group_count),
+            group,
+        ),
+        listed(
+            &clients,
+            &status.clients,
+            (layout.rows, status.clients.len()),
+            client,
+        ),
+        listed(
+            &moves,
+            &status.moves,
+            (layout.rows, status.move_count),
+            moved,
+        ),
+    ];
+    let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
+    sections.join("\n")
+}
+
+fn summary(status: &Status) -> Vec<String> {
+    let down = status
+        .nodes
+        .iter()
+        .filter(|node| !node.is_reachable)
+        .count();
+    let part = |number: u64, state: &str| match number {
+        0 => String::new(),
+        number => format!(", {} {state}", count(number)),
+    };
+    let mut lines = vec![format!(
+        "{}: {}{}; {}{}{}",
+        if status.is_healthy() {
+            "healthy"
+        } else {
+            "not healthy"
+        },
+        counted(status.nodes.len() as u64, "node"),
+        part(down as u64, "down"),
+        counted(status.partitions.into(), "partition"),
+        part(status.offline.into(), "offline"),
+        part(status.under_replicated.into(), "under-replicated"),
+    )];
+    let (written, read) = (
+        bytes(status.in_bytes_per_second),
+        bytes(status.out_bytes_per_second),
+    );
+    lines.push(format!("in {written}/s, out {read}/s"));
+    if let Some(node) = status.slowest_node {
+        let phases = status.phases;
+        let phases = [
+            phases.queue_us,
+            phases.flush_us,
+            phases.replication_us,
+            phases.send_us,
+        ];
+        let [queue, flush, replication, send] = phases.map(micros);
+        lines.push(format!(
+            "produce p99 {} on node {node}: queue {queue}, flush {flush}, replication {replication}, send {send}",
+            micros(status.produce.p99_us)
+        ));
+    }
+    if !status.is_upgrade_finalized && status.nodes.len() > 1 {
+        let node = status.answered_by;
+        lines.push(format!(
+            "these are the figures of node {node} only, until the upgrade is finalized"
+        ));
+    }
+    lines
+}
+
+fn finding(finding: &Finding) -> String {
+    let mut line = if finding.is_problem {
+        "problem: "
+    } else {
+        "warning: "
+    }
+    .to_owned();
+    line.extend(finding.node.map(|node| format!("node {node}: ")));
+    if let Some((topic, index)) = &finding.partition {
+        line += &match finding.partition_count {
+            ..=1 => format!("{topic}-{index}: "),
+            all => format!("{topic}-{index} and {} more: ", all - 1),
+        };
+    }
+    line += &finding.message;
+    line.extend(
+        finding
+            .command
+            .iter()
+            .map(|command| format!("; run '{command}'")),
+    );
+    line
+}
+
+/// The first `rows` items, and how many of `all` are left out. Empty without items.
+fn listed<T>(
+    head: &[&str],
+    items: &[T],
+    (rows, all): (usize, usize),
+    row: impl Fn(&T) -> Vec<String>,
+) -> String {
+    let rows: Vec<Vec<String>> = items.iter().take(rows).map(row).collect();
+    match (rows.len(), all.saturating_sub(rows.len())) {
+        (0, _) => String::new(),
+        (_, 0) => table(head, &rows),
+        (_, more) => format!("{}and {} more\n", table(head, &rows), count(more as u64)),
+    }
+}
+
+fn or_dash(cell: Option<String>) -> String {
+    cell.unwrap_or_else(|| "-".to_owned())
+}
+
+fn node(node: &Node, now_ms: i64) -> Vec<String> {
+    let since = node
+        .since_ms
+        .and_then(|since| u64::try_from(now_ms - since).ok());
+    let state = match (node.is_reachable, since) {
+        (false, Some(ms)) => format!("down for {}", seconds(ms / 1_000)),
+        (false, None) => "down".to_owned(),
+        (true, _) if node.figures.is_none() => "no figures".to_owned(),
+        (true, _) if node.is_draining => "draining".to_owned(),
+        (true, _) => "up".to_owned(),
+    };
+    let mut row = vec![node.id.to_string(), state, node.leads.to_string()];
+    let Some(figures) = &node.figures else {
+        return row;
+    };
+    let time = |timing: Timing, us| or_dash((timing.count > 0).then(|| micros(us)));
+    let busiest = figures.cores.iter().max_by_key(|core| core.busy_percent);
+    let busiest = busiest.map(|core| {
+        let cause = core.busiest.as_ref().map(|cause| match cause.partition {
+            Some(index) => format!(" {}-{index}", cause.topic),
+            None => format!(" {}", cause.topic),
+        });
+        format!("{} %{}", core.busy_percent, cause.unwrap_or_default())
+    });
+    row.extend([
+        bytes(figures.in_bytes_per_second),
+        bytes(figures.out_bytes_per_second),
+        time(figures.produce, figures.produce.p99_us),
+        time(figures.flush, figures.flush.p50_us),
+        format!("{} %", figures.disk.used_percent()),
+        or_dash(figures.disk.full_in_seconds.map(seconds)),
+        or_dash(busiest),
+    ]);
+    row
+}
+
+fn topic(topic: &Topic) -> Vec<String> {
+    vec![
+        topic.name.clone(),
+        topic.partitions.to_string(),
+        bytes(topic.in_bytes_per_second),
+        bytes(topic.out_bytes_per_second),
+        bytes(topic.size_bytes),
+    ]
+}
+
+fn group(group: &Group) -> Vec<String> {
+    vec![
+        name(&group.id),
+        or_dash(group.members.map(|members| members.to_string())),
+        count(group.lag_records),
+        seconds(group.lag_seconds),
+        or_dash(group.trend_records_per_minute.map(trend)),
+    ]
+}
+
+fn client(client: &Client) -> Vec<String> {
+    vec![
+        name(&client.id),
+        client.address.clone(),
+        count(client.requests_per_second),
+        bytes(client.in_bytes_per_second),
+        bytes(client.out_bytes_per_second),
+        or_dash(client.produce_bytes().map(bytes)),
+        format!("{:.1} %", client.busy_per_mille as f64 / 10.0),
+        name(&client.principal),
+    ]
+}
+
+fn moved(one: &Move) -> Vec<String> {
+    let list = |nodes: &[i32]| {
+        let nodes: Vec<String> = nodes.iter().map(i32::to_string).collect();
+        nodes.join(",")
+    };
+    let partition = format!("{}-{}", one.topic, one.partition);
+    vec![
+        partition,
+        list(&one.from),
+        list(&one.to),
+        one.reason.clone(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_is_sentences_and_then_tables() {
+        let json = r#"{
+            "now_ms": 50000, "is_upgrade_finalized": true, "partitions": 6, "under_replicated": 6,
+            "hints": [{"message": "node 2 is down"}],
+            "findings": [{"node": 1, "partition": ["t", 0], "partition_count": 3, "message": "why", "command": "c"}],
+            "nodes": [
+                {"id": 1, "is_reachable": true, "leads": 6, "figures": {
+                    "flush": {"count": 9, "p50_us": 400}, "disk": {"total_bytes": 100, "free_bytes": 39},
+                    "cores": [{"busy_percent": 3}, {"busy_percent": 41, "busiest": {"topic": "t", "partition": 4}}]}},
+                {"id": 2, "since_ms": 15000}],
+            "groups": [{"id": "g\n", "members": 3, "lag_records": 4112930, "lag_seconds": 2280,
+                "trend_records_per_minute": 54000}, {"id": "other"}],
+            "group_count": 7
+        }"#;
+        let status = Status::from_json(json.as_bytes()).unwrap();
+        let expected = "\
+not healthy: 2 nodes, 1 down; 6 partitions, 6 under-replicated
+in 0 B/s, out 0 B/s
+
+hint: node 2 is down
+warning: node 1: t-0 and 2 more: why; run 'c'
+
+NODE  STATE          LEADS  IN/S  OUT/S  P99  FLUSH   DISK  FULL-IN  BUSIEST-CORE
+1     up             6      0 B   0 B    -    0.4 ms  61 %  -        41 % t-4
+2     down for 35 s  0
+
+GROUP  MEMBERS  LAG        LAG-TIME  TREND
+g\\n    3        4,112,930  38 min    grows by 900/s
+and 6 more
+";
+        let (columns, rows) = (100, 1);
+        assert_eq!(text(&status, Layout { columns, rows }), expected);
+    }
+}

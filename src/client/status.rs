@@ -1,0 +1,41 @@
+//! How the cluster is doing, and why.
+
+use corelog_status::{Detail, Status};
+use corelog_wire::kafka::{DescribeClusterRequest, DescribeClusterResponse};
+
+use crate::backoff::Backoff;
+use crate::error::check;
+use crate::{Client, Error, Kind};
+
+impl Client {
+    /// What the status page shows. None from Apache Kafka, and from brokers before 0.2.0.
+    ///
+    /// # Errors
+    /// If no broker answers, or if the principal may not describe the cluster.
+    pub async fn status(&self, detail: Detail) -> Result<Option<Status>, Error> {
+        let mut backoff = Backoff::new(self);
+        loop {
+            match self.status_once(detail).await {
+                Err(error) if error.kind == Kind::Unsupported => return Ok(None),
+                Err(error) => self.recover(&mut backoff, error).await?,
+                status => return status,
+            }
+        }
+    }
+
+    async fn status_once(&self, detail: Detail) -> Result<Option<Status>, Error> {
+        let request = DescribeClusterRequest {
+            corelog_status: detail as i8,
+            ..Default::default()
+        };
+        let reply = self.call_any(&request).await?;
+        let response: DescribeClusterResponse<'_> = reply.read()?;
+        check(response.error_code, response.error_message, || {
+            "ask for the cluster's status".to_owned()
+        })?;
+        let told = Some(response.corelog_status).filter(|text| !text.is_empty());
+        let status = told.map(Status::from_json).transpose();
+        status
+            .map_err(|why| Error::new(Kind::Protocol, format!("read the cluster's status: {why}")))
+    }
+}

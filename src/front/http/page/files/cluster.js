@@ -1,0 +1,215 @@
+// The view of the whole cluster.
+
+import {
+  button, bytes, chart, count, counted, el, meter, micros, name, note, plain, rate, seconds, section, table, topicLink,
+  warnIf, withProperties,
+} from "./parts.js";
+
+/** Between two points of the history. */
+const POINT_SECONDS = 10;
+/** Rows of a list until the viewer asks for all. */
+const ROWS = 8;
+const LEADS = {
+  quorum_lost: "Quorum lost.",
+  node_down: "Node down.",
+  disk_filling: "Disk filling up.",
+  slow_disk: "Slow disk.",
+  hot_core: "Hot core.",
+  tiny_batches: "Tiny batches.",
+  lagging_group: "Lagging group.",
+};
+const PHASES = [
+  ["queue", "waits behind earlier requests"],
+  ["flush", "written and flushed"],
+  ["replication", "waits for a quorum"],
+  ["send", "answer sent"],
+];
+
+export function clusterView() {
+  const node = el("div");
+  const opened = new Set();
+  const update = (status) => {
+    /** The first rows of a list, or all that were told. */
+    const listed = (id, columns, rows, all, none) => {
+      if (rows.length === 0) return el("p.faint", none);
+      const shown = opened.has(id) ? rows : rows.slice(0, ROWS);
+      const open = () => { opened.add(id); update(status); };
+      const rest = shown.length < rows.length
+        ? button(`Show ${count(rows.length - shown.length)} more`, open)
+        : all > rows.length && `and ${count(all - rows.length)} more`;
+      return [table(columns, shown), rest && el("p.faint", rest)];
+    };
+    node.replaceChildren(el("div",
+      notes(status), cards(status), phases(status), nodes(status),
+      el("div.pair", topics(status, listed), groups(status, listed)),
+      clients(status, listed), moves(status, listed)));
+  };
+  return { node, update };
+}
+
+/** Whether a hint of this kind is about this subject. */
+function blames(status, kind, key, value) {
+  return status.hints.some((hint) => hint.kind === kind && hint[key] === value);
+}
+
+function notes(status) {
+  const hints = status.hints.map((hint) => {
+    const isGrave = hint.kind === "quorum_lost" || hint.kind === "node_down";
+    const age = hint.since_ms !== null && el("span.faint", `for ${seconds((status.now_ms - hint.since_ms) / 1000)}`);
+    const sentence = hint.message[0].toUpperCase() + hint.message.slice(1);
+    return note(isGrave, LEADS[hint.kind] ?? "Hint.", plain(sentence), ". ", age);
+  });
+  // The hint says the same.
+  const isTold = (finding) => finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null);
+  const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
+    const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";
+    return note(finding.is_problem, finding.is_problem ? "Problem." : "Warning.",
+      finding.node !== null && `Node ${finding.node}: `, finding.partition && `${finding.partition.join("-")}${more}: `,
+      plain(finding.message), finding.command && ["; run ", el("code", finding.command)], ".");
+  });
+  const isAlone = !status.is_upgrade_finalized && status.nodes.length > 1;
+  const alone = isAlone && note(false, "Upgrade not finalized.", `Until it is, these are the figures of node ${status.answered_by} only.`);
+  return withProperties(el("div", hints, findings, alone), { id: "notes" });
+}
+
+function cards(status) {
+  const curve = (title, key, now, spell, value = spell(now)) => {
+    const values = [...status.history.map((point) => point[key]), now];
+    if (values.length === 1) values.push(now);
+    const age = (index) => seconds((values.length - 1 - index) * POINT_SECONDS);
+    return el("div.card", el("div.faint", title), el("div.value", value),
+      chart(values, (at, index) => `${spell(at)}, ${age(index)} ago`),
+      el("div.axis", el("span", `last ${age(0)}`), el("span", `peak ${spell(Math.max(...values))}`)));
+  };
+  const p99 = status.produce.p99_us;
+  return el("div.cards",
+    curve("in", "in", status.in_bytes_per_second, rate),
+    curve("out", "out", status.out_bytes_per_second, rate),
+    curve("produce, p99", "p99_us", p99, micros, status.produce.count ? micros(p99) : "–"),
+    diskCard(status));
+}
+
+/** Of the space outside the reserve. */
+function usedPercent(disk) {
+  const used = disk.total_bytes - disk.free_bytes;
+  return Math.floor((100 * used) / Math.max(used + usableBytes(disk), 1));
+}
+
+function usableBytes(disk) {
+  return Math.max(disk.free_bytes - disk.reserve_bytes, 0);
+}
+
+function diskCard(status) {
+  const measured = status.nodes.filter((node) => node.figures?.disk.total_bytes);
+  const isFilling = (node) => blames(status, "disk_filling", "node", node.id);
+  measured.sort((a, b) => isFilling(b) - isFilling(a) || usedPercent(b.figures.disk) - usedPercent(a.figures.disk));
+  if (measured.length === 0) return el("div.card", el("div.faint", "disk"), el("div.value", "–"));
+  const [worst] = measured;
+  const { disk } = worst.figures;
+  return el("div.card", el("div.faint", measured.length > 1 ? `fullest disk, node ${worst.id}` : "disk"),
+    el("div.value", warnIf(isFilling(worst), `${usedPercent(disk)} %`)), meter(usedPercent(disk), isFilling(worst)),
+    el("div.axis", el("span", `${bytes(usableBytes(disk))} left`),
+      el("span", disk.full_in_seconds === null ? "not filling" : `full in ${seconds(disk.full_in_seconds)}`)));
+}
+
+function phases(status) {
+  const title = "Where a produce request spends its time";
+  if (status.slowest_node === null) return section("phases", title, null, el("p.faint", "Nobody has produced in the last 10 s."));
+  const time = (phase) => status.phases[`${phase}_us`];
+  const longest = Math.max(...PHASES.map(([phase]) => time(phase)));
+  const bars = PHASES.map(([phase]) => {
+    const bar = el(`span.${phase}`);
+    bar.style.flexGrow = time(phase);
+    return bar;
+  });
+  const legend = PHASES.map(([phase, words]) =>
+    el("span", el(`i.${phase}`), el(time(phase) === longest ? "b" : "span", `${words} ${micros(time(phase))}`)));
+  const where = status.nodes.length > 1 ? `, on the slowest node (${status.slowest_node})` : "";
+  return section("phases", title, `p99 of each step in the last 10 s${where}`, el("div.phases", bars), el("p.legend", legend));
+}
+
+function nodes(status) {
+  const state = (node) => {
+    if (!node.is_reachable) {
+      return el("span.bad", node.since_ms === null ? "down" : `down for ${seconds((status.now_ms - node.since_ms) / 1000)}`);
+    }
+    if (!node.figures) return el("span.faint", "no figures");
+    const up = node.is_draining ? el("span.warn", "draining") : el("span.good", `up ${seconds(node.up_seconds)}`);
+    return withProperties(up, { title: `corelog ${node.version}` });
+  };
+  const measured = (cell) => (node) => node.figures && cell(node.figures, (kind) => blames(status, kind, "node", node.id));
+  const core = (figures, isBlamed) => {
+    const [busiest] = [...figures.cores].sort((a, b) => b.busy_percent - a.busy_percent);
+    if (!busiest) return null;
+    const cause = busiest.busiest;
+    const text = cause && (cause.partition === null ? cause.topic : `${cause.topic}-${cause.partition}`);
+    return [warnIf(isBlamed("hot_core"), meter(busiest.busy_percent), `${busiest.busy_percent} % `), cause && topicLink(cause.topic, text)];
+  };
+  const disk = ({ disk }, isBlamed) => disk.total_bytes > 0 &&
+    warnIf(isBlamed("disk_filling"), meter(usedPercent(disk)), `${usedPercent(disk)} % of ${bytes(disk.total_bytes)}`);
+  return section("nodes", "Nodes", null, table([
+    ["node", (node) => [el("b", String(node.id)), " ", el("span.faint", name(node.address), node.rack && [", ", name(node.rack)])], "words"],
+    ["state", state],
+    ["leads", (node) => `${count(node.leads)} of ${count(node.replicas)}`],
+    ["in", measured((figures) => rate(figures.in_bytes_per_second))],
+    ["out", measured((figures) => rate(figures.out_bytes_per_second))],
+    ["produce, p99", measured(({ produce }) => (produce.count ? micros(produce.p99_us) : "–"))],
+    ["flush, median", measured(({ flush }, isBlamed) => warnIf(isBlamed("slow_disk"), flush.count ? micros(flush.p50_us) : "–"))],
+    ["disk", measured(disk), "words"],
+    ["busiest core", measured(core), "words"],
+  ], status.nodes));
+}
+
+function topics(status, listed) {
+  return section("topics", "Topics", "the busiest first", listed("topics", [
+    ["topic", (topic) => topicLink(topic.name), "words"],
+    ["partitions", (topic) => count(topic.partitions)],
+    ["in", (topic) => warnIf(blames(status, "hot_core", "topic", topic.name), rate(topic.in_bytes_per_second))],
+    ["out", (topic) => rate(topic.out_bytes_per_second)],
+    ["on disk", (topic) => warnIf(blames(status, "disk_filling", "topic", topic.name), bytes(topic.size_bytes))],
+  ], status.topics, status.topic_count, "No topics to show."));
+}
+
+function trend(group) {
+  const change = group.trend_records_per_minute;
+  if (change === null) return "–";
+  if (change === 0) return group.members === 0 && group.lag_records > 0 ? "nobody reads" : "steady";
+  const size = Math.abs(change);
+  return `${change > 0 ? "grows" : "shrinks"} ${size < 120 ? `${size}/min` : `${count(Math.floor(size / 60))}/s`}`;
+}
+
+function groups(status, listed) {
+  const marked = (cell) => (group) => warnIf(blames(status, "lagging_group", "group", group.id), cell(group));
+  return section("groups", "Consumer groups", "the largest lag first", listed("groups", [
+    ["group", (group) => name(group.id), "words"],
+    ["members", (group) => (group.members === null ? "–" : count(group.members))],
+    ["lag", marked((group) => count(group.lag_records))],
+    ["in time", marked((group) => seconds(group.lag_seconds))],
+    ["trend", marked(trend)],
+  ], status.groups, status.group_count, "No groups to show."));
+}
+
+function clients(status, listed) {
+  const marked = (cell) => (client) => warnIf(blames(status, "tiny_batches", "client", client.id), cell(client));
+  const size = (client) => (client.produces_per_second ? bytes(Math.floor(client.in_bytes_per_second / client.produces_per_second)) : "–");
+  const hasLogins = status.clients.some((client) => client.principal !== "User:ANONYMOUS");
+  return section("clients", "Clients", "that cost most", listed("clients", [
+    ["client", (client) => name(client.id), "words"],
+    ...(hasLogins ? [["principal", (client) => name(client.principal), "words"]] : []),
+    ["address", (client) => [name(client.address), client.connections > 1 && el("span.faint", `, ${counted(client.connections, "connection")}`)], "words"],
+    ["requests/s", marked((client) => count(client.requests_per_second))],
+    ["writes", (client) => rate(client.in_bytes_per_second)],
+    ["reads", (client) => rate(client.out_bytes_per_second)],
+    ["per produce", marked(size)],
+    ["core time", (client) => `${(client.busy_per_mille / 10).toFixed(1)} %`],
+  ], status.clients, 0, "No client has sent a request in the last 10 s."));
+}
+
+function moves(status, listed) {
+  return section("moves", "Moves", "of partitions to other nodes", listed("moves", [
+    ["partition", (move) => topicLink(move.topic, `${move.topic}-${move.partition}`), "words"],
+    ["from nodes", (move) => move.from.join(", ")],
+    ["to nodes", (move) => move.to.join(", ")],
+    ["reason", (move) => move.reason],
+  ], status.moves, status.move_count, "No partition moves."));
+}

@@ -1,0 +1,131 @@
+// What both views are made of. A string only ever becomes a text node or the value of a fixed attribute.
+
+const SVG = "http://www.w3.org/2000/svg";
+/** A node that takes longer is told to be silent. */
+const ANSWER_MAX_MS = 15000;
+
+/** `spec` is "tag.class.class". Children that are null, undefined or false are left out. */
+export function el(spec, ...children) {
+  const [tag, ...classes] = spec.split(".");
+  const node = document.createElement(tag);
+  node.classList.add(...classes.filter(Boolean));
+  node.append(...children.flat(Infinity).filter((child) => child != null && child !== false));
+  return node;
+}
+
+export function withProperties(node, properties) {
+  return Object.assign(node, properties);
+}
+
+/** Text that a client chose: what is invisible or turns the direction of a line is spelt out. */
+export function plain(text) {
+  const spell = (c) => "\\u" + c.codePointAt(0).toString(16).padStart(4, "0");
+  return text.replace(/[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g, spell);
+}
+
+export function name(text) {
+  const short = text.length > 250 ? text.slice(0, 250) + "…" : text;
+  return el("bdi", text === "" ? el("span.faint", "no name") : plain(short));
+}
+
+export function topicLink(topic, text = topic) {
+  return withProperties(el("a", text), { href: "#" + new URLSearchParams({ topic }) });
+}
+
+export function warnIf(isDue, ...content) {
+  return el(isDue ? "span.warn" : "span", content);
+}
+
+export function section(id, title, remark, ...content) {
+  const heading = el("h2", title, remark && [" ", el("small", remark)]);
+  return withProperties(el("section", heading, content), { id });
+}
+
+export function note(isGrave, lead, ...text) {
+  return el(isGrave ? "p.note.grave" : "p.note", el("b", lead), " ", text);
+}
+
+export function button(text, onclick) {
+  return withProperties(el("button", text), { type: "button", onclick });
+}
+
+/** Each column is [title, function from a row to its cell, "words" if it is text that may wrap]. */
+export function table(columns, rows) {
+  const head = columns.map(([title, , kind = ""]) => el(`th.${kind}`, title));
+  const line = (row) => el("tr", columns.map(([title, cell, kind = ""]) => {
+    const td = el(`td.${kind}`, cell(row));
+    td.dataset.column = title;
+    return td;
+  }));
+  return el("table", el("thead", el("tr", head)), el("tbody", rows.map(line)));
+}
+
+export function meter(percent, isDue = false) {
+  const filled = el("span");
+  filled.style.width = `${Math.min(percent, 100)}%`;
+  return el(isDue ? "span.meter.warn" : "span.meter", filled);
+}
+
+function svg(tag, attributes, ...children) {
+  const node = document.createElementNS(SVG, tag);
+  Object.entries(attributes).forEach(([key, value]) => node.setAttribute(key, value));
+  node.append(...children);
+  return node;
+}
+
+/** A curve from zero up. `say(value, index)` is the tip for a point. */
+export function chart(values, say) {
+  const top = Math.max(...values, 1);
+  const last = values.length - 1;
+  const points = values.map((value, index) => `${index},${(100 - (96 * value) / top).toFixed(1)}`).join(" ");
+  const tips = values.map((value, index) =>
+    svg("rect", { x: index - 0.5, width: 1, height: 100 }, svg("title", {}, say(value, index))));
+  return svg("svg", { class: "chart", viewBox: `0 0 ${last} 100`, preserveAspectRatio: "none", "aria-hidden": true },
+    svg("polygon", { class: "area", points: `0,100 ${points} ${last},100` }),
+    svg("polyline", { class: "curve", points }),
+    ...tips);
+}
+
+// Numbers are spelt as in the hints.
+
+const rounded = (value) => value.toFixed(value < 9.95 ? 1 : 0);
+
+export const count = (number) => number.toLocaleString("en-US");
+export const counted = (number, one) => `${count(number)} ${one}${number === 1 ? "" : "s"}`;
+export const rate = (number) => `${bytes(number)}/s`;
+
+export function bytes(number) {
+  let [value, unit] = [number, "B"];
+  for (const larger of ["kB", "MB", "GB", "TB", "PB"]) {
+    if (value >= 999.5) [value, unit] = [value / 1000, larger];
+  }
+  return unit === "B" ? `${number} B` : `${rounded(value)} ${unit}`;
+}
+
+export function micros(us) {
+  if (us < 95) return `${(us / 1e3).toFixed(2)} ms`;
+  return us < 999500 ? `${rounded(us / 1e3)} ms` : `${rounded(us / 1e6)} s`;
+}
+
+export function seconds(all) {
+  if (all < 120) return `${Math.max(0, Math.floor(all))} s`;
+  if (all < 7200) return `${Math.round(all / 60)} min`;
+  return all < 172800 ? `${Math.round(all / 3600)} hours` : `${count(Math.round(all / 86400))} days`;
+}
+
+/** Asks this node. Throws an error whose message is a sentence for the viewer. */
+export async function ask(path, parameters = {}) {
+  // The document's own address may have a password in it, which fetch refuses.
+  const address = new URL(`api/${path}`, location.origin + location.pathname);
+  address.search = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value != null));
+  let response, text;
+  try {
+    response = await fetch(address, { signal: AbortSignal.timeout(ANSWER_MAX_MS) });
+    text = await response.text();
+  } catch {
+    throw new Error("this node doesn't answer; every other node has this page too");
+  }
+  const body = response.headers.get("content-type") === "application/json" ? JSON.parse(text) : { error: text.trim() };
+  if (!response.ok) throw new Error(body.error);
+  return body;
+}

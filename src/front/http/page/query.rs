@@ -1,0 +1,101 @@
+//! The parameters behind the `?` of an address.
+
+use std::str::FromStr;
+
+use corelog_base::{Offset, PartitionIndex, TimestampMs};
+
+use crate::status::{Position, Refusal, Search};
+
+pub(super) struct Query<'a>(pub(super) &'a str);
+
+impl Query<'_> {
+    pub(super) fn topic(&self) -> Result<String, Refusal> {
+        let name = self.value("topic", "a topic's name")?;
+        name.ok_or_else(|| Refusal::Invalid("name a topic with topic=NAME".to_owned()))
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Refusal> {
+        self.value(name, "a whole number")
+    }
+
+    /// A search for a key begins with the oldest record unless it says otherwise.
+    pub(super) fn search(&self) -> Result<Search, Refusal> {
+        let key = self.bytes("key")?;
+        let from = match (self.number("offset")?, self.number::<i64>("time")?) {
+            (Some(_), Some(_)) => {
+                return Err(Refusal::Invalid(
+                    "give an offset or a time, not both".to_owned(),
+                ));
+            }
+            (Some(offset), None) => Position::Offset(Offset(offset)),
+            (None, Some(time)) => Position::Time(TimestampMs(time.max(0))),
+            (None, None) if key.is_some() => Position::Offset(Offset(0)),
+            (None, None) => Position::Newest,
+        };
+        Ok(Search {
+            topic: self.topic()?,
+            partition: self.number("partition")?.map(PartitionIndex),
+            from,
+            key,
+        })
+    }
+
+    fn value<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Refusal> {
+        let parse = |bytes: Vec<u8>| {
+            let parsed = String::from_utf8(bytes).ok().and_then(|t| t.parse().ok());
+            parsed.ok_or_else(|| Refusal::Invalid(format!("{name} must be {expected}")))
+        };
+        self.bytes(name)?.map(parse).transpose()
+    }
+
+    fn bytes(&self, name: &str) -> Result<Option<Vec<u8>>, Refusal> {
+        let mut pairs = self.0.split('&').filter_map(|pair| pair.split_once('='));
+        let found = pairs.find(|(known, _)| *known == name);
+        let invalid = || Refusal::Invalid(format!("each % in {name} needs two hexadecimal digits"));
+        let decoded = found.map(|(_, value)| decode(value).ok_or_else(invalid));
+        decoded.transpose()
+    }
+}
+
+/// As forms encode it: `+` is a space, and `%` begins a byte.
+fn decode(text: &str) -> Option<Vec<u8>> {
+    let (mut bytes, mut decoded) = (text.bytes(), Vec::new());
+    while let Some(byte) = bytes.next() {
+        let mut digit = || char::from(bytes.next()?).to_digit(16);
+        decoded.push(match byte {
+            b'+' => b' ',
+            b'%' => u8::try_from(digit()? << 4 | digit()?).ok()?,
+            byte => byte,
+        });
+    }
+    Some(decoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_is_read_or_refused_with_the_reason() {
+        let search = Query("topic=t&key=a+b%26%ff&partition=2").search().unwrap();
+        let expected = Search {
+            topic: "t".into(),
+            partition: Some(PartitionIndex(2)),
+            from: Position::Offset(Offset(0)),
+            key: Some(b"a b&\xff".to_vec()),
+        };
+        assert_eq!(search, expected);
+        assert_eq!(Query("topic=t").search().unwrap().from, Position::Newest);
+        for (query, why) in [
+            ("", "name a topic"),
+            ("topic=t&offset=1e9", "offset must be a whole number"),
+            ("topic=t&partition=99999999999", "partition must be"),
+            ("topic=t&offset=1&time=1", "not both"),
+            ("topic=t&key=%f", "two hexadecimal digits"),
+            ("topic=%ff", "a topic's name"),
+        ] {
+            let refusal = format!("{:?}", Query(query).search().unwrap_err());
+            assert!(refusal.contains(why), "{query}: {refusal}");
+        }
+    }
+}

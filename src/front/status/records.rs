@@ -1,0 +1,179 @@
+//! Picks records out of batches, and cuts each to what a page can show.
+
+use corelog_base::Offset;
+use corelog_record::{BatchHeader, Record, RecordIter, batches, section};
+use serde_json::{Value, json};
+
+/// Records in one answer.
+pub(super) const RECORDS_MAX: usize = 20;
+/// So much is shown of a key or a value, and of a header.
+const FIELD_BYTES_MAX: usize = 4 << 10;
+const HEADER_BYTES_MAX: usize = 256;
+const HEADERS_MAX: usize = 16;
+/// Of one batch.
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+/// A scan ends with the batch that takes it above so many decompressed bytes.
+const SCANNED_BYTES_MAX: usize = 8 << 20;
+
+/// A walk through one partition.
+pub(super) struct Scan {
+    /// Only records with this key are picked.
+    key: Option<Vec<u8>>,
+    /// The first offset that was not looked at.
+    pub(super) next: Offset,
+    pub(super) found: Vec<Value>,
+    /// A sentence for each batch that could not be read.
+    pub(super) skipped: Vec<String>,
+    scanned_bytes: usize,
+}
+
+impl Scan {
+    pub(super) fn new(from: Offset, key: Option<Vec<u8>>) -> Self {
+        Self {
+            key,
+            next: from,
+            found: Vec::new(),
+            skipped: Vec::new(),
+            scanned_bytes: 0,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.found.len() >= RECORDS_MAX || self.scanned_bytes >= SCANNED_BYTES_MAX
+    }
+
+    /// Takes whole batches, the first of which has `next`.
+    pub(super) fn take(&mut self, bytes: &[u8]) {
+        for (header, batch) in batches(bytes).map_while(Result::ok) {
+            if self.is_full() {
+                return;
+            }
+            if let Err(error) = self.take_batch(&header, batch) {
+                let (first, last) = (header.base_offset, header.last_offset());
+                self.skipped
+                    .push(format!("offsets {first} to {last} are not shown: {error}"));
+                // It may have been decompressed up to the limit.
+                self.scanned_bytes += DECOMPRESSED_BYTES_MAX;
+            }
+            if self.found.len() < RECORDS_MAX {
+                self.next = self.next.max(header.next_offset());
+            }
+        }
+    }
+
+    fn take_batch(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> Result<(), corelog_record::Error> {
+        self.scanned_bytes += BatchHeader::BYTES;
+        if header.attributes.is_control() {
+            return Ok(());
+        }
+        let records = section(batch, DECOMPRESSED_BYTES_MAX)?;
+        self.scanned_bytes += records.len();
+        for record in RecordIter::new(header, &records) {
+            let record = record?;
+            let has_key = self.key.is_none() || self.key.as_deref() == record.key;
+            if record.offset >= self.next && has_key {
+                self.found.push(shown(&record));
+                self.next = record.offset.plus(1);
+                if self.found.len() == RECORDS_MAX {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn shown(record: &Record<'_>) -> Value {
+    let headers = record.headers().take(HEADERS_MAX).map(|header| {
+        let (key, value) = (Some(header.key), header.value);
+        json!({ "key": field(key, HEADER_BYTES_MAX), "value": field(value, HEADER_BYTES_MAX) })
+    });
+    json!({
+        // JavaScript's numbers lose the last digits of large ones.
+        "offset": record.offset.to_string(),
+        "timestamp_ms": record.timestamp.0,
+        "key": field(record.key, FIELD_BYTES_MAX),
+        "value": field(record.value, FIELD_BYTES_MAX),
+        "headers": headers.collect::<Vec<_>>(),
+        "header_count": record.headers().count(),
+    })
+}
+
+/// The first bytes: as `text` if they are UTF-8 without control characters other than white space, and else as `hex`.
+fn field(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+    let Some(bytes) = bytes else {
+        return Value::Null;
+    };
+    let is_cut = bytes.len() > bytes_max;
+    let first = &bytes[..bytes.len().min(bytes_max)];
+    let text = match str::from_utf8(first) {
+        // The cut has split the last character.
+        Err(error) if is_cut && error.error_len().is_none() => {
+            str::from_utf8(&first[..error.valid_up_to()]).ok()
+        }
+        text => text.ok(),
+    };
+    let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t');
+    match text.filter(|text| text.chars().all(is_plain)) {
+        Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_cut }),
+        None => {
+            let hex: Vec<String> = first.iter().map(|byte| format!("{byte:02x}")).collect();
+            json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_cut })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::TimestampMs;
+    use corelog_record::{BatchBuilder, Codec};
+
+    use super::*;
+
+    /// Keys are `k0`, `k1` and `k2` in turn.
+    fn batch(count: usize, value: &[u8]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Codec::Lz4);
+        for number in 0..count {
+            let key = format!("k{}", number % 3);
+            let pushed = builder.push(TimestampMs(1), Some(key.as_bytes()), Some(value), &[]);
+            pushed.unwrap();
+        }
+        builder.finish().to_vec()
+    }
+
+    #[test]
+    fn a_scan_goes_on_after_the_last_record_that_it_shows() {
+        let check = |from, key: Option<&str>, first: &str, count: usize, next: i64| {
+            let mut scan = Scan::new(Offset(from), key.map(Into::into));
+            scan.take(&batch(50, b"v"));
+            assert_eq!(scan.found[0]["offset"], first);
+            assert_eq!((scan.found.len(), scan.next), (count, Offset(next)));
+        };
+        check(5, None, "5", RECORDS_MAX, 25);
+        check(45, None, "45", 5, 50);
+        check(5, Some("k0"), "6", 15, 50);
+    }
+
+    #[test]
+    fn a_batch_that_expands_too_far_is_skipped_and_ends_the_scan() {
+        let mut scan = Scan::new(Offset(0), None);
+        scan.take(&batch(17, &vec![0; 1 << 20]));
+        assert!(scan.is_full() && scan.found.is_empty());
+        assert_eq!(scan.next, Offset(17));
+        assert!(scan.skipped[0].starts_with("offsets 0 to 16 are not shown"));
+    }
+
+    #[test]
+    fn only_text_is_shown_as_text() {
+        assert_eq!(field(Some(b"<b>\n"), 9)["text"], "<b>\n");
+        assert_eq!(field(Some(b"\x1b["), 9)["hex"], "1b 5b");
+        assert_eq!(field(Some(b"a\xc3"), 9)["hex"], "61 c3");
+        let cut = json!({ "text": "a", "bytes": 3, "is_cut": true });
+        assert_eq!(field(Some("aü".as_bytes()), 2), cut);
+        assert_eq!(field(None, 9), Value::Null);
+    }
+}

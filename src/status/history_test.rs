@@ -1,0 +1,306 @@
+//! Each hint is provoked, and each stays silent in the situations that only look alike.
+
+use std::ops::Range;
+
+use crate::report::REPORT_BYTES_MAX;
+use crate::*;
+
+const GB: u64 = 1_000_000_000;
+const MB: u64 = 1_000_000;
+/// Figures cover the last ten seconds, so a hint has fifty more to appear within a minute.
+const IN_TIME: u64 = 50;
+
+fn timing(count: u64, p50_us: u64) -> Timing {
+    let p99_us = p50_us * 2;
+    Timing {
+        count,
+        p50_us,
+        p99_us,
+    }
+}
+
+fn topic(name: &str, size_bytes: u64) -> TopicLoad {
+    TopicLoad {
+        name: name.into(),
+        size_bytes,
+        ..TopicLoad::default()
+    }
+}
+
+fn well() -> RecentFigures {
+    RecentFigures {
+        cores: vec![Core::default(); 4],
+        flush: timing(1_000, 400),
+        disk: Disk {
+            total_bytes: 1_000 * GB,
+            free_bytes: 540 * GB,
+            ..Disk::default()
+        },
+        topics: vec![topic("audit", 100 * GB), topic("clicks", 300 * GB)],
+        ..RecentFigures::default()
+    }
+}
+
+/// Node 3 of three, which has been well for the first minute.
+fn node() -> History {
+    let mut history = History::new(3);
+    history.set_node_count(3);
+    assert_eq!(run(&mut history, 0..60, |_, _| {}), [""; 0]);
+    history
+}
+
+/// The lines of the log. `change` gets the seconds since the range began.
+fn run(
+    history: &mut History,
+    span: Range<u64>,
+    change: impl Fn(u64, &mut RecentFigures),
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    for second in span.clone() {
+        let mut figures = well();
+        change(second - span.start, &mut figures);
+        for change in history.observe(second, 0, figures) {
+            lines.push(match change {
+                HintChange::Began(hint) => hint.message,
+                HintChange::Ended(hint) => format!("ended: {}", hint.kind),
+            });
+        }
+    }
+    lines
+}
+
+#[track_caller]
+fn check_says(change: impl Fn(u64, &mut RecentFigures), expected: &str) {
+    assert_eq!(run(&mut node(), 60..60 + IN_TIME, change), [expected]);
+}
+
+#[track_caller]
+fn check_silent(change: impl Fn(u64, &mut RecentFigures)) {
+    assert_eq!(run(&mut node(), 60..1_500, change), [""; 0]);
+}
+
+#[test]
+fn a_slow_disk_is_compared_with_what_is_usual() {
+    let slow = "node 3: the disk is slow, a flush takes 38 ms, 0.4 ms is usual";
+    let hidden = format!("{slow}; the quorum hides it, so don't stop another node");
+    check_says(|_, f| f.flush = timing(200, 38_000), &hidden);
+    let felt =
+        |_, f: &mut RecentFigures| (f.flush, f.produce) = (timing(200, 38_000), timing(9, 41_000));
+    check_says(felt, &format!("{slow}; producers wait for it"));
+    let from_the_start = run(&mut History::new(1), 0..30, |_, f| {
+        f.flush = timing(1, 2_000_000)
+    });
+    let told = "node 1: the disk is slow, a flush takes 2.0 s; producers wait for it";
+    assert_eq!(from_the_start, [told]);
+}
+
+#[test]
+fn a_disk_that_is_as_slow_as_ever_is_no_news() {
+    let spinning = |_, f: &mut RecentFigures| f.flush = timing(200, 38_000);
+    assert_eq!(run(&mut History::new(1), 0..300, spinning), [""; 0]);
+    check_silent(|_, f| f.flush = timing(1_000, 8_000));
+    check_silent(|_, f| f.flush = timing(2, 200_000));
+    check_silent(|second, f| f.flush.p50_us *= if second % 30 < 8 { 100 } else { 1 });
+}
+
+#[test]
+fn a_hint_is_logged_once_and_when_it_ends() {
+    let mut history = node();
+    let flickering = |second, f: &mut RecentFigures| {
+        f.flush.p50_us *= if second % 30 < 20 { 100 } else { 1 };
+    };
+    assert_eq!(run(&mut history, 60..7_990, flickering).len(), 1);
+    let hints = history.report().hints;
+    assert!(hints[0].message.contains("0.4 ms is usual"), "{hints:?}");
+    let ended = run(&mut history, 7_990..8_010, |_, _| {});
+    assert_eq!(ended, ["ended: slow_disk"]);
+    assert_eq!(history.report().hints, []);
+}
+
+#[test]
+fn a_disk_that_fills_names_the_topic_that_grows() {
+    let mut history = node();
+    let lines = run(&mut history, 60..60 + IN_TIME, |second, f| {
+        f.disk.free_bytes -= second * 50 * MB;
+        f.topics[0].size_bytes += second * 45 * MB;
+        f.topics[1].size_bytes += second * 5 * MB;
+    });
+    assert_eq!(lines.len(), 1);
+    assert_eq!(
+        history.report().hints[0].message,
+        "node 3: the disk is full in 3 hours, 46 % is used; topic audit grows fastest, by 45 MB/s"
+    );
+    check_says(
+        |_, f| f.disk.free_bytes = 70 * GB,
+        "node 3: the disk is nearly full, 70 GB is left; topic clicks is the largest, with 300 GB",
+    );
+}
+
+#[test]
+fn a_disk_that_other_files_fill_blames_no_topic() {
+    let lines = run(&mut node(), 60..900, |second, f| {
+        f.disk.free_bytes -= second * 20 * MB;
+        f.topics[0].size_bytes += second * 1_000;
+    });
+    let told = "node 3: the disk is full in 7 hours, 47 % is used; no topic causes it, all of them take 400 GB";
+    assert_eq!(lines, [told]);
+}
+
+#[test]
+fn a_disk_that_retention_keeps_level_is_no_news() {
+    let sawtooth = |second: u64, f: &mut RecentFigures| {
+        f.disk.free_bytes += (300 - second % 300) * 50 * MB;
+        f.topics[0].size_bytes += second % 300 * 50 * MB;
+    };
+    check_silent(sawtooth);
+    check_silent(|second, f| {
+        f.disk.free_bytes -= second * MB;
+        f.topics[0].size_bytes += second * MB;
+    });
+    // Another program writes one file.
+    check_silent(|_, f| f.disk.free_bytes -= GB);
+    check_silent(|_, f| f.disk = Disk::default());
+}
+
+fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> Core {
+    Core {
+        busy_percent,
+        busiest: Some(Busiest {
+            topic: "clicks".into(),
+            partition,
+            percent,
+        }),
+    }
+}
+
+#[test]
+fn a_hot_core_names_its_partition_or_its_topic() {
+    let check = |partition, percent, cause: &str| {
+        let expected = format!("node 3: core 3 is at 100 %{cause}");
+        check_says(|_, f| f.cores[3] = core(100, partition, percent), &expected);
+    };
+    check(None, 71, ", 71 % of it for topic clicks");
+    check(
+        Some(4),
+        88,
+        ", 88 % of it for partition 4 of topic clicks; a partition uses one core, so spread its records over more \
+         partitions",
+    );
+    check(Some(1), 9, "; no single topic causes it");
+}
+
+#[test]
+fn a_core_with_time_to_spare_is_no_news() {
+    check_silent(|_, f| f.cores[3] = core(70, Some(4), 100));
+    check_silent(|second, f| f.cores[0].busy_percent = if second % 20 < 8 { 100 } else { 5 });
+}
+
+fn client(connections: u64, produces_per_second: u64, bytes: u64) -> Vec<Client> {
+    vec![Client {
+        id: "fluentbit".into(),
+        connections,
+        requests_per_second: produces_per_second,
+        produces_per_second,
+        in_bytes_per_second: produces_per_second * bytes,
+        ..Client::default()
+    }]
+}
+
+#[test]
+fn tiny_batches_name_their_client() {
+    check_says(
+        |_, f| f.clients = client(2, 31_000, 200),
+        "client fluentbit sends 31,000 requests/s of 200 bytes; linger.ms=5 would make them 400",
+    );
+}
+
+#[test]
+fn batches_that_lingering_would_not_improve_are_no_news() {
+    check_silent(|_, f| f.clients = client(2, 31_000, 16_000));
+    check_silent(|_, f| f.clients = client(1, 300, 200));
+    check_silent(|_, f| f.clients = client(1_000, 31_000, 200));
+    check_silent(|_, f| f.clients = client(1, 0, 0));
+}
+
+fn group(members: u32, lag_records: u64, lag_seconds: u64) -> Vec<Group> {
+    vec![Group {
+        id: "search".into(),
+        members: Some(members),
+        lag_records,
+        lag_seconds,
+        topic: Some("clicks".into()),
+        trend_records_per_minute: None,
+    }]
+}
+
+#[test]
+fn a_lagging_group_says_whether_anybody_reads() {
+    let lag =
+        "group search lags by 40 s and 36,000 records in topic clicks, and the lag grows by 900/s";
+    let slow = format!("{lag}; its 3 members are too slow or stuck");
+    check_says(|s, f| f.groups = group(3, s * 900, s), &slow);
+    let gone = format!("{lag}; it has no members, so nobody reads");
+    check_says(|s, f| f.groups = group(0, s * 900, s), &gone);
+    check_says(
+        |s, f| f.groups = group(1, 5_000, 580 + s),
+        "group search lags by 10 min and 5,000 records in topic clicks, and it doesn't catch up; its only member is \
+         too slow or stuck",
+    );
+}
+
+#[test]
+fn a_group_that_keeps_up_catches_up_or_is_abandoned_is_no_news() {
+    check_silent(|s, f| f.groups = group(3, s % 30 * 900, s % 30));
+    check_silent(|s, f| f.groups = group(3, 9_000_000 - s * 900, 9_000 - s));
+    check_silent(|s, f| f.groups = group(0, 88_000 + s, 1_000_000 + s));
+    // The markers of transactions.
+    check_silent(|s, f| f.groups = group(3, 12, 500 + s));
+}
+
+#[test]
+fn a_group_that_reads_in_rounds_is_told_of_only_in_the_first() {
+    let rounds = |s: u64, f: &mut RecentFigures| f.groups = group(1, s % 120 * 900, s % 120);
+    let lines = run(&mut node(), 60..1_500, rounds);
+    assert_eq!(lines[1..], ["ended: lagging_group"]);
+}
+
+#[test]
+fn the_history_is_an_hour_with_gaps_where_the_node_stood_still() {
+    let mut history = node();
+    let writes = |_, f: &mut RecentFigures| f.in_bytes_per_second = 7;
+    run(&mut history, 60..4_000, writes);
+    run(&mut history, 4_020..4_021, writes);
+    let points = history.report().points;
+    let last: Vec<u64> = points[356..].iter().map(|point| point.in_bytes).collect();
+    assert_eq!(last, [7, 0, 0, 7]);
+}
+
+#[test]
+fn a_report_is_bounded_whatever_clients_call_themselves() {
+    let mut history = node();
+    run(&mut history, 60..62, |_, f| {
+        let named = |n: u64| Group {
+            id: format!("{n}{}", "g".repeat(30_000)),
+            lag_records: n,
+            ..Group::default()
+        };
+        f.groups = (0..40).map(named).collect();
+        f.topics = (0..3_000).map(|n| topic(&n.to_string(), n)).collect();
+    });
+    let bytes = history.report().encode();
+    assert!(bytes.len() <= REPORT_BYTES_MAX);
+    let figures = Report::decode(&bytes).unwrap().figures;
+    let first = (figures.groups[0].lag_records, figures.topics[0].size_bytes);
+    assert_eq!(first, (39, 2_999));
+}
+
+#[test]
+fn a_report_of_another_version_is_read() {
+    let later = br#"{"up_seconds":5,"new":[1],"figures":{"in_bytes_per_second":2,"newer":{}}}"#;
+    let report = Report::decode(later).unwrap();
+    assert_eq!(
+        (report.up_seconds, report.figures.in_bytes_per_second),
+        (5, 2)
+    );
+    assert_eq!(Report::decode(b""), None);
+}

@@ -1,0 +1,179 @@
+//! Reports become a status, and a viewer sees a part of it.
+
+use crate::*;
+
+/// Of voters, each of which is reachable or not.
+fn cluster(reachable: &[bool], offline: u32, under_replicated: u32) -> Status {
+    let node = |(id, is_reachable): (i32, &bool)| Node {
+        id,
+        address: format!("host{id}:9092"),
+        is_voter: true,
+        is_reachable: *is_reachable,
+        ..Node::default()
+    };
+    let topic = |name: &str| Topic {
+        name: name.into(),
+        ..Topic::default()
+    };
+    Status {
+        answered_by: 1,
+        nodes: (1..).zip(reachable).map(node).collect(),
+        topics: ["open", "secret"].map(topic).into(),
+        offline,
+        under_replicated,
+        ..Status::default()
+    }
+}
+
+fn messages(status: &Status) -> Vec<&str> {
+    status.hints.iter().map(|hint| &*hint.message).collect()
+}
+
+/// A node with every trouble that names a topic, a group or a client.
+fn troubled(node: i32) -> Report {
+    let mut history = History::new(node);
+    for second in 0..60 {
+        let group = |id: &str| Group {
+            id: id.into(),
+            members: Some(1),
+            lag_records: second * 100,
+            lag_seconds: second,
+            topic: Some("secret".into()),
+            ..Group::default()
+        };
+        let figures = RecentFigures {
+            in_bytes_per_second: 10,
+            cores: vec![Core {
+                busy_percent: 99,
+                busiest: Some(Busiest {
+                    topic: "secret".into(),
+                    partition: Some(2),
+                    percent: 90,
+                }),
+            }],
+            disk: Disk {
+                total_bytes: 1_000,
+                free_bytes: 10,
+                ..Disk::default()
+            },
+            topics: vec![TopicLoad {
+                name: "secret".into(),
+                size_bytes: 900,
+                ..TopicLoad::default()
+            }],
+            groups: vec![group("readers"), group("secret-readers")],
+            clients: vec![Client {
+                id: "logs".into(),
+                connections: 1,
+                produces_per_second: 1_000,
+                in_bytes_per_second: 90_000,
+                ..Client::default()
+            }],
+            ..RecentFigures::default()
+        };
+        history.observe(second, 0, figures);
+    }
+    history.report()
+}
+
+fn heard(node: i32, age_seconds: u64, report: &Report) -> Heard<'_> {
+    Heard {
+        node,
+        age_seconds,
+        report,
+    }
+}
+
+#[test]
+fn nodes_that_are_down_are_named_with_what_follows() {
+    let check = |status: Status, expected: &[&str]| {
+        assert_eq!(messages(&status.with_reports(&[])), expected);
+    };
+    check(cluster(&[true; 3], 0, 4), &[]);
+    check(cluster(&[], 0, 0), &[]);
+    check(
+        cluster(&[true, false, true], 0, 12),
+        &[
+            "node 2 at host2:9092 is down or cut off; 12 partitions are under-replicated and none is offline, so \
+           don't stop another node",
+        ],
+    );
+    check(
+        cluster(&[true, true, false], 1, 12),
+        &["node 3 at host3:9092 is down or cut off; 1 partition is offline"],
+    );
+    check(
+        cluster(&[true, false, false], 12, 12),
+        &[
+            "the quorum is lost: nodes 2 and 3 are down or cut off from node 1; 12 partitions are offline and no \
+           topic can be changed until one of them is back",
+        ],
+    );
+    check(
+        cluster(&[true, false], 0, 0),
+        &[
+            "the quorum is lost: node 2 is down or cut off from node 1; no topic can be changed until it is back",
+        ],
+    );
+}
+
+#[test]
+fn a_dead_node_counts_for_the_history_only() {
+    let (one, two) = (troubled(1), troubled(2));
+    let reports = [heard(1, 0, &one), heard(2, 25, &two), heard(9, 0, &two)];
+    let status = cluster(&[true, false, true], 0, 1).with_reports(&reports);
+    let history: Vec<u64> = status.history.iter().map(|p| p.in_bytes).collect();
+    assert_eq!(history, [10, 10, 20, 20, 20, 20, 10, 10]);
+    assert_eq!(status.in_bytes_per_second, 10);
+    let told: Vec<bool> = status.nodes.iter().map(|n| n.figures.is_some()).collect();
+    assert_eq!(told, [true, false, false]);
+    let of_dead = status.hints.iter().filter(|hint| hint.node == Some(2));
+    assert!(of_dead.map(|hint| &hint.kind).eq([Hint::NODE_DOWN]));
+}
+
+#[test]
+fn what_several_nodes_report_is_summed_and_told_once() {
+    let (one, two) = (troubled(1), troubled(2));
+    let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &one), heard(2, 1, &two)]);
+    let top = &status.topics[0];
+    assert_eq!((&*top.name, top.size_bytes), ("secret", 1_800));
+    assert_eq!((status.groups.len(), status.clients.len()), (2, 1));
+    let tiny = messages(&status).into_iter().filter(|m| m.contains("logs"));
+    let told = "client logs sends 2,000 requests/s of 90 bytes; linger.ms=5 would make them 400";
+    assert!(tiny.eq([told]));
+    assert!(status.is_healthy());
+}
+
+#[test]
+fn a_viewer_reads_no_name_that_is_forbidden() {
+    let report = troubled(1);
+    let mut status = cluster(&[true], 0, 0).with_reports(&[heard(1, 0, &report)]);
+    status.moves = vec![Move {
+        topic: "secret".into(),
+        ..Move::default()
+    }];
+    status.findings = vec![Finding {
+        partition: Some(("secret".into(), 0)),
+        message: "secret is corrupt".into(),
+        command: Some("corelog topic trim secret".into()),
+        ..Finding::default()
+    }];
+    let may = |resource: Resource<'_>| {
+        let (Resource::Topic(name) | Resource::Group(name)) = resource;
+        !name.starts_with("secret")
+    };
+    for detail in [Detail::Hints, Detail::Everything] {
+        let shown = status.shown(detail, &may);
+        assert!(!shown.to_json().contains("secret"), "{shown:#?}");
+        assert_eq!(shown.hints.len(), 4);
+        assert_eq!(messages(&shown)[2], "node 1: core 0 is at 99 %");
+    }
+    let shown = status.shown(Detail::Everything, &may);
+    assert_eq!((shown.topic_count, shown.group_count), (1, 1));
+    let all = status.shown(Detail::Everything, &|_| true);
+    assert_eq!(
+        (all.hints.len(), all.topic_count, all.move_count),
+        (5, 2, 1)
+    );
+    assert_eq!(Status::from_json(all.to_json().as_bytes()), Ok(all));
+}

@@ -1,0 +1,71 @@
+//! What one node tells the others of itself.
+
+use serde::{Deserialize, Serialize};
+
+use crate::figures::RecentFigures;
+use crate::hint::Hint;
+
+/// Of an encoded report. It shares a connection with votes and heartbeats.
+pub(crate) const REPORT_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Of the program.
+    pub version: String,
+    pub up_seconds: u64,
+    /// Each list has its most important items first.
+    pub figures: RecentFigures,
+    /// One per [`crate::POINT_SECONDS`], the oldest first.
+    pub points: Vec<Point>,
+    pub hints: Vec<Hint>,
+}
+
+/// A moment of the history.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Point {
+    /// Bytes per second from producers.
+    #[serde(rename = "in")]
+    pub in_bytes: u64,
+    /// Bytes per second to consumers.
+    #[serde(rename = "out")]
+    pub out_bytes: u64,
+    /// Of produce requests; 0 if there was none.
+    pub p99_us: u64,
+}
+
+impl Point {
+    pub(crate) fn of(figures: &RecentFigures) -> Self {
+        Self {
+            in_bytes: figures.in_bytes_per_second,
+            out_bytes: figures.out_bytes_per_second,
+            p99_us: figures.produce.p99_us,
+        }
+    }
+}
+
+impl Report {
+    /// At most 256 KiB: long lists lose their ends until it fits.
+    pub fn encode(mut self) -> Vec<u8> {
+        let mut items_max = 1_024;
+        loop {
+            let bytes = serde_json::to_vec(&self).expect("a report has only strings as keys");
+            if bytes.len() <= REPORT_BYTES_MAX || items_max == 0 {
+                return bytes;
+            }
+            items_max /= 2;
+            self.figures.topics.truncate(items_max);
+            self.figures.groups.truncate(items_max);
+            self.figures.clients.truncate(items_max);
+            self.hints.truncate(items_max);
+            self.figures.cores.truncate(items_max.max(512));
+        }
+    }
+
+    /// None if it is no report.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let fits = bytes.len() <= REPORT_BYTES_MAX;
+        fits.then(|| serde_json::from_slice(bytes).ok())?
+    }
+}

@@ -1,0 +1,253 @@
+//! Sums up the last few intervals that a node has measured. One second alone is too restless to read or to judge.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use corelog_metrics::{Figures, Latencies, Phase, REST};
+
+use crate::figures::{
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Timing, TopicLoad,
+};
+
+/// Each is about a second long.
+const INTERVALS_MAX: usize = 10;
+/// A flush that has run for so long counts before it ends, because it may never end.
+const STALL_SECONDS: f64 = 2.0;
+
+/// The oldest interval first.
+#[derive(Default)]
+pub struct Window(VecDeque<Arc<Figures>>);
+
+impl Window {
+    /// Takes the next interval. Rates and times are those of the window, and all else is as this interval says.
+    pub fn add(&mut self, latest: &Arc<Figures>) -> RecentFigures {
+        if self.0.len() == INTERVALS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(Arc::clone(latest));
+        let p99_us = |phase| self.produce(phase).p99_us;
+        RecentFigures {
+            cores: latest.cores.iter().map(|c| self.core(c.core)).collect(),
+            in_bytes_per_second: self.rate(self.0.iter().map(|f| f.traffic().in_bytes).sum()),
+            out_bytes_per_second: self.rate(self.0.iter().map(|f| f.traffic().out_bytes).sum()),
+            produce: self.produce(Phase::Total),
+            phases: Phases {
+                queue_us: p99_us(Phase::Queue),
+                flush_us: p99_us(Phase::Flush),
+                replication_us: p99_us(Phase::Replication),
+                send_us: p99_us(Phase::Send),
+            },
+            flush: self.flush(latest.disk.flush_running_seconds),
+            usual_flush_us: None,
+            disk: Disk {
+                total_bytes: latest.disk.size_bytes,
+                free_bytes: latest.disk.free_bytes,
+                reserve_bytes: latest.disk.reserve_bytes,
+                full_in_seconds: None,
+            },
+            topics: self.topics(latest),
+            groups: groups(latest),
+            clients: self.clients(),
+        }
+    }
+
+    fn seconds(&self) -> f64 {
+        self.0.iter().map(|f| f.seconds).sum::<f64>().max(0.001)
+    }
+
+    fn rate(&self, count: u64) -> u64 {
+        (count as f64 / self.seconds()).round() as u64
+    }
+
+    fn produce(&self, phase: Phase) -> Timing {
+        let all = self.0.iter();
+        timing(all.filter_map(|figures| figures.request("Produce")?.phase(phase)))
+    }
+
+    fn flush(&self, running_seconds: f64) -> Timing {
+        if running_seconds < STALL_SECONDS {
+            return timing(self.0.iter().map(|figures| &figures.disk.flushes));
+        }
+        let us = (running_seconds * 1e6) as u64;
+        Timing {
+            count: 1,
+            p50_us: us,
+            p99_us: us,
+        }
+    }
+
+    /// Shares are weighted by how long the core has worked in their intervals.
+    fn core(&self, index: u16) -> Core {
+        let mut worked = 0.0;
+        let mut topics: BTreeMap<&str, f64> = BTreeMap::new();
+        let mut partitions: BTreeMap<(&str, i32), f64> = BTreeMap::new();
+        for figures in &self.0 {
+            let Some(core) = figures.cores.iter().find(|core| core.core == index) else {
+                continue;
+            };
+            let weight = core.busy * figures.seconds;
+            worked += weight;
+            for topic in &core.topics {
+                *topics.entry(&topic.topic).or_default() += topic.share * weight;
+                let sum = partitions.entry((&topic.topic, topic.partition));
+                *sum.or_default() += topic.partition_share * weight;
+            }
+        }
+        let busiest = topics.into_iter().max_by(|a, b| a.1.total_cmp(&b.1));
+        let busiest = busiest.filter(|(_, all)| *all > 0.0).map(|(topic, all)| {
+            let mut parts = partitions.into_iter();
+            let most = parts.find(|((name, _), part)| *name == topic && *part * 3.0 > all * 2.0);
+            Busiest {
+                topic: topic.to_owned(),
+                partition: most.map(|((_, partition), _)| partition),
+                percent: percent(most.map_or(all, |(_, part)| part) / worked),
+            }
+        });
+        Core {
+            busy_percent: percent(worked / self.seconds()),
+            busiest,
+        }
+    }
+
+    fn topics(&self, latest: &Figures) -> Vec<TopicLoad> {
+        let mut sums: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+        for topic in self.0.iter().flat_map(|figures| &figures.topics) {
+            let (written, read) = sums.entry(&topic.name).or_default();
+            *written += topic.traffic.in_bytes;
+            *read += topic.traffic.out_bytes;
+        }
+        let loads = latest.topics.iter().map(|topic| {
+            let (written, read) = sums[topic.name.as_str()];
+            TopicLoad {
+                name: topic.name.clone(),
+                in_bytes_per_second: self.rate(written),
+                out_bytes_per_second: self.rate(read),
+                size_bytes: topic.size_bytes,
+            }
+        });
+        loads.filter(|load| load.name != REST).collect()
+    }
+
+    fn clients(&self) -> Vec<Client> {
+        let mut all: BTreeMap<(&str, &str), Vec<_>> = BTreeMap::new();
+        let rows = self.0.iter().flat_map(|figures| &figures.clients);
+        for row in rows.filter(|row| row.requests > 0 && row.principal != REST) {
+            let name = (row.client_id.as_str(), row.principal.as_str());
+            all.entry(name).or_default().push(row);
+        }
+        let clients = all.into_iter().map(|((id, principal), rows)| {
+            let busy_seconds: f64 = rows.iter().map(|row| row.busy_seconds).sum();
+            Client {
+                id: id.to_owned(),
+                principal: principal.to_owned(),
+                address: rows.last().map(|r| r.address.clone()).unwrap_or_default(),
+                connections: 1,
+                busy_per_mille: (busy_seconds / self.seconds() * 1e3).round() as u64,
+                requests_per_second: self.rate(rows.iter().map(|r| r.requests).sum()),
+                produces_per_second: self.rate(rows.iter().map(|r| r.produce_requests).sum()),
+                in_bytes_per_second: self.rate(rows.iter().map(|r| r.produce_bytes).sum()),
+                out_bytes_per_second: self.rate(rows.iter().map(|r| r.sent_bytes).sum()),
+            }
+        });
+        clients.collect()
+    }
+}
+
+fn groups(latest: &Figures) -> Vec<Group> {
+    let named = latest.groups.iter().filter(|group| group.name != REST);
+    let groups = named.map(|group| Group {
+        id: group.name.clone(),
+        members: group.members,
+        lag_records: group.lag_records,
+        lag_seconds: group.lag_seconds as u64,
+        topic: Some(group.worst_topic.clone()).filter(|topic| !topic.is_empty()),
+        trend_records_per_minute: None,
+    });
+    groups.collect()
+}
+
+fn timing<'a>(intervals: impl Iterator<Item = &'a Latencies>) -> Timing {
+    let mut all = Latencies::default();
+    intervals.for_each(|one| all.merge(one));
+    let us = |quantile| (all.quantile_seconds(quantile).unwrap_or(0.0) * 1e6).round() as u64;
+    Timing {
+        count: all.count(),
+        p50_us: us(0.5),
+        p99_us: us(0.99),
+    }
+}
+
+fn percent(part: f64) -> u8 {
+    (part * 100.0).round().min(100.0) as u8
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use corelog_metrics::{CoreFigures, TopicFigures, TopicShare};
+
+    use super::*;
+
+    /// One second in which a core works for a partition of topic `t`.
+    fn second(busy: f64, partition: i32, in_bytes: u64) -> Figures {
+        let mut topic = TopicFigures {
+            name: "t".into(),
+            ..TopicFigures::default()
+        };
+        topic.traffic.in_bytes = in_bytes;
+        Figures {
+            seconds: 1.0,
+            cores: vec![CoreFigures {
+                busy,
+                topics: vec![TopicShare {
+                    topic: "t".into(),
+                    share: 0.9,
+                    partition,
+                    partition_share: 0.8,
+                }],
+                ..CoreFigures::default()
+            }],
+            topics: vec![topic],
+            ..Figures::default()
+        }
+    }
+
+    fn after(seconds: impl Iterator<Item = Figures>) -> RecentFigures {
+        let mut window = Window::default();
+        let all: Vec<_> = seconds.map(|f| window.add(&Arc::new(f))).collect();
+        all.last().unwrap().clone()
+    }
+
+    #[test]
+    fn rates_are_those_of_the_last_ten_seconds() {
+        let recent = after((0..30).map(|n| second(0.5, 0, if n < 25 { 100 } else { 300 })));
+        assert_eq!(recent.in_bytes_per_second, 200);
+        assert_eq!(recent.topics[0].in_bytes_per_second, 200);
+        assert_eq!(recent.cores[0].busy_percent, 50);
+    }
+
+    #[test]
+    fn a_partition_is_only_named_if_it_stays_the_busiest() {
+        let busiest = |recent: RecentFigures| {
+            let busiest = recent.cores[0].busiest.clone();
+            busiest.map(|busiest| (busiest.partition, busiest.percent))
+        };
+        let hot = after((0..10).map(|_| second(1.0, 4, 1)));
+        assert_eq!(busiest(hot), Some((Some(4), 80)));
+        let in_turn = after((0..10).map(|n| second(1.0, n % 2, 1)));
+        assert_eq!(busiest(in_turn), Some((None, 90)));
+        assert_eq!(busiest(after((0..10).map(|_| second(0.0, 4, 0)))), None);
+    }
+
+    #[test]
+    fn a_flush_that_hangs_counts_before_it_ends() {
+        let flush = |running_seconds| {
+            let mut figures = second(0.1, 0, 0);
+            figures.disk.flushes = Latencies::of(Duration::from_micros(10), 500);
+            figures.disk.flush_running_seconds = running_seconds;
+            after([figures].into_iter()).flush.p50_us
+        };
+        assert_eq!((flush(0.1), flush(7.0)), (10, 7_000_000));
+    }
+}

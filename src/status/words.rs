@@ -1,0 +1,123 @@
+//! Numbers as people read them. The status page spells them alike.
+
+/// So many characters of a name stand in a sentence. A client may choose a name of 32 KiB.
+const NAME_CHARS_MAX: usize = 80;
+
+/// `31,000`.
+pub fn count(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// `1 partition`, `1,200 partitions`.
+pub fn counted(number: u64, one: &str) -> String {
+    match number {
+        1 => format!("1 {one}"),
+        number => format!("{} {one}s", count(number)),
+    }
+}
+
+/// `200 B`, `6.6 kB`, `84 MB`: in powers of 1,000.
+pub fn bytes(number: u64) -> String {
+    let (mut value, mut unit) = (number as f64, "B");
+    for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        if value >= 999.5 {
+            (value, unit) = (value / 1000.0, larger);
+        }
+    }
+    match unit {
+        "B" => format!("{number} B"),
+        unit => format!("{} {unit}", rounded(value)),
+    }
+}
+
+/// `0.04 ms`, `0.4 ms`, `38 ms`, `1.2 s`.
+pub fn micros(us: u64) -> String {
+    match us {
+        0..95 => format!("{:.2} ms", us as f64 / 1e3),
+        95..999_500 => format!("{} ms", rounded(us as f64 / 1e3)),
+        _ => format!("{} s", rounded(us as f64 / 1e6)),
+    }
+}
+
+/// `45 s`, `38 min`, `3 hours`, `12 days`.
+pub fn seconds(seconds: u64) -> String {
+    let nearest = |unit: u64| seconds.saturating_add(unit / 2) / unit;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", nearest(60)),
+        7_200..172_800 => format!("{} hours", nearest(3_600)),
+        _ => format!("{} days", count(nearest(86_400))),
+    }
+}
+
+/// `grows by 900/s`, `shrinks by 12/min`, `steady`.
+pub fn trend(records_per_minute: i64) -> String {
+    let verb = match records_per_minute {
+        0 => return "steady".to_owned(),
+        1.. => "grows",
+        _ => "shrinks",
+    };
+    match records_per_minute.unsigned_abs() {
+        slow @ 0..120 => format!("{verb} by {slow}/min"),
+        fast => format!("{verb} by {}/s", count(fast / 60)),
+    }
+}
+
+/// A name that a client chose, for one line of text: cut short, and with control characters spelt out.
+pub fn name(name: &str) -> String {
+    let mut text = String::new();
+    for c in name.chars().take(NAME_CHARS_MAX) {
+        match c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            true => text.extend(c.escape_default()),
+            false => text.push(c),
+        }
+    }
+    match name.chars().nth(NAME_CHARS_MAX) {
+        Some(_) => text + "…",
+        None if text.is_empty() => "\"\"".to_owned(),
+        None => text,
+    }
+}
+
+/// With one decimal below 10.
+fn rounded(value: f64) -> String {
+    match value < 9.95 {
+        true => format!("{value:.1}"),
+        false => format!("{value:.0}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_change_their_unit_where_they_round_up() {
+        let counts = [0, 999, 1_000, 4_112_930].map(count);
+        assert_eq!(counts, ["0", "999", "1,000", "4,112,930"]);
+        let sizes = [0, 999, 6_600, 9_960, 999_600, u64::MAX].map(bytes);
+        let expected = ["0 B", "999 B", "6.6 kB", "10 kB", "1.0 MB", "18447 PB"];
+        assert_eq!(sizes, expected);
+        let times = [40, 400, 38_000, 999_700].map(micros);
+        assert_eq!(times, ["0.04 ms", "0.4 ms", "38 ms", "1.0 s"]);
+        let ages = [119, 2_280, 10_700, 1_036_800].map(seconds);
+        assert_eq!(ages, ["119 s", "38 min", "3 hours", "12 days"]);
+        let trends = [0, 54_000, -12].map(trend);
+        assert_eq!(trends, ["steady", "grows by 900/s", "shrinks by 12/min"]);
+    }
+
+    #[test]
+    fn a_name_stays_short_and_in_its_line() {
+        assert_eq!(name("a\nb\x1b[0m\u{202e}ü"), "a\\nb\\u{1b}[0m\\u{202e}ü");
+        assert_eq!(name(&"é".repeat(500)), "é".repeat(80) + "…");
+        assert_eq!(name(""), "\"\"");
+    }
+}

@@ -1,0 +1,153 @@
+"""The status page of three real nodes in headless Chromium: page_test.py BINARY DIR PORT.
+
+DIR gets the nodes' data and logs, and screenshots. The nodes listen on 127.0.0.2 to 127.0.0.4, at PORT and the two after it.
+"""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+
+from browser import DESKTOP, PHONE, WAIT_SECONDS, Browser
+
+BINARY, DIR, PORT = sys.argv[1], sys.argv[2], int(sys.argv[3])
+HOSTS = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
+PAGE = f"http://{HOSTS[0]}:{PORT + 1}/"
+MARKUP = "<img src=x onerror=document.title=1><b>bold</b>"
+GROUP = MARKUP + "g" * 150
+# One record per minute from 2024-05-06 07:00 UTC on.
+FIRST_MS = 1714978800000
+
+
+def start(stack, host):
+    join = ",".join(f"{other}:{PORT + 2}" for other in HOSTS)
+    listen = ["--listen-kafka", f"{host}:{PORT}", "--listen-http", f"{host}:{PORT + 1}", "--listen-native", "off"]
+    serve = [BINARY, "serve", "--data", f"{DIR}/{host}", "--cores", "1", *listen, "--listen-peers", f"{host}:{PORT + 2}"]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("CORELOG_")}
+    with open(f"{DIR}/{host}.log", "wb") as log:
+        node = subprocess.Popen([*serve, "--join", join], stdout=log, stderr=log, env=environment)
+    stack.callback(node.wait)
+    stack.callback(node.kill)
+    return node
+
+
+def corelog(*arguments, given=b""):
+    deadline = time.monotonic() + WAIT_SECONDS
+    command = [BINARY, *arguments, "-b", f"{HOSTS[0]}:{PORT}"]
+    while (ended := subprocess.run(command, input=given, capture_output=True, check=False)).returncode:
+        assert not given and time.monotonic() < deadline, ended
+        time.sleep(0.2)
+
+
+def fill():
+    corelog("topic", "create", "orders", "-p", "3", "-r", "3", "-c", "retention.ms=-1")
+    corelog("cluster", "health")
+    for partition in range(3):
+        records = [
+            {"key": f"key-{partition}-{n % 25}", "value": f"value-{partition}-{n}", "timestamp": FIRST_MS + n * 60000}
+            for n in range(50)
+        ]
+        lines = "".join(json.dumps(record) + "\n" for record in records)
+        corelog("produce", "orders", "-p", str(partition), "-f", "json", given=lines.encode())
+    hostile = MARKUP.encode() + "\u202e".encode() + b"\n\x00\xff\x1b\n" + b"x" * 9000 + b"\n"
+    corelog("produce", "orders", "-p", "0", "-k", MARKUP, "-H", f"h:{MARKUP}", given=hostile)
+    corelog("group", "seek", GROUP, "--to", "start", "-t", "orders")
+
+
+def search(browser, words, **fields):
+    """Fills in the form, and gives the values of the records that are shown."""
+    browser.run(f"""{{
+        const form = document.querySelector("#records form");
+        form.nextSibling.replaceChildren();
+        form.reset();
+        Object.entries({json.dumps(fields)}).forEach(([name, value]) => form.elements[name].value = value);
+        form.querySelector("[type=submit]").click();
+    }}""")
+    return values(browser, words)
+
+
+def values(browser, words):
+    browser.until("#records", words)
+    return browser.run("[...document.querySelectorAll('#records [data-column=value] pre')].map((cell) => cell.textContent)")
+
+
+def click(browser, text):
+    browser.run(f"[...document.querySelectorAll('a, button')].find((one) => one.textContent === {json.dumps(text)}).click()")
+
+
+def check_looks(browser, name):
+    """Nothing that a client wrote is markup, both schemes differ, and a phone needs no scrolling sideways."""
+    assert browser.run("document.querySelectorAll('img, bdi b, pre b').length") == 0
+    colours = []
+    for width, scheme in [(PHONE, "dark"), (900, "dark"), (DESKTOP, "light")]:
+        browser.look(width, scheme)
+        assert browser.run("document.documentElement.scrollWidth") <= width, f"{name} is wider than {width}"
+        colours.append(browser.run("getComputedStyle(document.body).backgroundColor"))
+    assert colours[0] != colours[-1], colours
+    browser.screenshots(f"{DIR}/{name}")
+
+
+def check_cluster(browser):
+    browser.open(PAGE)
+    browser.until("#topics", "orders")
+    assert GROUP in browser.until("#groups", "153")
+    browser.until("#nodes tbody tr:nth-child(3)", "up ")
+    assert browser.run("document.querySelectorAll('.chart').length") == 3
+    check_looks(browser, "cluster")
+
+
+def check_topic(browser):
+    click(browser, "orders")
+    assert "53" in browser.until("#partitions", "partition 2")
+    # Each node leads one of them.
+    for partition in range(3):
+        found = search(browser, f"{partition} @ 7", partition=partition, offset=7)
+        assert found == [f"value-{partition}-{n}" for n in range(7, 27)], found
+    click(browser, "Later")
+    assert values(browser, "2 @ 46")[0] == "value-2-27"
+    click(browser, "Earlier")
+    assert values(browser, "2 @ 26")[0] == "value-2-7"
+    assert search(browser, "1 @ 49", partition=1, time="2024-05-06T07:47:30") == ["value-1-48", "value-1-49"]
+    # These keys are not all where the default partitioner would put them.
+    for partition in range(3):
+        found = search(browser, f"{partition} @ 28", key=f"key-{partition}-3")
+        assert found == [f"value-{partition}-3", f"value-{partition}-28"], found
+    assert search(browser, "No such records", key="nobody") == []
+    click(browser, "partition 0")
+    assert values(browser, "0 @ 52")[-3:] == [MARKUP + "\\u202e", "00 ff 1b", "x" * 4096]
+    assert f"h: {MARKUP}" in browser.text("#records")
+    check_looks(browser, "topic")
+
+
+def check_outages(browser, nodes):
+    click(browser, "← Cluster")
+    nodes[2].kill()
+    assert f"Node 3 at {HOSTS[2]}:{PORT} is down" in browser.until("#notes", "Node down.")
+    nodes[1].kill()
+    assert "nodes 2 and 3 are down" in browser.until("#notes", "Quorum lost.")
+    assert browser.text("#verdict") == "not healthy"
+    assert browser.errors == [], browser.errors
+    assert all(url.startswith((PAGE, "data:")) for url in browser.requests), browser.requests
+    nodes[0].kill()
+    browser.until("#silence", "this node doesn't answer")
+
+
+def main():
+    shutil.rmtree(DIR, ignore_errors=True)
+    os.makedirs(DIR)
+    with contextlib.ExitStack() as stack:
+        nodes = [start(stack, host) for host in HOSTS]
+        browser = stack.enter_context(Browser())
+        browser.call("Emulation.setTimezoneOverride", timezoneId="UTC")
+        fill()
+        check_cluster(browser)
+        check_topic(browser)
+        check_outages(browser, nodes)
+    print(f"the status page works; screenshots are in {DIR}")
+
+
+if __name__ == "__main__":
+    main()
