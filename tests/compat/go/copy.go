@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -21,8 +20,8 @@ func transactionalCopy(bootstrap, from, to, group, id string) error {
 }
 
 func copySession(bootstrap, from, to, group, id string) error {
-	session, err := kgo.NewGroupTransactSession(
-		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
+	session, err := kgo.NewGroupTransactSession(options(
+		bootstrap,
 		kgo.TransactionalID(id),
 		kgo.TransactionTimeout(10*time.Second),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -34,7 +33,7 @@ func copySession(bootstrap, from, to, group, id string) error {
 		kgo.RequireStableFetchOffsets(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
-	)
+	)...)
 	if err != nil {
 		return err
 	}

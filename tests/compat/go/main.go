@@ -72,7 +72,6 @@ func codecs(name string) kgo.CompressionCodec {
 
 func produce(bootstrap, topic, cases, acks, codec, idempotent string) error {
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(codecs(codec)),
 		// What a topic takes by default: a batch of 1 MiB holds that one record.
@@ -88,7 +87,7 @@ func produce(bootstrap, topic, cases, acks, codec, idempotent string) error {
 			opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()))
 		}
 	}
-	client, err := kgo.NewClient(opts...)
+	client, err := kgo.NewClient(options(bootstrap, opts...)...)
 	if err != nil {
 		return err
 	}
@@ -136,7 +135,7 @@ func produce(bootstrap, topic, cases, acks, codec, idempotent string) error {
 
 // end prints the offset after the last record.
 func end(bootstrap, topic string, partition int32) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...))
+	client, err := kgo.NewClient(options(bootstrap)...)
 	if err != nil {
 		return err
 	}
@@ -175,7 +174,7 @@ func consume(bootstrap, topic, part, from, count string) error {
 		offset = offset.At(at)
 	}
 	assigned := map[string]map[int32]kgo.Offset{topic: {int32(partition): offset}}
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumePartitions(assigned), kgo.FetchMaxWait(500*time.Millisecond))
+	client, err := kgo.NewClient(options(bootstrap, kgo.ConsumePartitions(assigned), kgo.FetchMaxWait(500*time.Millisecond))...)
 	if err != nil {
 		return err
 	}

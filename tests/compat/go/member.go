@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -18,8 +17,8 @@ func member(bootstrap, topic, group, protocol string) error {
 	if protocol == "cooperative-sticky" {
 		balancer = kgo.CooperativeStickyBalancer()
 	}
-	client, err := kgo.NewClient(
-		kgo.SeedBrokers(strings.Split(bootstrap, ",")...),
+	client, err := kgo.NewClient(options(
+		bootstrap,
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic),
 		kgo.Balancers(balancer),
@@ -28,7 +27,7 @@ func member(bootstrap, topic, group, protocol string) error {
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-	)
+	)...)
 	if err != nil {
 		return err
 	}

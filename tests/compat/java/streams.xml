@@ -34,7 +34,7 @@
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.13.0</version>
-        <configuration><includes><include>compat/WordCount.java</include></includes></configuration>
+        <configuration><includes><include>compat/WordCount.java</include><include>compat/Settings.java</include></includes></configuration>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>

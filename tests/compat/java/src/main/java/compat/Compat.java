@@ -55,8 +55,7 @@ public final class Compat {
   private static void produce(
       String bootstrap, String topic, Path cases, String acks, String codec, String idempotent)
       throws Exception {
-    Properties config = new Properties();
-    config.put("bootstrap.servers", bootstrap);
+    Properties config = Settings.of(bootstrap);
     config.put("acks", acks);
     config.put("compression.type", codec);
     config.put("enable.idempotence", idempotent);
@@ -92,8 +91,7 @@ public final class Compat {
 
   private static void consume(
       String bootstrap, String topic, int partition, String from, String count) throws Exception {
-    Properties config = new Properties();
-    config.put("bootstrap.servers", bootstrap);
+    Properties config = Settings.of(bootstrap);
     config.put("key.deserializer", ByteArrayDeserializer.class.getName());
     config.put("value.deserializer", ByteArrayDeserializer.class.getName());
     config.put("enable.auto.commit", "false");

@@ -36,8 +36,7 @@ public final class Copy {
   }
 
   private static void copy(String bootstrap, String from, String to, String group, String id) {
-    Properties config = new Properties();
-    config.put("bootstrap.servers", bootstrap);
+    Properties config = Settings.of(bootstrap);
     config.put("group.id", group);
     config.put("isolation.level", "read_committed");
     config.put("auto.offset.reset", "earliest");
@@ -46,8 +45,7 @@ public final class Copy {
     config.put("session.timeout.ms", "10000");
     config.put("key.deserializer", StringDeserializer.class.getName());
     config.put("value.deserializer", StringDeserializer.class.getName());
-    Properties written = new Properties();
-    written.put("bootstrap.servers", bootstrap);
+    Properties written = Settings.of(bootstrap);
     written.put("transactional.id", id);
     written.put("transaction.timeout.ms", "10000");
     written.put("key.serializer", StringSerializer.class.getName());

@@ -35,8 +35,7 @@ public final class Member {
                     Thread.currentThread().interrupt();
                   }
                 }));
-    Properties config = new Properties();
-    config.put("bootstrap.servers", args[0]);
+    Properties config = Settings.of(args[0]);
     config.put("group.id", args[2]);
     config.put("key.deserializer", StringDeserializer.class.getName());
     config.put("value.deserializer", StringDeserializer.class.getName());

@@ -18,8 +18,7 @@ import org.apache.kafka.streams.state.Stores;
  */
 public final class WordCount {
   public static void main(String[] args) throws Exception {
-    Properties config = new Properties();
-    config.put("bootstrap.servers", args[0]);
+    Properties config = Settings.of(args[0]);
     config.put("application.id", args[3]);
     config.put("state.dir", args[4]);
     config.put("processing.guarantee", "exactly_once_v2");
