@@ -1,8 +1,12 @@
 //! The protocols that a broker is driven by: a closed list. What is said here in general, each
 //! driver's module does.
 
-use corelog_base::Monotonic;
+use std::ops::Range;
 
+use corelog_base::Monotonic;
+use corelog_connect::Security;
+
+use crate::login::Session;
 use crate::protocol::{Answer, Driver};
 use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
@@ -69,10 +73,10 @@ pub(crate) enum Lane {
 
 impl Lane {
     /// Connects, and says what must be said before the first request.
-    pub(crate) fn connect(&mut self) -> Result<Socket, Error> {
+    pub(crate) fn connect(&mut self, security: &Security) -> Result<(Socket, Session), Error> {
         match self {
-            Self::Kafka(lane) => Socket::connect(lane.address(), Framing::Kafka),
-            Self::Native(lane) => lane.connect(),
+            Self::Kafka(lane) => Session::open(lane.address(), Framing::Kafka, security),
+            Self::Native(lane) => lane.connect(security),
         }
     }
 
@@ -86,10 +90,14 @@ impl Lane {
 
     /// Reads one frame that came: which of the requests without an answer it is for, counted from
     /// the oldest, and what became of it.
-    pub(crate) fn answer(&mut self, frame: &[u8]) -> Result<(usize, Answer), Error> {
+    pub(crate) fn answer(&mut self, socket: &mut Socket, frame: Range<usize>) -> Result<(usize, Answer), Error> {
         match self {
-            Self::Kafka(lane) => Ok((0, lane.answer(frame)?)),
-            Self::Native(lane) => lane.answer(frame),
+            Self::Kafka(lane) => {
+                let (answer, throttle_ms) = lane.answer(socket.bytes(frame))?;
+                socket.throttle(throttle_ms);
+                Ok((0, answer))
+            }
+            Self::Native(lane) => lane.answer(socket.bytes(frame)),
         }
     }
 }

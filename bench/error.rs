@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io;
 
+use corelog_connect::Mismatch;
+
 /// What callers branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -23,6 +25,8 @@ pub enum Kind {
 pub struct Error {
     pub kind: Kind,
     pub context: String,
+    /// How the security settings don't fit the listener, if that is the cause.
+    pub mismatch: Option<Mismatch>,
     source: Option<Box<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -31,7 +35,15 @@ impl Error {
         Self {
             kind,
             context: context.into(),
+            mismatch: None,
             source: None,
+        }
+    }
+
+    fn of_client(kind: Kind, mismatch: Option<Mismatch>, context: String) -> Self {
+        Self {
+            mismatch,
+            ..Self::new(mismatch.map_or(kind, |_| Kind::Refused), context)
         }
     }
 
@@ -47,6 +59,7 @@ impl Error {
         Self {
             kind,
             context: context.into(),
+            mismatch: None,
             source: Some(Box::new(source)),
         }
     }
@@ -83,7 +96,7 @@ impl From<corelog_client::Error> for Error {
             Client::Protocol | Client::Unsupported | Client::Record(_) => Kind::Protocol,
             Client::Broker(_) | Client::Closed => Kind::Refused,
         };
-        Self::new(kind, error.to_string())
+        Self::of_client(kind, error.mismatch(), error.to_string())
     }
 }
 
@@ -96,7 +109,7 @@ impl From<corelog_native::Error> for Error {
             Client::Protocol | Client::Unsupported | Client::Record(_) => Kind::Protocol,
             Client::Broker(_) | Client::Sequence | Client::Closed => Kind::Refused,
         };
-        Self::new(kind, error.to_string())
+        Self::of_client(kind, error.mismatch(), error.to_string())
     }
 }
 

@@ -194,6 +194,7 @@ fn settings(driver: Driver, address: String) -> Settings {
             partitions: 1,
             replicas: None,
             request_timeout: Duration::ZERO,
+            security: corelog_connect::Security::plaintext(),
         },
         load: Load {
             rate: Rate::Max,

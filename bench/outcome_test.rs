@@ -25,6 +25,7 @@ pub(crate) fn settings(rate: Rate) -> Settings {
             partitions: 1,
             replicas: None,
             request_timeout: Duration::from_secs(30),
+            security: corelog_connect::Security::plaintext(),
         },
         load: Load {
             rate,

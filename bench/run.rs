@@ -170,7 +170,8 @@ impl Threads {
             let unanswered = settings.load.acks == Acks::None;
             let counts = Counts::new(Published::new(self.window));
             self.published.push(counts.clone());
-            let worker = Worker::new(lanes, pace, counts, self.stop.clone(), unanswered)?;
+            let (security, stop) = (&settings.target.security, self.stop.clone());
+            let worker = Worker::new(lanes, security, pace, counts, stop, unanswered)?;
             let (cpu, alive) = (self.next_cpu(settings), alive.clone());
             let work = move || {
                 pin(cpu)?;

@@ -23,6 +23,7 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
             partitions: 3,
             replicas: None,
             request_timeout: Duration::from_secs(30),
+            security: corelog_connect::Security::plaintext(),
         },
         load: Load {
             rate,

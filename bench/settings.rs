@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use corelog_connect::Security;
 use corelog_record::Codec;
 use serde::Serialize;
 
@@ -48,6 +49,13 @@ pub struct Target {
     /// After so long without an answer, the client driver asks again.
     #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
     pub request_timeout: Duration,
+    /// Reports tell only its protocol.
+    #[serde(rename = "security_protocol", serialize_with = "protocol")]
+    pub security: Security,
+}
+
+fn protocol<S: serde::Serializer>(security: &Security, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_str(&security.protocol())
 }
 
 /// What is written, and how.

@@ -6,15 +6,24 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use corelog_base::Monotonic;
+use corelog_connect::Tls;
 use corelog_wire::kafka::frame_bytes;
 use corelog_wire::native::{HEADER_BYTES, Header, Limits, META_BYTES_MAX};
+use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::{Error, Kind};
+use crate::stream::Stream;
+use crate::{Error, Kind, clock};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest frame that is taken from a broker.
 const FRAME_BYTES_MAX: usize = 256 << 20;
-const PAYLOAD_BYTES_MAX: u32 = 255 << 20;
+pub(crate) const NATIVE_LIMITS: Limits = Limits {
+    meta_bytes_max: META_BYTES_MAX,
+    payload_bytes_max: 255 << 20,
+};
+/// How long a step of a login may take, behind all requests that are in flight.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 64 << 10;
 /// Above this, bytes go to the kernel from where they are instead of through the buffer.
 const GATHER_BYTES: usize = 16 << 10;
@@ -53,20 +62,14 @@ impl Framing {
             (Self::Kafka, Some(length)) => {
                 Ok(frame_bytes(*length, FRAME_BYTES_MAX)? + LENGTH_BYTES)
             }
-            _ => {
-                let limits = Limits {
-                    meta_bytes_max: META_BYTES_MAX,
-                    payload_bytes_max: PAYLOAD_BYTES_MAX,
-                };
-                Ok(Header::parse(prefix, limits)?.frame_bytes())
-            }
+            _ => Ok(Header::parse(prefix, NATIVE_LIMITS)?.frame_bytes()),
         }
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Socket {
-    stream: TcpStream,
+    stream: Stream,
     framing: Framing,
     address: String,
     out: Vec<u8>,
@@ -74,18 +77,24 @@ pub(crate) struct Socket {
     input: Vec<u8>,
     /// What of `input` has come and was not taken.
     filled: Range<usize>,
+    /// The broker throttles the connection until then (KIP-219).
+    throttled_until: Option<Monotonic>,
 }
 
 impl Socket {
     /// # Errors
     /// `Unreachable`.
-    pub(crate) fn connect(address: &str, framing: Framing) -> Result<Self, Error> {
+    pub(crate) fn connect(address: &str, framing: Framing, tls: Option<&Tls>) -> Result<Self, Error> {
         let failed = |error| Error::with(Kind::Unreachable, format!("connect to {address}"), error);
         let mut last = io::Error::from(ErrorKind::NotFound);
         for resolved in address.to_socket_addrs().map_err(failed)? {
             match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
                 Ok(stream) => {
                     stream.set_nodelay(true).map_err(failed)?;
+                    let stream = match tls {
+                        Some(tls) => secured(stream, tls, address).map_err(failed)?,
+                        None => Stream::plain(stream),
+                    };
                     return Ok(Self {
                         stream,
                         framing,
@@ -94,6 +103,7 @@ impl Socket {
                         sent: 0,
                         input: vec![0; READ_BYTES],
                         filled: 0..0,
+                        throttled_until: None,
                     });
                 }
                 Err(error) => last = error,
@@ -102,15 +112,32 @@ impl Socket {
         Err(failed(last))
     }
 
+    pub(crate) fn framing(&self) -> Framing {
+        self.framing
+    }
+
+    /// The broker reads nothing for so many milliseconds from now.
+    pub(crate) fn throttle(&mut self, ms: i32) {
+        if let Ok(ms @ 1..) = u64::try_from(ms) {
+            let end = clock::now() + Duration::from_millis(ms);
+            self.throttled_until = self.throttled_until.max(Some(end));
+        }
+    }
+
+    /// While this is some, the caller doesn't flush.
+    pub(crate) fn throttled_until(&self) -> Option<Monotonic> {
+        self.throttled_until.filter(|end| clock::now() < *end)
+    }
+
     /// From now on, nothing waits.
     pub(crate) fn set_nonblocking(&self) -> Result<(), Error> {
-        let done = self.stream.set_nonblocking(true);
+        let done = self.stream.tcp().set_nonblocking(true);
         done.map_err(Error::io("set up a socket"))
     }
 
     /// From now on, a read waits at most so long and then gives `WouldBlock`.
     pub(crate) fn set_read_timeout(&self, time: Duration) -> Result<(), Error> {
-        let done = self.stream.set_read_timeout(Some(time));
+        let done = self.stream.tcp().set_read_timeout(Some(time));
         done.map_err(Error::io("set up a socket"))
     }
 
@@ -126,9 +153,9 @@ impl Socket {
     pub(crate) fn send(&mut self, parts: [&[u8]; 3]) -> Result<(), Error> {
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let mut skip = 0;
-        if self.out.is_empty() && bytes >= GATHER_BYTES {
+        if self.out.is_empty() && bytes >= GATHER_BYTES && self.throttled_until().is_none() {
             let slices = parts.map(IoSlice::new);
-            skip = match (&self.stream).write_vectored(&slices) {
+            skip = match self.stream.write_vectored(&slices) {
                 Ok(count) => count,
                 Err(error) if is_wait(&error) => 0,
                 Err(error) => return Err(self.broken(error)),
@@ -145,7 +172,7 @@ impl Socket {
     /// Writes what waits, as far as the kernel takes it. Whether nothing waits any more.
     pub(crate) fn flush(&mut self) -> Result<bool, Error> {
         while self.sent < self.out.len() {
-            match (&self.stream).write(&self.out[self.sent..]) {
+            match self.stream.write(&self.out[self.sent..]) {
                 Ok(count) => self.sent += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if is_wait(&error) => return Ok(false),
@@ -154,7 +181,50 @@ impl Socket {
         }
         self.out.clear();
         self.sent = 0;
-        Ok(true)
+        match self.stream.flush() {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::Interrupted || is_wait(&error) => Ok(false),
+            Err(error) => Err(self.broken(error)),
+        }
+    }
+
+    /// Sends a request behind all that waits, and waits for its answer. Other frames stay where they are.
+    pub(crate) fn exchange(
+        &mut self,
+        request: &[u8],
+        is_answer: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<u8>, Error> {
+        self.send([request, &[], &[]])?;
+        let deadline = self.throttled_until().unwrap_or_else(clock::now) + EXCHANGE_TIMEOUT;
+        while clock::now() < deadline {
+            let mut flags = PollFlags::IN;
+            flags.set(PollFlags::OUT, !self.flush()?);
+            let mut watched = [PollFd::new(self.stream.tcp(), flags)];
+            let wait = clock::timespec(deadline.since(clock::now()));
+            if poll(&mut watched, Some(&wait)).is_ok_and(|ready| ready > 0)
+                && self.fill()?
+                && let Some(answer) = self.take_out(&is_answer)?
+            {
+                return Ok(answer);
+            }
+        }
+        Err(self.broken(ErrorKind::TimedOut.into()))
+    }
+
+    fn take_out(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Error> {
+        let (first, mut found) = (self.filled.start, None);
+        while found.is_none()
+            && let Some(frame) = self.frame()?
+        {
+            found = Some(frame).filter(|frame| is_wanted(self.bytes(frame.clone())));
+        }
+        self.filled.start = first;
+        Ok(found.map(|frame| {
+            let (bytes, start) = (self.bytes(frame.clone()).to_vec(), frame.start - self.framing.skipped_bytes());
+            self.input.copy_within(frame.end..self.filled.end, start);
+            self.filled.end -= frame.end - start;
+            bytes
+        }))
     }
 
     /// Bytes that wait to be sent.
@@ -167,6 +237,14 @@ impl Socket {
     /// # Errors
     /// `Unreachable` also when the peer has closed.
     pub(crate) fn fill(&mut self) -> Result<bool, Error> {
+        let mut came = self.fill_once()?;
+        while self.stream.has_unread() {
+            came |= self.fill_once()?;
+        }
+        Ok(came)
+    }
+
+    fn fill_once(&mut self) -> Result<bool, Error> {
         if self.filled.is_empty() {
             self.filled = 0..0;
         }
@@ -182,7 +260,7 @@ impl Socket {
                 self.input.resize(room, 0);
             }
         }
-        match (&self.stream).read(&mut self.input[self.filled.end..]) {
+        match self.stream.read(&mut self.input[self.filled.end..]) {
             Ok(0) => Err(self.broken(ErrorKind::UnexpectedEof.into())),
             Ok(count) => {
                 self.filled.end += count;
@@ -222,8 +300,13 @@ impl Socket {
 
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
+        self.stream.tcp().as_fd()
     }
+}
+
+fn secured(tcp: TcpStream, tls: &Tls, address: &str) -> io::Result<Stream> {
+    tcp.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+    Stream::secure(tcp, tls.session(address)?)
 }
 
 fn is_wait(error: &io::Error) -> bool {
@@ -239,7 +322,7 @@ mod tests {
     fn frames_come_whole_whatever_their_pieces() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Kafka).unwrap();
+        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let sizes = [0usize, 1, 5, 70_000, 3, 400_000];
         let writer = std::thread::spawn(move || {
@@ -265,11 +348,26 @@ mod tests {
     }
 
     #[test]
+    fn an_answer_is_taken_from_between_others() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
+        let (mut peer, _) = listener.accept().unwrap();
+        peer.write_all(b"\0\0\0\x01a\0\0\0\x02me\0\0\0\x01z").unwrap();
+        assert_eq!(socket.exchange(b"?", |frame| frame == b"me").unwrap(), b"me");
+        for expected in [b"a", b"z"] {
+            let frame = socket.frame().unwrap().unwrap();
+            assert_eq!(socket.bytes(frame), expected);
+        }
+        assert_eq!(socket.frame().unwrap(), None);
+    }
+
+    #[test]
     fn native_frames_come_with_their_header() {
         use corelog_wire::native::{encode, v1};
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Native).unwrap();
+        let mut socket = Socket::connect(&address, Framing::Native, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let payload = vec![7; 300_000];
         let message = v1::DeleteTopicRequest { name: "a".into() };
@@ -293,7 +391,7 @@ mod tests {
     fn large_and_small_parts_arrive_in_order() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut socket = Socket::connect(&address, Framing::Kafka).unwrap();
+        let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         let large: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
         let expected = [b"ab".as_slice(), &large, b"z", b"1", b"2", b"3"].concat();

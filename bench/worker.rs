@@ -4,12 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_connect::Security;
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 
 use crate::driver::Lane;
+use crate::login::Session;
 use crate::protocol::Answer;
 use crate::schedule::Schedule;
 use crate::socket::Socket;
@@ -40,6 +42,7 @@ pub(crate) enum Pace {
 struct Line {
     lane: Lane,
     socket: Socket,
+    session: Session,
     sent: VecDeque<Sent>,
     /// The kernel took not all, and will say when it takes more.
     blocked: bool,
@@ -62,6 +65,7 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(
         lanes: Vec<Lane>,
+        security: &Security,
         pace: Pace,
         counts: Counts<Published>,
         stop: Stop,
@@ -71,13 +75,14 @@ impl Worker {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(failed)?;
         let mut lines = Vec::new();
         for (at, mut lane) in lanes.into_iter().enumerate() {
-            let socket = lane.connect()?;
+            let (socket, session) = lane.connect(security)?;
             socket.set_nonblocking()?;
             let data = EventData::new_u64(at as u64);
             epoll::add(&epoll, &socket, data, EventFlags::IN).map_err(failed)?;
             lines.push(Line {
                 lane,
                 socket,
+                session,
                 sent: VecDeque::new(),
                 blocked: false,
             });
@@ -112,6 +117,7 @@ impl Worker {
         loop {
             let now = clock::now();
             let stopped = self.stop.is_requested();
+            self.renew_sessions(now)?;
             if !stopped {
                 self.start(now)?;
             }
@@ -130,6 +136,18 @@ impl Worker {
             }
             self.wait(&mut events)?;
         }
+    }
+
+    /// The requests that are due meanwhile start late, as they would in an application.
+    fn renew_sessions(&mut self, now: Monotonic) -> Result<(), Error> {
+        for at in 0..self.lines.len() {
+            let line = &mut self.lines[at];
+            if line.session.is_due(now) && line.socket.throttled_until().is_none() {
+                line.session.renew(&mut line.socket)?;
+                self.take_answers(at)?;
+            }
+        }
+        Ok(())
     }
 
     /// When the last request starts.
@@ -207,7 +225,8 @@ impl Worker {
 
     fn flush_line(&mut self, at: usize) -> Result<(), Error> {
         let line = &mut self.lines[at];
-        let blocked = !line.socket.flush()?;
+        let is_throttled = line.socket.throttled_until().is_some();
+        let blocked = !is_throttled && !line.socket.flush()?;
         if blocked != line.blocked {
             line.blocked = blocked;
             let mut flags = EventFlags::IN;
@@ -236,7 +255,9 @@ impl Worker {
             }
             _ => LOOK,
         };
-        let timeout = clock::timespec(until_next.min(LOOK));
+        let throttled = self.lines.iter().filter_map(|line| line.socket.throttled_until());
+        let until_free = throttled.min().map_or(LOOK, |end| end.since(now));
+        let timeout = clock::timespec(until_next.min(until_free).min(LOOK));
         events.clear();
         match epoll::wait(&self.epoll, spare_capacity(events), Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
@@ -256,14 +277,18 @@ impl Worker {
     }
 
     fn receive(&mut self, at: usize) -> Result<(), Error> {
-        let line = &mut self.lines[at];
-        if !line.socket.fill()? {
-            return Ok(());
+        match self.lines[at].socket.fill()? {
+            true => self.take_answers(at),
+            false => Ok(()),
         }
+    }
+
+    fn take_answers(&mut self, at: usize) -> Result<(), Error> {
+        let line = &mut self.lines[at];
         let now = clock::now();
         let mut counts = self.counts.lock();
         while let Some(frame) = line.socket.frame()? {
-            let (place, answer) = line.lane.answer(line.socket.bytes(frame))?;
+            let (place, answer) = line.lane.answer(&mut line.socket, frame)?;
             let Some(sent) = line.sent.remove(place) else {
                 continue;
             };

@@ -129,7 +129,8 @@ impl Lane {
         Ok(())
     }
 
-    pub(crate) fn answer(&mut self, frame: &[u8]) -> Result<Answer, Error> {
+    /// Also gives the milliseconds for which the broker throttles the connection.
+    pub(crate) fn answer(&mut self, frame: &[u8]) -> Result<(Answer, i32), Error> {
         let (header, body) = ResponseHeader::decode(ApiKey::Produce, self.version, frame)?;
         if self.due.pop_front() != Some(header.correlation_id) {
             let why = "an answer came to nothing that was asked, or out of order";
@@ -142,9 +143,10 @@ impl Lane {
             all.map(|partition| partition.error_code)
                 .collect::<Vec<_>>()
         });
-        match partitions.find(|code| !code.is_none()) {
-            None => Ok(Answer::Acknowledged),
-            Some(code) => Ok(Answer::Refused(code.to_string())),
-        }
+        let answer = match partitions.find(|code| !code.is_none()) {
+            None => Answer::Acknowledged,
+            Some(code) => Answer::Refused(code.to_string()),
+        };
+        Ok((answer, response.throttle_time_ms))
     }
 }

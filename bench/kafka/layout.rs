@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::{NodeId, PartitionIndex, TimestampMs};
 use corelog_client::{
-    Client, ConfigResource, Connection, Isolation, NewTopic, OffsetAt, Options, TopicFilter,
+    Client, ConfigResource, Isolation, NewTopic, OffsetAt, Options, TopicFilter,
     TopicMetadata, TopicPartition,
 };
 use corelog_wire::kafka::{ApiKey, ErrorCode};
@@ -51,7 +51,7 @@ impl Layout {
             client_id: CLIENT_ID.to_owned(),
             ..Options::default()
         };
-        let client = Client::connect(&target.bootstrap, options).await?;
+        let client = Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
         let topic = find_or_create(&client, target).await?;
         let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for index in 0..target.partitions {
@@ -98,7 +98,7 @@ impl Layout {
         // Unlike a producer, a consumer has a partition for itself.
         let shares = divide(&self.spans(), settings.load.consumers);
         let each = shares.into_iter();
-        each.map(|share| Reader::new(&self.leader(share), &settings.target.topic, history))
+        each.map(|share| Reader::new(&self.leader(share), &settings.target, history))
             .collect()
     }
 
@@ -181,7 +181,7 @@ async fn leader(client: &Client, node: NodeId, partitions: Vec<Span>) -> Result<
         return Err(Error::new(Kind::Refused, why));
     };
     let address = broker.address();
-    let connection = Connection::open(&address, client.options()).await?;
+    let connection = client.open(&address).await?;
     let versions = connection.versions();
     Ok(Leader {
         address,

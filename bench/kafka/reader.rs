@@ -13,7 +13,9 @@ use corelog_wire::kafka::{
 
 use super::CLIENT_ID;
 use super::layout::Leader;
+use crate::login::Session;
 use crate::payload::stamp_of;
+use crate::settings::Target;
 use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
 use crate::{Error, Kind, clock};
@@ -27,6 +29,7 @@ const PARTITION_BYTES_MAX: i32 = 8 << 20;
 #[derive(Debug)]
 pub(crate) struct Reader {
     socket: Socket,
+    session: Session,
     topic: String,
     version: i16,
     partitions: BTreeMap<i32, Place>,
@@ -34,7 +37,7 @@ pub(crate) struct Reader {
     history: bool,
     correlation: i32,
     /// The last answer, when it was asked for, and when it had come.
-    frame: Range<usize>,
+    frame: Option<Range<usize>>,
     asked: Monotonic,
     came: Monotonic,
 }
@@ -46,8 +49,8 @@ struct Place {
 }
 
 impl Reader {
-    pub(super) fn new(leader: &Leader, topic: &str, history: bool) -> Result<Self, Error> {
-        let socket = Socket::connect(&leader.address, Framing::Kafka)?;
+    pub(super) fn new(leader: &Leader, target: &Target, history: bool) -> Result<Self, Error> {
+        let (socket, session) = Session::open(&leader.address, Framing::Kafka, &target.security)?;
         socket.set_read_timeout(ANSWER_TIMEOUT)?;
         let places = leader.partitions.iter().map(|span| {
             let place = Place {
@@ -58,12 +61,13 @@ impl Reader {
         });
         Ok(Self {
             socket,
-            topic: topic.to_owned(),
+            session,
+            topic: target.topic.clone(),
             version: leader.fetch_version,
             partitions: places.collect(),
             history,
             correlation: 0,
-            frame: 0..0,
+            frame: None,
             asked: Monotonic(0),
             came: Monotonic(0),
         })
@@ -80,11 +84,19 @@ impl Reader {
 
     /// Asks, and waits for the answer. It may hold no records.
     pub(crate) fn wait(&mut self) -> Result<(), Error> {
+        if let Some(end) = self.socket.throttled_until() {
+            let wait = Duration::from_millis(WAIT_MS.unsigned_abs().into());
+            clock::sleep_until(end.min(clock::now() + wait));
+            return Ok(());
+        }
+        if self.session.is_due(clock::now()) {
+            self.session.renew(&mut self.socket)?;
+        }
         self.ask()?;
         self.asked = clock::now();
         loop {
             if let Some(frame) = self.socket.frame()? {
-                self.frame = frame;
+                self.frame = Some(frame);
                 self.came = clock::now();
                 return Ok(());
             }
@@ -97,7 +109,10 @@ impl Reader {
 
     /// Counts what the last `wait` brought.
     pub(crate) fn count(&mut self, consumed: &mut Consumed) -> Result<(), Error> {
-        let frame = self.socket.bytes(self.frame.clone());
+        let Some(frame) = self.frame.take() else {
+            return Ok(());
+        };
+        let frame = self.socket.bytes(frame);
         let (header, body) = ResponseHeader::decode(ApiKey::Fetch, self.version, frame)?;
         if header.correlation_id != self.correlation {
             return Err(Error::new(Kind::Protocol, "an answer came out of order"));
@@ -125,6 +140,9 @@ impl Reader {
                 }
             }
         }
+        let throttle_ms = response.throttle_time_ms;
+        drop(response);
+        self.socket.throttle(throttle_ms);
         if records > 0 {
             consumed.arrived(records, bytes, self.asked, self.came);
         }

@@ -58,7 +58,8 @@ impl Writer {
             request_timeout: target.request_timeout,
             ..Options::default()
         };
-        let client = runtime.block_on(Client::connect(&target.bootstrap, options))?;
+        let client = Client::connect_secure(&target.bootstrap, options, target.security.clone());
+        let client = runtime.block_on(client)?;
         let acks = match load.acks {
             crate::Acks::None => Acks::None,
             crate::Acks::Leader => Acks::Leader,

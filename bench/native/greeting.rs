@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
+use corelog_connect::Security;
 use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
-use corelog_wire::native::{Api, ApiRange, Header, Limits, META_BYTES_MAX, Meta, common, encode};
+use corelog_wire::native::{Api, ApiRange, Header, Meta, common, encode};
 
 use super::CLIENT_NAME;
-use crate::socket::{Framing, Socket};
+use crate::login::Session;
+use crate::socket::{Framing, NATIVE_LIMITS, Socket};
 use crate::{Error, Kind, clock};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-pub(super) const LIMITS: Limits = Limits {
-    meta_bytes_max: META_BYTES_MAX,
-    payload_bytes_max: 255 << 20,
-};
 
 /// A connection, and the version that both sides speak of one API.
-pub(super) fn greet(address: &str, api: Api) -> Result<(Socket, u16), Error> {
-    let mut socket = Socket::connect(address, Framing::Native)?;
+pub(super) fn greet(address: &str, api: Api, security: &Security) -> Result<(Socket, Session, u16), Error> {
+    let (mut socket, session) = Session::open(address, Framing::Native, security)?;
     socket.set_read_timeout(ANSWER_TIMEOUT)?;
     let ranges = Api::ALL.into_iter().map(Api::range).map(|range| Range {
         api: range.api,
@@ -57,7 +55,7 @@ pub(super) fn greet(address: &str, api: Api) -> Result<(Socket, u16), Error> {
         let why = format!("the broker has no version of {api:?} that is known here");
         Error::new(Kind::Protocol, why)
     })?;
-    Ok((socket, version))
+    Ok((socket, session, version))
 }
 
 pub(super) fn send(socket: &mut Socket, parts: Vec<bytes::Bytes>) -> Result<(), Error> {
@@ -70,7 +68,7 @@ pub(super) fn send(socket: &mut Socket, parts: Vec<bytes::Bytes>) -> Result<(), 
 
 /// The archive of an answer to this.
 pub(super) fn meta(frame: &[u8], (api, version): (Api, u16)) -> Result<Meta, Error> {
-    let meta = Meta::of(Header::parse(frame, LIMITS)?, frame)?;
+    let meta = Meta::of(Header::parse(frame, NATIVE_LIMITS)?, frame)?;
     let header = meta.header();
     if header.is_response() && (header.api, header.version) == (api.number(), version) {
         return Ok(meta);

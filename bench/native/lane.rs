@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, PartitionIndex, crc32c};
+use corelog_connect::Security;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{Api, HEADER_BYTES, Header, encode, v1, v2};
 
-use super::greeting::{LIMITS, greet, meta};
+use super::greeting::{greet, meta};
 use super::layout::Owner;
+use crate::login::Session;
 use crate::payload::Template;
 use crate::protocol::Answer;
-use crate::socket::Socket;
+use crate::socket::{NATIVE_LIMITS, Socket};
 use crate::{Acks, Error, Kind};
 
 const TIMEOUT_MS: u32 = 30_000;
@@ -43,7 +45,7 @@ struct Head {
 
 impl Head {
     fn of(bytes: &[u8]) -> Result<Self, Error> {
-        let header = Header::parse(bytes, LIMITS)?;
+        let header = Header::parse(bytes, NATIVE_LIMITS)?;
         Ok(Self {
             bytes: bytes.to_vec(),
             checked: HEADER_BYTES + header.meta_bytes as usize,
@@ -74,8 +76,8 @@ impl Lane {
         }
     }
 
-    pub(crate) fn connect(&mut self) -> Result<Socket, Error> {
-        let (socket, version) = greet(&self.owner.address, Api::Produce)?;
+    pub(crate) fn connect(&mut self, security: &Security) -> Result<(Socket, Session), Error> {
+        let (socket, session, version) = greet(&self.owner.address, Api::Produce, security)?;
         self.version = version;
         if let Some(bytes) = self.template.fixed_bytes() {
             let batch = Bytes::from(vec![0; bytes]);
@@ -86,7 +88,7 @@ impl Lane {
             });
             self.heads = heads.collect::<Result<_, Error>>()?;
         }
-        Ok(socket)
+        Ok((socket, session))
     }
 
     fn encode(
@@ -133,7 +135,7 @@ impl Lane {
     }
 
     pub(crate) fn answer(&mut self, frame: &[u8]) -> Result<(usize, Answer), Error> {
-        let header = Header::parse(frame, LIMITS)?;
+        let header = Header::parse(frame, NATIVE_LIMITS)?;
         let place = self.due.iter().position(|due| *due == header.correlation);
         let Some(place) = place.filter(|_| header.is_response() && !header.has_more()) else {
             let why = "an answer came to nothing that was asked";

@@ -38,7 +38,7 @@ impl Layout {
     }
 
     async fn find(target: &Target) -> Result<Self, Error> {
-        let mut builder = Client::builder().name(CLIENT_NAME);
+        let mut builder = Client::builder().name(CLIENT_NAME).security(target.security.clone());
         for address in &target.bootstrap {
             builder = builder.bootstrap(address);
         }
@@ -93,7 +93,7 @@ impl Layout {
         let history = settings.mode.reads_history();
         let shares = divide(&self.spans(), settings.load.consumers);
         let each = shares.into_iter();
-        each.map(|share| Reader::new(&self.owner(share), history))
+        each.map(|share| Reader::new(&self.owner(share), &settings.target.security, history))
             .collect()
     }
 

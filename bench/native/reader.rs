@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Offset};
+use corelog_connect::Security;
 use corelog_record::batches;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{CreditRequest, FetchPart, SubscribeRequest, SubscribeResponse};
@@ -11,6 +12,7 @@ use corelog_wire::native::{Api, Place as Piece, check_places, encode};
 
 use super::greeting::{greet, meta, send};
 use super::layout::Owner;
+use crate::login::Session;
 use crate::payload::stamp_of;
 use crate::socket::Socket;
 use crate::tally::Consumed;
@@ -26,6 +28,7 @@ const SUBSCRIPTION: u64 = 1;
 #[derive(Debug)]
 pub(crate) struct Reader {
     socket: Socket,
+    session: Session,
     /// In the order of the subscription.
     partitions: Vec<Place>,
     /// Partitions are read up to their end at the start, instead of on and on.
@@ -45,8 +48,8 @@ struct Place {
 }
 
 impl Reader {
-    pub(super) fn new(owner: &Owner, history: bool) -> Result<Self, Error> {
-        let (mut socket, _) = greet(&owner.address, Api::Subscribe)?;
+    pub(super) fn new(owner: &Owner, security: &Security, history: bool) -> Result<Self, Error> {
+        let (mut socket, session, _) = greet(&owner.address, Api::Subscribe, security)?;
         socket.set_read_timeout(WAIT)?;
         let places = owner.partitions.iter().map(|span| Place {
             next: if history { span.first } else { span.end },
@@ -70,6 +73,7 @@ impl Reader {
         let now = clock::now();
         Ok(Self {
             socket,
+            session,
             partitions,
             history,
             owed: 0,
@@ -86,6 +90,9 @@ impl Reader {
     /// Waits for a frame, or until the wait has taken long enough.
     pub(crate) fn wait(&mut self) -> Result<(), Error> {
         self.asked = clock::now();
+        if self.session.is_due(self.asked) {
+            self.session.renew(&mut self.socket)?;
+        }
         loop {
             self.frame = self.socket.frame()?;
             if self.frame.is_some() {

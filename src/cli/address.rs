@@ -2,6 +2,8 @@
 
 use std::net::Ipv6Addr;
 
+use corelog_tls::Protocol;
+
 use super::common::Failure;
 
 pub(crate) const KAFKA_PORT: u16 = 9092;
@@ -21,14 +23,15 @@ pub(crate) fn addresses(given: &[String], port: u16) -> Result<Vec<String>, Fail
     }
 }
 
+/// The TLS or SASL that an address asks for, as `SASL_SSL://HOST:PORT` does.
+pub(crate) fn protocol_of(given: &[String]) -> Option<Protocol> {
+    let named = given.iter().filter_map(|text| text.trim().split_once("://"));
+    let mut protocols = named.filter_map(|(listener, _)| listener.parse().ok());
+    protocols.find(|protocol| *protocol != Protocol::Plaintext)
+}
+
 fn address(text: &str, default_port: u16) -> Result<String, String> {
-    let (listener, rest) = text.split_once("://").unwrap_or(("", text));
-    let protected = ["SSL", "SASL_SSL", "SASL_PLAINTEXT"];
-    if protected.iter().any(|p| p.eq_ignore_ascii_case(listener)) {
-        return Err(format!(
-            "{text} asks for TLS or SASL, and the command line only speaks PLAINTEXT"
-        ));
-    }
+    let (_, rest) = text.split_once("://").unwrap_or(("", text));
     let rest = rest.trim_end_matches('/');
     let without_zone = rest.split('%').next().unwrap_or(rest);
     if without_zone.parse::<Ipv6Addr>().is_ok() {
@@ -60,6 +63,7 @@ mod tests {
             ("a", "a:9092"),
             ("a:1", "a:1"),
             ("PLAINTEXT://a:1/", "a:1"),
+            ("SSL://a:1", "a:1"),
             ("PLAINTEXT://:1", "127.0.0.1:1"),
             ("::1", "[::1]:9092"),
             ("[::1]", "[::1]:9092"),
@@ -74,9 +78,11 @@ mod tests {
             "a:x",
             "a:1 b:2",
             "a:1;b:2",
-            "SSL://a:1",
         ] {
             assert!(address(wrong, KAFKA_PORT).is_err(), "{wrong}");
         }
+        let asked = ["PLAINTEXT://a:1", "sasl_ssl://b:1"].map(str::to_owned);
+        assert_eq!(protocol_of(&asked[..1]), None);
+        assert_eq!(protocol_of(&asked), Some(Protocol::SaslSsl));
     }
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use corelog_bench::{
-    Comparison, During, Error, Estimate, Kind, Outcome, Rate, Rates, Stop, Summary,
+    Comparison, During, Error, Estimate, Kind, Outcome, Rate, Rates, Settings, Stop, Summary,
 };
 
 use super::common::{
-    EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, print, print_json, run, say, table,
+    EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, hint_for, print, print_json, run, say, table,
 };
+use super::credentials::{Route, without_secret};
 use super::load::{LoadArgs, brokers};
 use super::quantity::parse_duration;
 
@@ -176,20 +177,23 @@ impl Run {
             at: self.at.or(self.every).unwrap_or(duration / 2),
             every: self.every,
         });
-        let settings = self.load.settings(self.rate, self.out, during)?;
+        let (settings, route) = self.load.settings(self.rate, self.out, during)?;
         if !self.against.is_empty() {
-            let other = brokers(self.against, settings.target.driver)?;
+            let other = brokers(&self.against, settings.target.driver)?;
             let rounds = usize::from(self.rounds);
-            let compared =
-                corelog_bench::against(&settings, &other, rounds, &command(), stop, &mut say);
-            return tell(&compared.map_err(|error| failure(&error))?, Format::Text);
+            let compared = by_route(&route, settings, |settings| {
+                corelog_bench::against(settings, &other, rounds, &command(), stop, &mut say)
+            });
+            return tell(&compared?, Format::Text);
         }
-        let outcome = corelog_bench::run(&settings, &command(), stop, &mut say);
-        let outcome = outcome.map_err(|error| failure(&error))?;
+        let result = settings.out.join("result.json");
+        let outcome = by_route(&route, settings, |settings| {
+            corelog_bench::run(settings, &command(), stop, &mut say)
+        })?;
         print(&text(&outcome))?;
         print(&format!(
             "\n{}\n",
-            settings.out.join("result.json").display()
+            result.display()
         ))?;
         judge(&outcome)
     }
@@ -202,9 +206,10 @@ impl Sweep {
             false => Rates::Listed(self.rates),
         };
         // Each run has its own rate.
-        let settings = self.load.settings(Rate::Max, self.out, None)?;
-        let sweep = corelog_bench::sweep(&settings, &rates, &command(), stop, &mut say);
-        let sweep = sweep.map_err(|error| failure(&error))?;
+        let (settings, route) = self.load.settings(Rate::Max, self.out, None)?;
+        let sweep = by_route(&route, settings, |settings| {
+            corelog_bench::sweep(settings, &rates, &command(), stop, &mut say)
+        })?;
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.0}"));
         let rows: Vec<Vec<String>> = sweep
             .points
@@ -276,6 +281,23 @@ impl Floor {
     }
 }
 
+/// Measures. If the listener doesn't fit the settings that were found, measures in the route's other way.
+fn by_route<T>(
+    route: &Route,
+    mut settings: Settings,
+    measure: impl Fn(&Settings) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let mut measured = measure(&settings);
+    if let Some(other) = measured.as_ref().err().and_then(|error| route.instead(error.mismatch)) {
+        settings.target.security = other;
+        measured = measure(&settings);
+    }
+    measured.map_err(|error| match error.mismatch {
+        Some(_) => route.explained(failure(&error), error.mismatch),
+        None => failure(&error),
+    })
+}
+
 /// Prints a comparison, and judges it.
 fn tell(compared: &Comparison, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
@@ -314,7 +336,7 @@ fn tell(compared: &Comparison, format: Format) -> Result<(), Failure> {
 fn command() -> Vec<String> {
     let arguments = std::env::args_os();
     arguments
-        .map(|a| a.to_string_lossy().into_owned())
+        .map(|a| without_secret(&a.to_string_lossy()))
         .collect()
 }
 
@@ -336,7 +358,7 @@ fn failure(error: &Error) -> Failure {
             Kind::Refused | Kind::Protocol | Kind::Io => EXIT_REFUSED,
         },
         message: error.to_string(),
-        hint: None,
+        hint: hint_for(&error.to_string()),
     }
 }
 

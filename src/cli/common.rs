@@ -10,7 +10,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use corelog_client::{Client, Error, Kind, Options, TopicFilter, TopicMetadata};
 
-use super::address::{KAFKA_PORT, addresses};
+use super::address::KAFKA_PORT;
+use super::credentials::{Brokers, Credentials};
 use super::health::first_named;
 pub(crate) use super::terminal::table;
 use super::terminal::{harmless, visible};
@@ -41,18 +42,20 @@ pub enum Format {
 
 #[derive(Args, Debug)]
 pub(crate) struct Common {
-    /// Bootstrap brokers, as HOST:PORT, separated by commas.
+    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: bootstrap.servers of the client
+    /// settings, or 127.0.0.1:9092.
     #[arg(
         short,
         long,
         visible_alias = "bootstrap-server",
         aliases = BOOTSTRAP_ALIASES,
         env = "CORELOG_BOOTSTRAP",
-        default_value = "127.0.0.1:9092",
         value_delimiter = ',',
         value_name = "HOST:PORT"
     )]
     pub bootstrap: Vec<String>,
+    #[command(flatten)]
+    credentials: Credentials,
     /// How results are printed.
     #[arg(long, value_enum, default_value = "text")]
     pub format: Format,
@@ -63,17 +66,16 @@ impl Common {
         self.client_with(Options::default()).await
     }
 
-    pub(crate) async fn client_with(&self, options: Options) -> Result<Client, Failure> {
-        let addresses = addresses(&self.bootstrap, KAFKA_PORT)?;
-        let client = Client::connect(&addresses, options).await;
-        client.map_err(|error| Failure {
-            hint: Some(format!(
-                "Is a broker listening on {}? Name another with -b HOST:PORT, or start one with \
-                 'corelog serve'.",
-                addresses.join(", ")
-            )),
-            ..Failure::of(&error)
-        })
+    pub(crate) async fn client_with(&self, mut options: Options) -> Result<Client, Failure> {
+        let route = self.credentials.route(&Brokers {
+            given: &self.bootstrap,
+            port: KAFKA_PORT,
+        })?;
+        if let Some(id) = &route.client_id {
+            options.client_id.clone_from(id);
+        }
+        let open = |security| Client::connect_secure(&route.addresses, options.clone(), security);
+        route.connect(open).await
     }
 
     pub(crate) fn is_json(&self) -> bool {
@@ -108,6 +110,7 @@ impl Failure {
 
     pub(crate) fn of(error: &Error) -> Self {
         let code = match error.kind {
+            _ if error.mismatch().is_some() => EXIT_REFUSED,
             Kind::Connect | Kind::Disconnected | Kind::TimedOut => EXIT_UNREACHABLE,
             Kind::Invalid => EXIT_USAGE,
             _ => EXIT_REFUSED,
@@ -166,8 +169,31 @@ pub(crate) fn has_code(error: &Error, names: &[&str]) -> bool {
 }
 
 fn hint(error: &Error) -> Option<String> {
-    let name = error.code()?.to_string();
-    let text = match name.as_str() {
+    match error.mismatch() {
+        Some(mismatch) => Some(mismatch.remedy().to_owned()),
+        None => hint_for(&error.code()?.to_string()),
+    }
+}
+
+/// What to do about a refusal whose text has the name of one of Kafka's error codes.
+pub(crate) fn hint_for(refusal: &str) -> Option<String> {
+    let text = match refusal {
+        n if n.contains("TOPIC_AUTHORIZATION_FAILED") => {
+            "No ACL allows this on the topic. An administrator adds one with 'corelog acl allow USER' and \
+             --read, --write or --manage TOPIC."
+        }
+        n if n.contains("GROUP_AUTHORIZATION_FAILED") => {
+            "No ACL allows this on the group. An administrator adds one with 'corelog acl allow USER --group GROUP'."
+        }
+        n if n.contains("TRANSACTIONAL_ID_AUTHORIZATION_FAILED") => {
+            "No ACL allows this transactional id. An administrator adds one with 'corelog acl allow USER \
+             --transactional-id ID'."
+        }
+        n if n.contains("CLUSTER_AUTHORIZATION_FAILED") => {
+            "No ACL allows this on the cluster. An administrator adds one with 'corelog acl allow USER' and \
+             --monitor or --admin. A producer needs only --write TOPIC."
+        }
+        n if n.contains("THROTTLING_QUOTA_EXCEEDED") => "'corelog quota list' shows the quotas.",
         n if n.contains("UNKNOWN_TOPIC") => {
             "'corelog topic list' shows the topics; 'corelog topic create NAME' makes one."
         }

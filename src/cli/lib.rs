@@ -16,6 +16,7 @@ mod cluster;
 mod common;
 mod completions;
 mod consume;
+mod credentials;
 mod decoded;
 mod drain;
 mod findings;

@@ -11,6 +11,7 @@ use corelog_record::Codec;
 
 use super::address::{KAFKA_PORT, NATIVE_PORT, addresses};
 use super::common::{BOOTSTRAP_ALIASES, Failure};
+use super::credentials::{Brokers, Credentials, Route};
 use super::quantity::{parse_duration, parse_size};
 
 #[derive(Args)]
@@ -18,10 +19,12 @@ pub(crate) struct LoadArgs {
     /// What speaks to the brokers: kafka, or client with --during.
     #[arg(long, value_enum)]
     driver: Option<DriverArg>,
-    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: CORELOG_BOOTSTRAP or
-    /// 127.0.0.1:9092; for the native driver CORELOG_NATIVE_BOOTSTRAP or 127.0.0.1:9192.
+    /// Bootstrap brokers, as HOST:PORT, separated by commas. Without it: CORELOG_BOOTSTRAP,
+    /// bootstrap.servers of the client settings, or 127.0.0.1:9092; for the native driver CORELOG_NATIVE_BOOTSTRAP or 127.0.0.1:9192.
     #[arg(short, long, visible_alias = "bootstrap-server", aliases = BOOTSTRAP_ALIASES, value_delimiter = ',', value_name = "HOST:PORT")]
     bootstrap: Vec<String>,
+    #[command(flatten)]
+    credentials: Credentials,
     /// The topic, which is created if it does not exist.
     #[arg(long)]
     topic: String,
@@ -137,7 +140,7 @@ impl LoadArgs {
         rate: Rate,
         out: PathBuf,
         during: Option<During>,
-    ) -> Result<Settings, Failure> {
+    ) -> Result<(Settings, Route), Failure> {
         let by_default = match during {
             Some(_) => DriverArg::Client,
             None => DriverArg::Kafka,
@@ -147,11 +150,12 @@ impl LoadArgs {
             DriverArg::Native => Driver::Native,
             DriverArg::Client => Driver::Client,
         };
-        let bootstrap = brokers(self.bootstrap, driver)?;
-        Ok(Settings {
+        let route = route(self.bootstrap, driver, &self.credentials)?;
+        let settings = Settings {
             target: Target {
                 driver,
-                bootstrap,
+                bootstrap: route.addresses.clone(),
+                security: route.security(),
                 topic: self.topic,
                 partitions: self.partitions,
                 replicas: self.replicas,
@@ -190,23 +194,28 @@ impl LoadArgs {
             pin: self.pin.map(|cpus| cpus.0).unwrap_or_default(),
             during,
             out,
-        })
+        };
+        Ok((settings, route))
     }
 }
 
-/// The addresses that were given, or else those of the environment, with the port of the driver's protocol.
-pub(crate) fn brokers(mut given: Vec<String>, driver: Driver) -> Result<Vec<String>, Failure> {
-    let (variable, port) = match driver {
+/// The variable that names brokers for a driver, and the port of its protocol.
+fn defaults(driver: Driver) -> (&'static str, u16) {
+    match driver {
         Driver::Kafka | Driver::Client => ("CORELOG_BOOTSTRAP", KAFKA_PORT),
         Driver::Native => ("CORELOG_NATIVE_BOOTSTRAP", NATIVE_PORT),
-    };
-    if given.is_empty() {
-        let list = std::env::var_os(variable).unwrap_or_else(|| "127.0.0.1".into());
-        given = list
-            .to_string_lossy()
-            .split(',')
-            .map(str::to_owned)
-            .collect();
     }
-    addresses(&given, port)
+}
+
+/// Brokers with the port of the driver's protocol.
+pub(crate) fn brokers(given: &[String], driver: Driver) -> Result<Vec<String>, Failure> {
+    addresses(given, defaults(driver).1)
+}
+
+fn route(mut given: Vec<String>, driver: Driver, credentials: &Credentials) -> Result<Route, Failure> {
+    let (variable, port) = defaults(driver);
+    if let Some(list) = std::env::var_os(variable).filter(|_| given.is_empty()) {
+        given = list.to_string_lossy().split(',').map(str::to_owned).collect();
+    }
+    credentials.route(&Brokers { given: &given, port })
 }

@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, NodeId};
+use corelog_connect::Security;
 use corelog_wire::kafka::{ErrorCode, MetadataRequest, MetadataRequestTopic};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, timeout};
@@ -18,6 +19,7 @@ use crate::error::check;
 use crate::metadata::{Broker, Metadata, TopicFilter, TopicMetadata};
 use crate::network::{Network, Tcp};
 use crate::pool::Pool;
+use crate::session::Dialer;
 use crate::{AnyRequest, Connection, Error, Kind, Options, Reply, TopicPartition, Trouble};
 
 pub(crate) const ANY_VERSION: RangeInclusive<i16> = 0..=i16::MAX;
@@ -36,6 +38,7 @@ pub struct Client {
 struct Shared {
     bootstrap: Vec<String>,
     options: Options,
+    security: Security,
     network: Box<dyn Network>,
     pool: Pool,
     /// The connection by which metadata is asked for: to a bootstrap address, then to any broker.
@@ -63,6 +66,18 @@ impl Client {
         Self::connect_on(Box::new(Tcp), bootstrap, options).await
     }
 
+    /// As [`Client::connect`], with TLS and a login on every connection.
+    ///
+    /// # Errors
+    /// The same. See also [`Error::mismatch`].
+    pub async fn connect_secure<S: AsRef<str>>(
+        bootstrap: &[S],
+        options: Options,
+        security: Security,
+    ) -> Result<Self, Error> {
+        Self::connect_secure_on(Box::new(Tcp), bootstrap, options, security).await
+    }
+
     /// As [`Client::connect`], over another network than TCP.
     ///
     /// # Errors
@@ -72,10 +87,24 @@ impl Client {
         bootstrap: &[S],
         options: Options,
     ) -> Result<Self, Error> {
+        Self::connect_secure_on(network, bootstrap, options, Security::plaintext()).await
+    }
+
+    /// As [`Client::connect_secure`], over another network than TCP.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn connect_secure_on<S: AsRef<str>>(
+        network: Box<dyn Network>,
+        bootstrap: &[S],
+        options: Options,
+        security: Security,
+    ) -> Result<Self, Error> {
         let client = Self {
             shared: Arc::new(Shared {
                 bootstrap: bootstrap.iter().map(|s| s.as_ref().to_string()).collect(),
                 options,
+                security,
                 network,
                 pool: Pool::default(),
                 front: AsyncMutex::default(),
@@ -90,6 +119,26 @@ impl Client {
 
     pub fn options(&self) -> &Options {
         &self.shared.options
+    }
+
+    pub fn security(&self) -> &Security {
+        &self.shared.security
+    }
+
+    /// A connection of the caller's own, with this client's options and security.
+    ///
+    /// # Errors
+    /// Those of [`Connection::open_secure`].
+    pub async fn open(&self, address: &str) -> Result<Connection, Error> {
+        self.dialer().open(address).await
+    }
+
+    fn dialer(&self) -> Dialer<'_> {
+        Dialer {
+            network: &*self.shared.network,
+            options: self.options(),
+            security: self.security(),
+        }
     }
 
     /// What calls of this client have waited out.
@@ -258,14 +307,16 @@ impl Client {
         addresses.rotate_left(passed);
         let mut addresses = addresses.into_iter();
         let mut last = Error::new(Kind::Invalid, "no bootstrap address was given");
-        let mut tries = Vec::new();
+        let (mut tries, is_first) = (Vec::new(), known.brokers.is_empty());
         loop {
             if let Some(address) = addresses.next() {
                 tries.push(Box::pin(async move {
-                    let network = &*self.shared.network;
-                    let connection = Connection::open_on(network, &address, self.options()).await?;
-                    let metadata = ask(&connection, filter).await?;
-                    Ok((connection, metadata))
+                    let connection = self.open(&address).await?;
+                    match ask(&connection, filter).await {
+                        Ok(metadata) => Ok((connection, metadata)),
+                        Err(error) if is_first => Err(self.dialer().explained(&address, error).await),
+                        Err(error) => Err(error),
+                    }
                 }));
             }
             if tries.is_empty() {
@@ -273,7 +324,10 @@ impl Client {
             }
             match timeout(NEXT_ADDRESS_AFTER, first_of(&mut tries)).await {
                 Ok(Ok(answered)) => return Ok(answered),
+                // A wrong password says more than a broker that is down, and isn't held up by one that hangs.
+                Ok(Err(_)) if last.mismatch().is_some() => {}
                 Ok(Err(error)) => last = error,
+                Err(_) if last.mismatch().is_some() && addresses.len() == 0 => return Err(last),
                 Err(_) => {}
             }
         }
@@ -290,8 +344,7 @@ impl Client {
                 &format!("broker {node} is not known"),
             ));
         };
-        pool.get(&*self.shared.network, broker, self.options())
-            .await
+        pool.get(self.dialer(), broker).await
     }
 
     /// Asks one broker by its id.
@@ -408,34 +461,5 @@ fn first_error(metadata: &Metadata, led_until: Option<Instant>) -> Option<(&str,
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::net::TcpListener;
-
-    use super::*;
-    use crate::testing::{TOPIC, busy_broker, lonely_broker};
-
-    #[tokio::test]
-    async fn an_address_that_hangs_holds_up_no_other() {
-        // Connections are made, and nobody answers.
-        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses = [
-            silent.local_addr().unwrap().to_string(),
-            busy_broker().await,
-        ];
-        let connected = Client::connect(&addresses, Options::default());
-        let connected = timeout(Duration::from_secs(20), connected).await;
-        assert_eq!(connected.unwrap().unwrap().known().brokers.len(), 1);
-    }
-
-    #[tokio::test]
-    async fn a_broker_that_knows_no_leader_is_not_asked_for_ever() {
-        let addresses = [lonely_broker().await, busy_broker().await];
-        let options = Options {
-            retry_for: Duration::from_secs(20),
-            ..Options::default()
-        };
-        let client = Client::connect(&addresses, options).await.unwrap();
-        let found = client.topics(TopicFilter::Named(&[TOPIC])).await.unwrap();
-        assert!(found[TOPIC].is_led());
-    }
-}
+#[path = "client_test.rs"]
+mod tests;

@@ -4,29 +4,26 @@
 //! among the answers; dropping the wait drops the answer, never a piece of the stream. Whatever ends
 //! the connection, every waiting call is told once.
 
-use std::collections::VecDeque;
-use std::io;
 use std::ops::RangeInclusive;
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
+use corelog_connect::Security;
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, Message, Request,
-    ResponseHeader, frame_bytes,
 };
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::network::{Network, Socket, Tcp};
+use crate::halves::{self, Answer, Frame, Then, Waiting, ended_by};
+use crate::network::{Socket, Tcp};
+use crate::session::{Dialer, Session, Turn};
+use crate::throttle::Throttle;
 use crate::{Error, Kind, Options, Reply, Versions};
-
-/// How much room is made for an answer at a time: its claimed length is not believed.
-const READ_STEP_BYTES: usize = 1 << 20;
-const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
 /// A request of any API, so that what is done with requests is compiled once and not for each.
 pub trait AnyRequest: Sync {
@@ -50,6 +47,8 @@ impl<'a, R: Request<'a> + Sync> AnyRequest for R {
 pub struct Connection {
     shared: Arc<Shared>,
     versions: Arc<Versions>,
+    /// None without a login, or if the login holds for ever.
+    session: Option<Arc<Session>>,
 }
 
 #[derive(Debug)]
@@ -61,6 +60,7 @@ struct Shared {
     frames: mpsc::Sender<Frame>,
     in_flight: Arc<Semaphore>,
     waiting: Arc<Waiting>,
+    throttle: Throttle,
     /// The writer and the reader.
     tasks: [AbortHandle; 2],
 }
@@ -70,66 +70,6 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let [_, reader] = &self.tasks;
         reader.abort();
-    }
-}
-
-/// A request on its way to the socket.
-#[derive(Debug)]
-struct Frame {
-    parts: Vec<Bytes>,
-    then: Then,
-}
-
-/// Who is told what of a request.
-#[derive(Debug)]
-enum Then {
-    Answer(Answer),
-    /// No answer will come (acks=0): that it is written is all that can be known.
-    Written(oneshot::Sender<()>),
-}
-
-/// Who waits for which answer.
-#[derive(Debug)]
-struct Answer {
-    api: ApiKey,
-    version: i16,
-    correlation: i32,
-    to: oneshot::Sender<Result<Bytes, Error>>,
-    _permit: OwnedSemaphorePermit,
-}
-
-/// The calls that wait, in the order of their answers; an error once the connection has ended.
-#[derive(Debug, Default)]
-struct Waiting(Mutex<Queue>);
-
-#[derive(Debug, Default)]
-struct Queue {
-    answers: VecDeque<Answer>,
-    ended: Option<Error>,
-}
-
-impl Waiting {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn push(&self, answer: Answer) -> Result<(), Error> {
-        let mut queue = self.lock();
-        if let Some(error) = &queue.ended {
-            let error = error.clone();
-            let _ = answer.to.send(Err(error.clone()));
-            return Err(error);
-        }
-        queue.answers.push_back(answer);
-        Ok(())
-    }
-
-    fn end(&self, error: Error) {
-        let mut queue = self.lock();
-        let error = queue.ended.get_or_insert(error).clone();
-        for answer in queue.answers.drain(..) {
-            let _ = answer.to.send(Err(error.clone()));
-        }
     }
 }
 
@@ -147,32 +87,47 @@ impl Connection {
     /// # Errors
     /// `Connect`, or what ends the first call.
     pub async fn open(address: &str, options: &Options) -> Result<Self, Error> {
-        Self::open_on(&Tcp, address, options).await
+        Self::open_secure(address, options, &Security::plaintext()).await
     }
 
-    pub(crate) async fn open_on(
-        network: &dyn Network,
+    /// As [`Connection::open`], with TLS and a login. The connection logs in again before its session ends.
+    ///
+    /// # Errors
+    /// The same. See also [`Error::mismatch`].
+    pub async fn open_secure(
         address: &str,
         options: &Options,
+        security: &Security,
     ) -> Result<Self, Error> {
-        let failed = |error| Error::with(Kind::Connect, format!("connect to {address}"), error);
-        let socket = timeout(options.connect_timeout, network.connect(address))
-            .await
-            .map_err(|_| failed(io::ErrorKind::TimedOut.into()))?
-            .map_err(failed)?;
+        let dialer = Dialer {
+            network: &Tcp,
+            options,
+            security,
+        };
+        dialer.open(address).await
+    }
+
+    /// Learns what the broker at the other end speaks.
+    pub(crate) async fn over(address: &str, socket: Socket, options: &Options) -> Result<Self, Error> {
         let mut connection = Self {
             shared: Arc::new(Shared::start(address, socket, options)),
             versions: Arc::default(),
+            session: None,
         };
         connection.versions = Arc::new(connection.negotiate().await?);
         Ok(connection)
+    }
+
+    pub(crate) fn with_session(self, session: Option<Session>) -> Self {
+        let session = session.map(Arc::new);
+        Self { session, ..self }
     }
 
     /// Asks for versions: at our newest, and if that is too new, at the one that the broker says.
     async fn negotiate(&self) -> Result<Versions, Error> {
         let mut version = *ApiKey::ApiVersions.versions().end();
         loop {
-            let mut reply = self.call_at(version, &SOFTWARE, Duration::ZERO).await?;
+            let mut reply = self.call_at(version, &SOFTWARE, Duration::ZERO, None).await?;
             // The refusal of a version is written at version 0.
             let refused =
                 reply.body.get(..2) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes());
@@ -209,12 +164,35 @@ impl Connection {
     }
 
     pub fn is_ended(&self) -> bool {
-        self.shared.waiting.lock().ended.is_some()
+        self.shared.waiting.ended().is_some()
+    }
+
+    /// Tells every waiting call, and closes the socket.
+    pub(crate) fn end(&self, error: Error) {
+        self.shared.waiting.end(error);
+        self.shared.tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    /// Until when the broker throttles this connection, if it does now.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.shared.throttle.end().filter(|end| Instant::now() < *end)
+    }
+
+    /// Waits while the broker throttles the connection, or a login is under way.
+    async fn turn(&self) -> Result<Option<Turn>, Error> {
+        while let Some(end) = self.throttled_until() {
+            sleep_until(end).await;
+        }
+        match &self.session {
+            Some(session) => session.turn(self).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Asks, at the highest version of `range` that both sides know, and waits for the answer for
     /// `wait` (what the request itself lets the broker wait) and the request timeout. A call that
-    /// times out ends the connection: later answers would wait behind it.
+    /// times out ends the connection: later answers would wait behind it. The time for which the
+    /// broker throttles the connection doesn't count.
     ///
     /// Cancel-safe: the request may have its effect, the connection stays usable.
     ///
@@ -227,31 +205,39 @@ impl Connection {
         wait: Duration,
     ) -> Result<Reply, Error> {
         let version = self.versions.pick(request.api(), range)?;
-        self.call_at(version, request, wait).await
+        let turn = self.turn().await?;
+        self.call_at(version, request, wait, turn).await
     }
 
-    async fn call_at(
+    pub(crate) async fn call_at(
         &self,
         version: i16,
         request: &dyn AnyRequest,
         wait: Duration,
+        turn: Option<Turn>,
     ) -> Result<Reply, Error> {
         let api = request.api();
         let (correlation, parts) = self.encode(version, request)?;
         let limit = wait.saturating_add(self.shared.request_timeout);
-        match timeout(limit, self.exchange(api, version, correlation, parts)).await {
-            Ok(body) => Ok(Reply {
-                version,
-                body: body?,
-            }),
-            Err(_) => {
-                let context = format!("{} did not answer {api:?} in time", self.address());
-                let error = Error::new(Kind::TimedOut, context);
-                self.shared.waiting.end(error.clone());
-                self.shared.tasks.iter().for_each(AbortHandle::abort);
-                Err(error)
+        let mut exchange = pin!(self.exchange(api, version, correlation, parts, turn));
+        let mut left = limit;
+        while !left.is_zero() {
+            if let Ok(body) = timeout(left, exchange.as_mut()).await {
+                let body = body?;
+                let reply = Reply { version, body };
+                self.shared.throttle.hear(api, &reply);
+                return Ok(reply);
             }
+            // The answer to an earlier request may have throttled the connection after this one was sent.
+            left = self.shared.throttle.end().map_or(Duration::ZERO, |end| {
+                let ahead = end.saturating_duration_since(Instant::now());
+                limit.saturating_add(ahead).saturating_sub(end.elapsed())
+            });
         }
+        let context = format!("{} did not answer {api:?} in time", self.address());
+        let error = Error::new(Kind::TimedOut, context);
+        self.end(error.clone());
+        Err(error)
     }
 
     async fn exchange(
@@ -260,6 +246,7 @@ impl Connection {
         version: i16,
         correlation: i32,
         parts: Vec<Bytes>,
+        turn: Option<Turn>,
     ) -> Result<Bytes, Error> {
         let permit = Arc::clone(&self.shared.in_flight)
             .acquire_owned()
@@ -275,6 +262,7 @@ impl Connection {
         };
         let then = Then::Answer(answer);
         let sent = self.shared.frames.send(Frame { parts, then }).await;
+        drop(turn);
         sent.map_err(|_| self.disconnected())?;
         from.await.unwrap_or_else(|_| Err(self.disconnected()))
     }
@@ -290,10 +278,12 @@ impl Connection {
         request: &dyn AnyRequest,
     ) -> Result<(), Error> {
         let version = self.versions.pick(request.api(), range)?;
+        let turn = self.turn().await?;
         let (_, parts) = self.encode(version, request)?;
         let (to, written) = oneshot::channel();
         let then = Then::Written(to);
         let sent = self.shared.frames.send(Frame { parts, then }).await;
+        drop(turn);
         sent.map_err(|_| self.disconnected())?;
         written.await.map_err(|_| self.disconnected())
     }
@@ -313,39 +303,15 @@ impl Connection {
 
     /// Why the connection has ended.
     fn disconnected(&self) -> Error {
-        let ended = self.shared.waiting.lock().ended.clone();
+        let ended = self.shared.waiting.ended();
         ended.unwrap_or_else(|| ended_by(&self.shared.address, None))
-    }
-}
-
-fn ended_by(address: &str, error: Option<io::Error>) -> Error {
-    let context = format!("the connection to {address} ended");
-    match error {
-        Some(error) => Error::with(Kind::Disconnected, context, error),
-        None => Error::new(Kind::Disconnected, context),
     }
 }
 
 impl Shared {
     fn start(address: &str, socket: Socket, options: &Options) -> Self {
-        let Socket { read, write } = socket;
         let (frames, queue) = mpsc::channel(options.in_flight_max.max(1));
         let waiting = Arc::new(Waiting::default());
-        let writer = Writer {
-            socket: BufWriter::with_capacity(WRITE_BUFFER_BYTES, write),
-            queue,
-            waiting: Arc::clone(&waiting),
-            written: Vec::new(),
-            time: options.request_timeout,
-        };
-        let reader = Reader {
-            socket: read,
-            waiting: Arc::clone(&waiting),
-            frame_bytes_max: options.frame_bytes_max,
-        };
-        let name = address.to_string();
-        let write_task = tokio::spawn(ending(name.clone(), Arc::clone(&waiting), writer.run()));
-        let read_task = tokio::spawn(ending(name, Arc::clone(&waiting), reader.run()));
         Self {
             address: address.to_string(),
             client_id: options.client_id.clone(),
@@ -353,133 +319,11 @@ impl Shared {
             correlation: AtomicI32::new(0),
             frames,
             in_flight: Arc::new(Semaphore::new(options.in_flight_max.max(1))),
+            tasks: halves::start(address, socket, queue, &waiting, options),
             waiting,
-            tasks: [write_task.abort_handle(), read_task.abort_handle()],
+            throttle: Throttle::default(),
         }
     }
-}
-
-/// Runs one half; when it ends, so does the connection.
-async fn ending(
-    address: String,
-    waiting: Arc<Waiting>,
-    half: impl Future<Output = Result<(), Error>>,
-) {
-    let error = match half.await {
-        Ok(()) => ended_by(&address, None),
-        Err(error) => error.of(address),
-    };
-    waiting.end(error);
-}
-
-struct Writer {
-    socket: BufWriter<Box<dyn AsyncWrite + Send + Unpin>>,
-    queue: mpsc::Receiver<Frame>,
-    waiting: Arc<Waiting>,
-    /// Whom to tell once all is flushed.
-    written: Vec<oneshot::Sender<()>>,
-    /// A broker that takes nothing for so long is given up, also once nobody waits any more.
-    time: Duration,
-}
-
-impl Writer {
-    async fn run(mut self) -> Result<(), Error> {
-        while let Some(frame) = self.queue.recv().await {
-            let time = self.time;
-            let written = timeout(time, self.write_queued(frame)).await;
-            written.map_err(|_| broken(io::ErrorKind::TimedOut.into()))??;
-            for written in self.written.drain(..) {
-                // Nobody may wait for it.
-                let _ = written.send(());
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes a frame and what waits behind it, as far as the buffer holds them together.
-    async fn write_queued(&mut self, first: Frame) -> Result<(), Error> {
-        let mut next = Some(first);
-        let mut bytes = 0;
-        while let Some(frame) = next {
-            bytes += frame.parts.iter().map(Bytes::len).sum::<usize>();
-            self.write(frame).await?;
-            next = match bytes < WRITE_BUFFER_BYTES {
-                true => self.queue.try_recv().ok(),
-                false => None,
-            };
-        }
-        self.socket.flush().await.map_err(broken)
-    }
-
-    async fn write(&mut self, frame: Frame) -> Result<(), Error> {
-        match frame.then {
-            // Whoever waits stands in the queue before the broker can answer.
-            Then::Answer(answer) => self.waiting.push(answer)?,
-            Then::Written(written) => self.written.push(written),
-        }
-        for part in frame.parts {
-            self.socket.write_all(&part).await.map_err(broken)?;
-        }
-        Ok(())
-    }
-}
-
-struct Reader {
-    socket: Box<dyn AsyncRead + Send + Unpin>,
-    waiting: Arc<Waiting>,
-    frame_bytes_max: usize,
-}
-
-impl Reader {
-    async fn run(mut self) -> Result<(), Error> {
-        let mut buffer = BytesMut::new();
-        loop {
-            let mut frame = self.frame(&mut buffer).await?;
-            let Some(answer) = self.waiting.lock().answers.pop_front() else {
-                return Err(Error::new(Kind::Protocol, "an answer to nothing came"));
-            };
-            let header = ResponseHeader::decode(answer.api, answer.version, &frame)
-                .map(|(header, body)| (header.correlation_id, body.len()));
-            let result = match header {
-                Ok((correlation, body_bytes)) if correlation == answer.correlation => {
-                    frame.advance(frame.len() - body_bytes);
-                    Ok(frame)
-                }
-                Ok(_) => Err(Error::new(Kind::Protocol, "the answers are out of order")),
-                Err(error) => Err(error.into()),
-            };
-            let end = result.as_ref().err().cloned();
-            let _ = answer.to.send(result);
-            if let Some(error) = end {
-                return Err(error);
-            }
-        }
-    }
-
-    /// Reads one whole frame, without its length.
-    async fn frame(&mut self, buffer: &mut BytesMut) -> Result<Bytes, Error> {
-        self.fill(buffer, 4).await?;
-        let mut prefix = [0; 4];
-        buffer.copy_to_slice(&mut prefix);
-        let length = frame_bytes(prefix, self.frame_bytes_max)?;
-        self.fill(buffer, length).await?;
-        Ok(buffer.split_to(length).freeze())
-    }
-
-    async fn fill(&mut self, buffer: &mut BytesMut, length: usize) -> Result<(), Error> {
-        while buffer.len() < length {
-            buffer.reserve((length - buffer.len()).min(READ_STEP_BYTES));
-            if self.socket.read_buf(buffer).await.map_err(broken)? == 0 {
-                let what = "the broker closed the connection";
-                return Err(Error::new(Kind::Disconnected, what));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn broken(error: io::Error) -> Error {
-    Error::with(Kind::Disconnected, "the connection broke", error)
 }
 
 #[cfg(test)]

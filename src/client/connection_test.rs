@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use corelog_wire::kafka::{Array, MetadataRequest, MetadataRequestTopic};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use corelog_connect::Mismatch;
 use corelog_wire::kafka::ErrorCode;
 
 /// What callers branch on.
@@ -33,6 +34,7 @@ pub enum Kind {
 pub struct Error {
     pub kind: Kind,
     pub context: String,
+    mismatch: Option<Mismatch>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -41,6 +43,7 @@ impl Error {
         Self {
             kind,
             context: context.into(),
+            mismatch: None,
             source: None,
         }
     }
@@ -53,6 +56,7 @@ impl Error {
         Self {
             kind,
             context: context.into(),
+            mismatch: None,
             source: Some(Arc::new(source)),
         }
     }
@@ -74,10 +78,39 @@ impl Error {
         Self::new(Kind::Broker(code), context)
     }
 
+    /// The client's security settings don't fit the listener.
+    pub(crate) fn mismatched(mismatch: Mismatch, context: impl Into<String>) -> Self {
+        Self {
+            mismatch: Some(mismatch),
+            ..Self::new(Kind::Connect, context)
+        }
+    }
+
+    /// A login has failed on this side: there is no token, or the broker has not proven that it knows the password.
+    pub(crate) fn of_login(context: &str, error: corelog_auth::Error) -> Self {
+        let is_passing = error.kind == corelog_auth::ErrorKind::Unavailable;
+        Self {
+            mismatch: (!is_passing).then_some(Mismatch::Credentials),
+            ..Self::with(Kind::Connect, context, error)
+        }
+    }
+
+    /// The error of the socket behind this one.
+    pub(crate) fn io(&self) -> Option<&std::io::Error> {
+        self.source.as_deref()?.downcast_ref()
+    }
+
+    /// How the client's security settings don't fit the listener, if that is the cause. [`Mismatch::remedy`] says what
+    /// to do. Such an error is never retriable.
+    pub fn mismatch(&self) -> Option<Mismatch> {
+        let is_refused = self.kind == Kind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
+        self.mismatch.or(is_refused.then_some(Mismatch::Credentials))
+    }
+
     /// Whether the same call may succeed later, without anything else being changed.
     pub fn is_retriable(&self) -> bool {
         match self.kind {
-            Kind::Connect | Kind::Disconnected | Kind::TimedOut => true,
+            Kind::Connect | Kind::Disconnected | Kind::TimedOut => self.mismatch.is_none(),
             Kind::Broker(code) => code.is_retriable(),
             Kind::Protocol | Kind::Unsupported | Kind::Record(_) | Kind::Invalid | Kind::Closed => {
                 false

@@ -224,6 +224,11 @@ impl Lane {
         let client = &self.parts.client;
         let (node, topic_id) = self.leader()?;
         let connection = client.connection(node, &self.parts.pool).await?;
+        if let Some(end) = connection.throttled_until() {
+            let context = format!("broker {node} throttles this client");
+            let error = Error::broker(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None, &context);
+            client.trouble().note_until(end, &error);
+        }
         let acks = self.parts.options.acks;
         let wait = client.options().request_timeout;
         let partition = PartitionProduceData {

@@ -7,7 +7,7 @@
 //!
 //! [`Client`] finds the cluster and makes administrative calls; [`Producer`] writes, [`Consumer`]
 //! reads partitions that are assigned to it. Every [`Error`] says whether trying again may help;
-//! calls try again themselves until [`Options::retry_for`] has passed.
+//! calls try again themselves until [`Options::retry_for`] has passed. [`Security`] adds TLS and a login.
 
 mod assignment;
 mod backoff;
@@ -25,6 +25,7 @@ mod fetch;
 mod fetched;
 mod group_offsets;
 mod groups;
+mod halves;
 mod health;
 mod lane;
 mod log_dirs;
@@ -38,8 +39,12 @@ mod producer;
 mod reply;
 mod routed;
 mod status;
+mod session;
+#[cfg(test)]
+mod session_test;
 #[cfg(test)]
 mod testing;
+mod throttle;
 mod topics;
 mod transactions;
 mod trouble;
@@ -51,6 +56,7 @@ pub use cluster::{ClusterInfo, ClusterNode, ControllerQuorum};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource};
 pub use connection::{AnyRequest, Connection};
 pub use consumer::Consumer;
+pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::key_partition;
 pub use corelog_wire::kafka::{ConfigSource, Prospect};
 pub use elections::{Election, LostMajority};

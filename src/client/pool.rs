@@ -7,7 +7,8 @@ use corelog_base::NodeId;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::{Broker, Connection, Error, Network, Options};
+use crate::session::Dialer;
+use crate::{Broker, Connection, Error};
 
 /// One a broker. Its lock is held while connecting, so that callers share one try.
 #[derive(Debug, Default)]
@@ -28,9 +29,8 @@ impl Pool {
     /// left, is replaced.
     pub(crate) async fn get(
         &self,
-        network: &dyn Network,
+        dialer: Dialer<'_>,
         broker: &Broker,
-        options: &Options,
     ) -> Result<Connection, Error> {
         let slot = {
             let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,7 +51,7 @@ impl Pool {
         {
             return Err(error.clone());
         }
-        match Connection::open_on(network, &address, options).await {
+        match dialer.open(&address).await {
             Ok(opened) => Ok(slot.open.insert(opened).clone()),
             Err(error) => {
                 slot.failed = Some((Instant::now(), error.clone()));
@@ -70,6 +70,7 @@ mod tests {
 
     use super::*;
     use crate::network::Tcp;
+    use crate::{Options, Security};
 
     #[tokio::test]
     async fn callers_of_a_broker_that_hangs_share_one_try() {
@@ -89,7 +90,14 @@ mod tests {
         let (began, mut callers) = (Instant::now(), JoinSet::new());
         for _ in 0..100 {
             let (pool, broker, options) = (Arc::clone(&pool), broker.clone(), options.clone());
-            callers.spawn(async move { pool.get(&Tcp, &broker, &options).await.is_err() });
+            callers.spawn(async move {
+                let dialer = Dialer {
+                    network: &Tcp,
+                    options: &options,
+                    security: &Security::plaintext(),
+                };
+                pool.get(dialer, &broker).await.is_err()
+            });
         }
         assert!(callers.join_all().await.into_iter().all(|failed| failed));
         assert!(began.elapsed() < Duration::from_secs(25));

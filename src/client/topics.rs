@@ -1,5 +1,7 @@
 //! Creating, growing and deleting topics.
 
+use std::collections::BTreeSet;
+
 use corelog_base::TopicId;
 use corelog_wire::kafka::{
     CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsResponse,
@@ -10,6 +12,7 @@ use corelog_wire::kafka::{
 use crate::backoff::Backoff;
 use crate::error::check;
 use crate::offsets::milliseconds;
+use crate::throttle::is_over_quota;
 use crate::{Client, Error, TopicFilter};
 
 /// A topic to create.
@@ -43,8 +46,21 @@ impl Client {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<Vec<(String, Result<CreatedTopic, Error>)>, Error> {
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let ask = |names: BTreeSet<String>| async move {
+            let asked = topics.iter().filter(|topic| names.contains(&topic.name));
+            self.create_once(asked.collect(), validate_only).await
+        };
+        self.within_quota(names, ask).await
+    }
+
+    async fn create_once(
+        &self,
+        topics: Vec<&NewTopic>,
+        validate_only: bool,
+    ) -> Result<Vec<(String, Result<CreatedTopic, Error>)>, Error> {
         let request = CreateTopicsRequest {
-            topics: topics.iter().map(creatable).collect(),
+            topics: topics.into_iter().map(creatable).collect(),
             timeout_ms: milliseconds(self.options().request_timeout),
             validate_only,
         };
@@ -87,6 +103,16 @@ impl Client {
         &self,
         names: &[&str],
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
+        let ask = |left: BTreeSet<String>| async move {
+            let asked = names.iter().copied().filter(|name| left.contains(*name));
+            let asked: Vec<&str> = asked.collect();
+            self.delete_once(&asked).await
+        };
+        let all = names.iter().map(|name| (*name).to_owned()).collect();
+        self.within_quota(all, ask).await
+    }
+
+    async fn delete_once(&self, names: &[&str]) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let request = DeleteTopicsRequest {
             topics: names.iter().map(|name| by_name(name)).collect(),
             topic_names: names.iter().copied().collect(),
@@ -165,6 +191,7 @@ impl Client {
                     match moved(response.results.iter().map(|topic| topic.error_code)) {
                         None => match partitions_created(&response, topic) {
                             Ok(()) => return Ok(()),
+                            Err(error) if is_over_quota(&error) => error,
                             Err(error) => return Err(self.explained(error).await),
                         },
                         Some(error) => error,

@@ -13,8 +13,13 @@ pub struct Trouble(Arc<Mutex<Option<(Instant, Error)>>>);
 
 impl Trouble {
     pub(crate) fn note(&self, error: &Error) {
+        self.note_until(Instant::now(), error);
+    }
+
+    /// Trouble that is known to last until `end`.
+    pub(crate) fn note_until(&self, end: Instant, error: &Error) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = Some((Instant::now(), error.clone()));
+        *last = Some((end, error.clone()));
     }
 
     /// None if no call has failed since then.

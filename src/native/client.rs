@@ -17,7 +17,7 @@ use crate::options::{Builder, Options};
 use crate::pool::Pool;
 use crate::reply::Reply;
 use crate::topics::{Topic, topics};
-use crate::{Error, Kind};
+use crate::{Error, Kind, Mismatch};
 
 /// A client of one broker. Clones share connections and what is known.
 #[derive(Clone)]
@@ -197,6 +197,9 @@ impl Client {
         for bootstrap in &self.shared.options.bootstrap {
             match self.open(bootstrap).await {
                 Ok(open) => return Ok(open),
+                Err(error) if error.mismatch() == Some(Mismatch::Credentials) => return Err(error),
+                // It says more than a broker that is down.
+                Err(_) if last.mismatch().is_some() => {}
                 Err(error) => last = error,
             }
         }

@@ -4,18 +4,19 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use corelog_connect::Mismatch;
 use corelog_wire::native::v1::{CreditRequest, UnsubscribeRequest};
 use corelog_wire::native::{Api, encode};
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::hello::{self, Hello};
 use crate::link::{Link, Many, Once};
+use crate::login::{self, Renewal};
 use crate::options::Options;
 use crate::reply::Reply;
-use crate::{Error, Kind};
+use crate::socket::{Failure, Socket, not_connected, refused_by_tls};
+use crate::Error;
 
 /// Clones share it; it ends with the last of them.
 #[derive(Clone)]
@@ -23,6 +24,7 @@ pub(crate) struct Connection {
     link: Arc<Link>,
     hello: Arc<Hello>,
     request_timeout: std::time::Duration,
+    _renewal: Option<Arc<Renewal>>,
 }
 
 impl Connection {
@@ -32,21 +34,31 @@ impl Connection {
         options: &Options,
         runtime: &Handle,
     ) -> Result<Self, Error> {
-        let failed = |error| Error::with(Kind::Connect, format!("connect to {address}"), error);
-        let stream = timeout(options.connect_timeout, TcpStream::connect(address))
-            .await
-            .map_err(|_| failed(io::ErrorKind::TimedOut.into()))?
-            .map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let link = Arc::new(Link::start(address, stream, options, runtime));
-        let greeting = hello::request(options);
-        let asked = |correlation| encode(correlation, 0, &greeting, Vec::new());
-        let time = options.connect_timeout;
-        let reply = call(&link, time, (Api::Hello, 1), asked).await?;
+        let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
+        let socket = socket.map_err(|_| not_connected(address, io::ErrorKind::TimedOut.into()))??;
+        let link = Arc::new(Link::start(address, socket, options, runtime));
+        Self::begin(link, options, runtime).await.map_err(|error| {
+            let refused = error.io().and_then(|source| refused_by_tls(address, source));
+            refused.unwrap_or(error)
+        })
+    }
+
+    async fn begin(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
+        let renewal = login::start(&link, options, runtime).await?;
+        let hello = Hello::of(&greet(&link, options).await?, options).map_err(|error| {
+            match error.mismatch().is_some() && options.security.login().is_none() {
+                true => {
+                    let why = format!("connect to {}: the listener needs a login", link.address());
+                    Error::mismatched(Mismatch::NeedsLogin, why)
+                }
+                false => error,
+            }
+        })?;
         Ok(Self {
-            hello: Arc::new(Hello::of(&reply, options)?),
+            hello: Arc::new(hello),
             link,
             request_timeout: options.request_timeout,
+            _renewal: renewal.map(Arc::new),
         })
     }
 
@@ -69,7 +81,7 @@ impl Connection {
         encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
         let version = self.hello.version(api)?;
-        call(&self.link, self.request_timeout, (api, version), encoded).await
+        self.link.call(self.request_timeout, (api, version), encoded).await
     }
 
     /// Asks; the answer, or why there is none, is handed over where it comes.
@@ -119,30 +131,28 @@ impl Connection {
     }
 }
 
-/// A call that times out ends the link: who does not answer one request answers none.
-async fn call(
-    link: &Link,
-    time: std::time::Duration,
-    (api, version): (Api, u16),
-    encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-) -> Result<Reply, Error> {
-    let correlation = link.correlation();
-    let parts = encoded(correlation)?;
-    let (to, from) = oneshot::channel();
-    let answer = Box::new(move |answer| drop(to.send(answer)));
-    link.ask(correlation, parts, answer);
-    match timeout(time, from).await {
-        Ok(Ok(answer)) => {
-            let answer = answer?;
-            answer.expect(api, version)?;
-            Ok(answer)
-        }
-        Ok(Err(_)) => Err(crate::error::closed()),
-        Err(_) => {
-            let context = format!("{} did not answer {api:?} in time", link.address());
-            let error = Error::new(Kind::TimedOut, context);
-            link.end(error.clone());
-            Err(error)
-        }
+async fn connect(address: &str, options: &Options, runtime: &Handle) -> Result<Socket, Error> {
+    let error = match Socket::connect(address, options.security.tls()).await {
+        Ok(socket) => return Ok(socket),
+        Err(Failure::Tcp(error)) => return Err(not_connected(address, error)),
+        Err(Failure::Handshake(error)) => error,
+    };
+    if let Some(refused) = refused_by_tls(address, &error) {
+        return Err(refused);
     }
+    // A plain listener closes the connection, and so does a broker that stops. A Hello tells them apart, and holds no
+    // credentials.
+    if let Ok(plain) = Socket::connect(address, None).await
+        && greet(&Link::start(address, plain, options, runtime), options).await.is_ok()
+    {
+        let why = format!("connect to {address}: the listener doesn't speak TLS");
+        return Err(Error::mismatched(Mismatch::HasNoTls, why));
+    }
+    Err(not_connected(address, error))
+}
+
+async fn greet(link: &Link, options: &Options) -> Result<Reply, Error> {
+    let greeting = hello::request(options);
+    let asked = |correlation| encode(correlation, 0, &greeting, Vec::new());
+    link.call(options.connect_timeout, (Api::Hello, 1), asked).await
 }

@@ -32,6 +32,7 @@
 //! - **Back-pressure**: [`Producer::send`] waits while [`ProducerBuilder::buffer_bytes`] are not
 //!   acknowledged yet; a [`Consumer`] holds [`ConsumerBuilder::buffer_bytes`] at most, and the
 //!   broker sends no more than there is room for.
+//! - **Security**: [`Builder::security`] adds TLS and a login, from Kafka's `client.properties`.
 //! - **Errors** say whether they may pass ([`Error::is_retriable`]); calls try again by themselves
 //!   until their time is up.
 
@@ -44,11 +45,13 @@ mod describe;
 mod error;
 mod hello;
 mod link;
+mod login;
 mod offsets;
 mod options;
 mod pool;
 mod producer;
 mod reply;
+mod socket;
 mod topics;
 
 #[cfg(test)]
@@ -59,6 +62,7 @@ pub use bytes::Bytes;
 pub use client::Client;
 pub use consumer::{Consumed, Consumer, ConsumerBuilder, Isolation, OutOfRange};
 pub use corelog_base::{CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::{Codec, key_partition};
 pub use corelog_wire::kafka::{ConfigSource, ErrorCode};
 pub use describe::{TopicConfig, TopicDescription};

@@ -1,7 +1,7 @@
 //! The two halves of one socket: frames go out as they are posted, answers go to who waits for them.
 //!
 //! A frame is written by whoever posts it, as far as the kernel takes it; what is left, a task
-//! writes. Another task reads and hands each answer over on the spot. Whatever ends the link,
+//! writes. With TLS that task writes all. Another task reads and hands each answer over on the spot. Whatever ends the link,
 //! everyone who waits is told once.
 
 use std::collections::{HashMap, VecDeque};
@@ -11,18 +11,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use corelog_connect::Mismatch;
 use corelog_wire::native::v1::MetadataRequest;
-use corelog_wire::native::{HEADER_BYTES, Header, Limits, META_BYTES_MAX, encode};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use corelog_wire::native::{Api, HEADER_BYTES, Header, Limits, META_BYTES_MAX, encode};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::options::Options;
 use crate::reply::Reply;
+use crate::socket::{Socket, WriteHalf};
 use crate::{Error, Kind};
 
 /// How much room is made for a frame at a time: its claimed length is not believed.
@@ -53,7 +53,7 @@ struct Core {
     correlation: AtomicU64,
     /// Frames that have come.
     received: AtomicU64,
-    write: OwnedWriteHalf,
+    write: WriteHalf,
     queue: Mutex<VecDeque<Bytes>>,
     /// Something is left in the queue.
     left: Notify,
@@ -83,11 +83,10 @@ fn ended_by(address: &str) -> Error {
 impl Link {
     pub(crate) fn start(
         address: &str,
-        stream: TcpStream,
+        Socket { read, write }: Socket,
         options: &Options,
         runtime: &Handle,
     ) -> Self {
-        let (read, write) = stream.into_split();
         let core = Arc::new(Core {
             address: address.to_owned(),
             waiting: Mutex::default(),
@@ -143,6 +142,34 @@ impl Link {
         self.core.ask(correlation, parts, Waiter::Once(answer));
     }
 
+/// A call that times out ends the link: who does not answer one request answers none.
+pub(crate) async fn call(
+    &self,
+    time: Duration,
+    (api, version): (Api, u16),
+    encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+) -> Result<Reply, Error> {
+    let correlation = self.correlation();
+    let parts = encoded(correlation)?;
+    let (to, from) = oneshot::channel();
+    let answer = Box::new(move |answer| drop(to.send(answer)));
+    self.ask(correlation, parts, answer);
+    match timeout(time, from).await {
+        Ok(Ok(answer)) => {
+            let answer = answer?;
+            answer.expect(api, version)?;
+            Ok(answer)
+        }
+        Ok(Err(_)) => Err(crate::error::closed()),
+        Err(_) => {
+            let context = format!("{} did not answer {api:?} in time", self.address());
+            let error = Error::new(Kind::TimedOut, context);
+            self.end(error.clone());
+            Err(error)
+        }
+    }
+}
+
     /// Posts a request with many answers; the last one has no [`Reply::has_more`], or is an error.
     pub(crate) fn ask_many(&self, correlation: u64, parts: Vec<Bytes>, answers: Many) {
         self.core.ask(correlation, parts, Waiter::Many(answers));
@@ -186,10 +213,13 @@ impl Core {
 
     /// Whether the kernel took all.
     fn drain(&self, queue: &mut VecDeque<Bytes>) -> io::Result<bool> {
+        let WriteHalf::Plain(write) = &self.write else {
+            return Ok(false);
+        };
         while !queue.is_empty() {
             let slices = queue.iter().take(GATHER_MAX);
             let slices: Vec<IoSlice<'_>> = slices.map(|part| IoSlice::new(part)).collect();
-            let mut count = match self.write.try_write_vectored(&slices) {
+            let mut count = match write.try_write_vectored(&slices) {
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),
@@ -245,10 +275,20 @@ impl Core {
     }
 
     async fn write_left(&self) -> io::Result<()> {
-        loop {
-            self.write.writable().await?;
-            if self.drain(&mut lock(&self.queue))? {
-                return Ok(());
+        match &self.write {
+            WriteHalf::Plain(write) => loop {
+                write.writable().await?;
+                if self.drain(&mut lock(&self.queue))? {
+                    return Ok(());
+                }
+            },
+            WriteHalf::Tls(write) => {
+                let mut write = write.lock().await;
+                let parts = std::mem::take(&mut *lock(&self.queue));
+                for part in parts {
+                    write.write_all(&part).await?;
+                }
+                write.flush().await
             }
         }
     }
@@ -281,7 +321,7 @@ impl Waiter {
 
 struct Reader {
     core: Arc<Core>,
-    socket: OwnedReadHalf,
+    socket: Box<dyn AsyncRead + Send + Unpin>,
     buffer: BytesMut,
     limits: Limits,
 }
@@ -297,7 +337,13 @@ impl Reader {
     }
 
     async fn frame(&mut self) -> Result<Reply, Error> {
-        self.fill(HEADER_BYTES).await?;
+        let filled = self.fill(HEADER_BYTES).await;
+        // An alert is shorter than a header, and the connection ends behind it.
+        if corelog_tls::is_alert(&self.buffer) {
+            let why = format!("connect to {}: the listener speaks only TLS", self.core.address);
+            return Err(Error::mismatched(Mismatch::NeedsTls, why));
+        }
+        filled?;
         let header = Header::parse(&self.buffer, self.limits)?;
         if !header.is_response() {
             let context = format!("{} asks, where it should answer", self.core.address);

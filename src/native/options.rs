@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corelog_connect::Security;
 use corelog_wire::native::{Api, ApiRange};
 
 use crate::hello::spoken;
@@ -21,6 +22,7 @@ pub(crate) struct Options {
     pub metadata_age_max: Duration,
     pub payload_bytes_max: u32,
     pub ranges: Vec<ApiRange>,
+    pub security: Security,
 }
 
 /// How often a topic is asked for again that the broker says it does not have: one that was just
@@ -48,6 +50,7 @@ impl Builder {
                 metadata_age_max: Duration::from_secs(60),
                 payload_bytes_max: 256 << 20,
                 ranges: Api::ALL.into_iter().map(spoken).collect(),
+                security: Security::plaintext(),
             },
         }
     }
@@ -62,6 +65,22 @@ impl Builder {
     /// The name that the broker's logs show.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.options.name = name.into();
+        self
+    }
+
+    /// TLS and a login for every connection; neither if not set. Connections log in again before their sessions end.
+    ///
+    /// ```no_run
+    /// use corelog_native::{Client, Security};
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let security = Security::from_file("client.properties")?;
+    /// let client = Client::builder().bootstrap("a:9192").security(security).connect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn security(mut self, security: Security) -> Self {
+        self.options.security = security;
         self
     }
 

@@ -14,6 +14,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("auth", &["base", "tls"]),
     ("metrics", &["base"]),
     ("status", &["metrics"]),
+    ("connect", &["base", "tls", "auth"]),
     ("rt", &["base"]),
     ("tls-stream", &["base", "rt", "tls"]),
     ("log", &["metrics", "base", "record", "rt"]),
@@ -78,12 +79,12 @@ const FLOORS: &[(&str, &[&str])] = &[
     ),
     (
         "client",
-        &["tls", "auth", "metrics", "base", "record", "wire", "status"],
+        &["connect", "tls", "auth", "metrics", "base", "record", "wire", "status"],
     ),
-    ("native", &["tls", "auth", "base", "record", "wire"]),
+    ("native", &["connect", "tls", "auth", "base", "record", "wire"]),
     (
         "bench",
-        &["tls", "auth", "base", "record", "wire", "client", "native"],
+        &["connect", "tls", "auth", "base", "record", "wire", "client", "native"],
     ),
     ("sim", &["base", "rt"]),
     ("history", &["base"]),

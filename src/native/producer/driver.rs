@@ -295,7 +295,12 @@ impl Driver {
             Event::Answered(request, answer) => self.answered(request, answer, now),
             Event::Opened(core, opened) => {
                 self.stale |= opened.is_err();
+                let refusal = opened.as_ref().err().filter(|error| error.mismatch().is_some());
+                let refusal = refusal.cloned();
                 let waiting = self.roads.opened(core, opened, now);
+                if let Some(error) = refusal {
+                    waiting.iter().for_each(|partition| self.refuse(*partition, &error, now));
+                }
                 self.ready.extend(waiting);
             }
             Event::Found(found) => {
@@ -402,6 +407,17 @@ impl Driver {
             });
         }
         while self.tasks.try_join_next().is_some() {}
+    }
+
+    /// Fails all that a partition has, because no connection will be made with these credentials.
+    fn refuse(&mut self, partition: PartitionIndex, error: &Error, now: Instant) {
+        self.lane(partition).lane.give_up(error);
+        self.follow_up(partition, now);
+        let unsent = self.shared.open().take_older(partition, now);
+        for batch in unsent {
+            batch.settles.0.settle(Err(error.clone()));
+            self.shared.settled(&[batch.id]);
+        }
     }
 
     /// Fails batches that were never sent in their time. They have no number yet.

@@ -95,7 +95,7 @@ impl Sources {
             // These belong to the client commands.
             let is_other = matches!(
                 name,
-                "BOOTSTRAP" | "NATIVE_BOOTSTRAP" | "FORMAT" | "LOG" | "CONFIG"
+                "BOOTSTRAP" | "NATIVE_BOOTSTRAP" | "FORMAT" | "LOG" | "CONFIG" | "COMMAND_CONFIG"
             );
             if is_other || is_of_a_service(name) || value.is_empty() {
                 return None;

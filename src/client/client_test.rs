@@ -1,0 +1,31 @@
+//! Finding a broker that answers.
+
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::testing::{TOPIC, busy_broker, lonely_broker};
+
+#[tokio::test]
+async fn an_address_that_hangs_holds_up_no_other() {
+    // Connections are made, and nobody answers.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [
+        silent.local_addr().unwrap().to_string(),
+        busy_broker().await,
+    ];
+    let connected = Client::connect(&addresses, Options::default());
+    let connected = timeout(Duration::from_secs(20), connected).await;
+    assert_eq!(connected.unwrap().unwrap().known().brokers.len(), 1);
+}
+
+#[tokio::test]
+async fn a_broker_that_knows_no_leader_is_not_asked_for_ever() {
+    let addresses = [lonely_broker().await, busy_broker().await];
+    let options = Options {
+        retry_for: Duration::from_secs(20),
+        ..Options::default()
+    };
+    let client = Client::connect(&addresses, options).await.unwrap();
+    let found = client.topics(TopicFilter::Named(&[TOPIC])).await.unwrap();
+    assert!(found[TOPIC].is_led());
+}

@@ -1,0 +1,111 @@
+//! The ways in which a client's security settings don't fit a listener.
+
+use std::io;
+
+use corelog_tls::rustls::{self, AlertDescription, CertificateError};
+
+/// Why a listener and a client don't get together. Trying again doesn't help.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Mismatch {
+    /// The listener speaks TLS, and the client doesn't.
+    NeedsTls,
+    /// The client speaks TLS, and the listener doesn't.
+    HasNoTls,
+    /// The client doesn't trust the authority of the listener's certificate.
+    UnknownAuthority,
+    /// The listener's certificate is for other hosts.
+    HostName,
+    /// The listener wants a certificate from the client, or refuses the one that it got.
+    ClientCertificate,
+    /// Any other refusal in the TLS handshake, such as an expired certificate of the listener.
+    Handshake,
+    /// The listener wants a login, and the client has no credentials.
+    NeedsLogin,
+    /// The client has credentials, and the listener has no SASL.
+    HasNoLogin,
+    /// The listener has SASL, but not the client's mechanism.
+    Mechanism,
+    /// The user, the password or the token was refused.
+    Credentials,
+}
+
+impl Mismatch {
+    /// What TLS has refused, if `error` comes from a handshake or from the first read after it. In TLS 1.3 only that
+    /// read tells a client that its certificate was refused.
+    ///
+    /// None if the connection broke, or if the peer's bytes were not TLS.
+    pub fn of_handshake(error: &io::Error) -> Option<Self> {
+        use AlertDescription as Alert;
+        use CertificateError as Certificate;
+        Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+            rustls::Error::InvalidMessage(_) => return None,
+            rustls::Error::InvalidCertificate(
+                // An authority of the same name with another key gives a bad signature.
+                Certificate::UnknownIssuer | Certificate::BadSignature,
+            ) => Self::UnknownAuthority,
+            rustls::Error::InvalidCertificate(
+                Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
+            ) => Self::HostName,
+            rustls::Error::AlertReceived(
+                Alert::CertificateRequired
+                | Alert::BadCertificate
+                | Alert::UnknownCA
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::UnsupportedCertificate
+                | Alert::DecryptError,
+            ) => Self::ClientCertificate,
+            _ => Self::Handshake,
+        })
+    }
+
+    /// The refusal of [`Mismatch::of_handshake`] in words.
+    pub fn cause(self, error: &io::Error) -> String {
+        match self {
+            Self::UnknownAuthority => "the broker's certificate is from an unknown authority".to_owned(),
+            Self::ClientCertificate => {
+                format!("the broker wants a client certificate that it trusts: {error}")
+            }
+            _ => format!("the TLS handshake failed: {error}"),
+        }
+    }
+
+    /// What to do, in the words of `client.properties`.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::NeedsTls => {
+                "Set security.protocol=SASL_SSL, or SSL if the listener has no logins."
+            }
+            Self::HasNoTls => {
+                "Connect to a port that has TLS, or set security.protocol to PLAINTEXT or SASL_PLAINTEXT."
+            }
+            Self::UnknownAuthority => {
+                "Name the certificate of the cluster's authority in ssl.truststore.location or ssl.ca.location. \
+                 Each corelog node has it as authority.pem in its security directory."
+            }
+            Self::HostName => {
+                "Connect by a name that the broker's certificate has, or give the broker a certificate for this name."
+            }
+            Self::ClientCertificate => {
+                "Name a valid certificate of an authority that the broker trusts in ssl.keystore.location, or in \
+                 ssl.certificate.location and ssl.key.location."
+            }
+            Self::Handshake => {
+                "Check the broker's certificate, the clocks of both hosts, and ssl.enabled.protocols."
+            }
+            Self::NeedsLogin => {
+                "Set sasl.username and sasl.password, or sasl.jaas.config, and a security.protocol with SASL. \
+                 An administrator gets these settings from 'corelog user create NAME'."
+            }
+            Self::HasNoLogin => {
+                "Connect to a port that has logins, or set security.protocol to SSL or PLAINTEXT."
+            }
+            Self::Mechanism => "Set sasl.mechanism to one that the listener has.",
+            Self::Credentials => {
+                "Check the user, the password or token, and sasl.mechanism. An administrator sets a new password \
+                 with 'corelog user password NAME'."
+            }
+        }
+    }
+}

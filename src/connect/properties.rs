@@ -1,0 +1,179 @@
+//! Kafka's `client.properties`, as Java's clients and kcat read it.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use corelog_auth::{ExposeSecret, Property, SecretString, properties};
+use corelog_base::SavedText;
+
+use crate::{SecurityError, keys, providers};
+
+/// No file of settings, password or token is larger. A device such as `/dev/zero` is not read for ever.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The settings of a client, in Java's or librdkafka's spelling. Values never print.
+#[derive(Clone, Default, Debug)]
+pub struct Properties(BTreeMap<String, SecretString>);
+
+impl Properties {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Reads a file in UTF-8, UTF-16 or Latin-1. A relative path in it is looked up beside the file first, and then in
+    /// the working directory.
+    ///
+    /// # Errors
+    /// If it can't be read, or has a misspelt security key.
+    pub fn read(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
+        let path = path.as_ref();
+        let parsed = Self::parse(&text_of(path)?);
+        let mut all =
+            parsed.map_err(|error| SecurityError::new(format!("{}: {error}", path.display())))?;
+        for (_, value) in all.0.iter_mut().filter(|(key, _)| keys::is_path(key)) {
+            let beside = path.with_file_name(value.expose_secret());
+            if beside.is_file() {
+                *value = beside.to_string_lossy().into_owned().into();
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads the text of a file. Keys for other programs, such as `acks`, are passed over.
+    ///
+    /// # Errors
+    /// A misspelt security key, or a placeholder that has no value.
+    pub fn parse(text: &str) -> Result<Self, SecurityError> {
+        let entries = properties(text);
+        let is_librdkafka = |entry: &Property| keys::OF_LIBRDKAFKA.contains(&entry.name.as_str());
+        let is_for_kcat = entries.iter().any(is_librdkafka);
+        let mut all = Self::new();
+        let mut lines = (1..).zip(text.lines());
+        for entry in &entries {
+            let key = entry.name.as_str();
+            if !keys::is_read(key) {
+                check_unread(entry)?;
+                continue;
+            }
+            // kcat knows no escapes and no quotes, so a password keeps its backslashes.
+            let is_literal = is_librdkafka(entry) || is_for_kcat && keys::OF_BOTH.contains(&key);
+            let line = lines.find(|(number, _)| *number == entry.line);
+            let literal = line.and_then(|(_, line)| line.split_once('='));
+            let value = match literal {
+                Some((name, value)) if is_literal && is_secret(key) && name.trim() == key => {
+                    value.trim()
+                }
+                _ => &entry.value,
+            };
+            all.set(key, providers::resolve(value, &entries)?);
+        }
+        Ok(all)
+    }
+
+    /// Sets a key, in place of the value that it had.
+    pub fn set(&mut self, key: &str, value: impl Into<String>) -> &mut Self {
+        let replaced = match key {
+            "sasl.mechanism" => "sasl.mechanisms",
+            "sasl.mechanisms" => "sasl.mechanism",
+            "sasl.password" => "sasl.password.file",
+            "sasl.password.file" => "sasl.password",
+            "ssl.ca.location" => "ssl.truststore.location",
+            "ssl.truststore.location" => "ssl.ca.location",
+            _ => key,
+        };
+        self.0.remove(replaced);
+        self.0.insert(key.to_owned(), value.into().into());
+        self
+    }
+
+    /// The value of `bootstrap.servers`, with its commas.
+    pub fn bootstrap(&self) -> Option<&str> {
+        self.first(&["bootstrap.servers", "metadata.broker.list"])
+    }
+
+    pub fn client_id(&self) -> Option<&str> {
+        self.get("client.id")
+    }
+
+    /// The value of `security.protocol`.
+    pub fn protocol(&self) -> Option<&str> {
+        self.get("security.protocol")
+    }
+
+    /// None also if the value is empty: templates leave the keys that they don't need so.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.written(key).filter(|value| !value.is_empty())
+    }
+
+    /// The value, even if it is empty.
+    pub(crate) fn written(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(ExposeSecret::expose_secret)
+    }
+
+    pub(crate) fn first(&self, keys: &[&str]) -> Option<&str> {
+        keys.iter().find_map(|key| self.get(key))
+    }
+
+    /// The keys that have a value.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.keys().filter_map(|key| Some((key.as_str(), self.get(key)?)))
+    }
+
+    /// Refuses a key that a program or a person has set, and that nothing reads.
+    pub(crate) fn check_keys(&self) -> Result<(), SecurityError> {
+        let Some(key) = self.0.keys().find(|key| !keys::is_read(key)) else {
+            return Ok(());
+        };
+        Err(SecurityError::new(match keys::meant(key) {
+            Some(meant) => format!("there is no client setting '{key}': did you mean {meant}?"),
+            None => format!(
+                "'{key}' has no effect: only bootstrap.servers, client.id, security.protocol, ssl.* and sasl.* are read"
+            ),
+        }))
+    }
+}
+
+fn is_secret(key: &str) -> bool {
+    [".password", ".secret", ".username"].iter().any(|end| key.ends_with(end))
+}
+
+/// Passing over such a key would leave the connection less safe than the file says.
+fn check_unread(entry: &Property) -> Result<(), SecurityError> {
+    let (line, key) = (entry.line, &entry.name);
+    if key == "ssl.crl.location" && !entry.value.is_empty() {
+        let why = format!("line {line}: revocation lists are not supported: remove {key}");
+        return Err(SecurityError::new(why));
+    }
+    match keys::meant(key).filter(|_| keys::is_about_security(key)) {
+        Some(meant) => Err(SecurityError::new(format!(
+            "line {line}: there is no client setting '{key}': did you mean {meant}?"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// A small file as text, however it was saved.
+pub(crate) fn text_of(path: &Path) -> Result<String, SecurityError> {
+    let failed = |why: String| SecurityError::new(format!("{} {why}", path.display()));
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| failed(format!("can't be read: {error}")))?;
+    if bytes.len() as u64 == FILE_BYTES_MAX {
+        return Err(failed("is too large: it has 1 MiB or more".to_owned()));
+    }
+    let saved = SavedText::decode(&bytes).map_err(|error| failed(error.to_string()))?;
+    Ok(saved.text)
+}
+
+/// The first line of a file, without its line end.
+pub(crate) fn secret_of(path: &Path) -> Result<SecretString, SecurityError> {
+    match text_of(path)?.lines().next() {
+        None | Some("") => Err(SecurityError::new(format!(
+            "the first line of {} is empty",
+            path.display()
+        ))),
+        Some(line) => Ok(line.into()),
+    }
+}

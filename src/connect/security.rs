@@ -1,0 +1,71 @@
+//! All that secures a client's connections.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use corelog_tls::Protocol;
+
+use crate::{Login, Properties, SecurityError, Tls};
+
+/// Whether a client speaks TLS, and how it logs in. Clones share keys and tokens. The default has neither.
+#[derive(Clone, Default, Debug)]
+pub struct Security {
+    tls: Option<Arc<Tls>>,
+    login: Option<Arc<Login>>,
+}
+
+impl Security {
+    /// No TLS and no login.
+    pub fn plaintext() -> Self {
+        Self::default()
+    }
+
+    /// Reads a `client.properties`, and the key stores that it names.
+    ///
+    /// # Errors
+    /// Those of [`Properties::read`] and [`Security::from_properties`].
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
+        Self::from_properties(&Properties::read(path)?)
+    }
+
+    /// Reads the key stores that the settings name. Without `security.protocol`, any `sasl.*` key means `SASL_SSL`,
+    /// and any `ssl.*` key means `SSL`.
+    ///
+    /// # Errors
+    /// A key that nothing reads, a value or a file that can't be used, or missing credentials.
+    pub fn from_properties(properties: &Properties) -> Result<Self, SecurityError> {
+        properties.check_keys()?;
+        let has = |start| properties.iter().any(|(key, _)| key.starts_with(start));
+        let protocol = match properties.protocol() {
+            Some(name) => name
+                .parse()
+                .map_err(|why| SecurityError::new(format!("security.protocol: {why}")))?,
+            None if has("sasl.") => Protocol::SaslSsl,
+            None if has("ssl.") => Protocol::Ssl,
+            None => Protocol::Plaintext,
+        };
+        let login = protocol.has_sasl().then(|| Login::of(properties));
+        let tls = protocol.has_tls().then(|| Tls::of(properties));
+        Ok(Self {
+            login: login.transpose()?.map(Arc::new),
+            tls: tls.transpose()?.map(Arc::new),
+        })
+    }
+
+    pub fn protocol(&self) -> Protocol {
+        match (&self.tls, &self.login) {
+            (None, None) => Protocol::Plaintext,
+            (Some(_), None) => Protocol::Ssl,
+            (None, Some(_)) => Protocol::SaslPlaintext,
+            (Some(_), Some(_)) => Protocol::SaslSsl,
+        }
+    }
+
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_deref()
+    }
+
+    pub fn login(&self) -> Option<&Login> {
+        self.login.as_deref()
+    }
+}
