@@ -167,7 +167,7 @@ fn produce(driver: Driver, times: &mut Times) -> Result<Duration, Error> {
     let Some(lane) = lanes.first_mut() else {
         return Ok(Duration::ZERO);
     };
-    let mut socket = lane.connect()?;
+    let (mut socket, _) = lane.connect(&settings.target.security)?;
     let begin = clock::now();
     for _ in 0..TRIPS {
         let start = clock::now();
@@ -179,7 +179,7 @@ fn produce(driver: Driver, times: &mut Times) -> Result<Duration, Error> {
             }
             socket.fill()?;
         };
-        lane.answer(socket.bytes(frame))?;
+        lane.answer(&mut socket, frame)?;
         histogram::record(times, clock::now().since(start));
     }
     Ok(clock::now().since(begin))

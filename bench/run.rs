@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corelog_base::{Monotonic, entropy};
 
-use crate::driver::{Lane, Layout, Reader};
+use crate::driver::{Layout, Reader};
 use crate::during::{self, Done};
 use crate::kafka::Writer;
 use crate::outcome::Facts;
@@ -15,7 +15,7 @@ use crate::schedule::{Schedule, Share};
 use crate::stop::Stop;
 use crate::tally::{Consumed, Counts, Published, Wanted, Window};
 use crate::totals::Totals;
-use crate::worker::{Pace, Worker};
+use crate::worker::{Line, Pace, Worker};
 use crate::{Acks, Driver, Error, Mode, Outcome, Settings, clock, environment, files, progress};
 
 /// Between making the threads and the first request, so that all of them are ready.
@@ -109,6 +109,9 @@ impl Threads {
             true => layout.lanes(settings, run)?,
             false => Vec::new(),
         };
+        // Before the start is chosen: a login takes milliseconds.
+        let open = |lane| Line::open(lane, &settings.target.security);
+        let lines = lanes.into_iter().map(open).collect::<Result<_, _>>()?;
         let writer = by_client.then(|| Writer::new(settings)).transpose()?;
         let readers = match mode.consumes() {
             true => layout.readers(settings)?,
@@ -147,7 +150,7 @@ impl Threads {
         }
         match writer {
             Some(writer) => threads.add_writer(writer, settings, start, alive)?,
-            None => threads.add_workers(lanes, settings, start, &alive)?,
+            None => threads.add_workers(lines, settings, start, &alive)?,
         }
         Ok(threads)
     }
@@ -155,23 +158,22 @@ impl Threads {
     /// Spreads connections over threads.
     fn add_workers(
         &mut self,
-        lanes: Vec<Lane>,
+        lines: Vec<Line>,
         settings: &Settings,
         start: Monotonic,
         alive: &Sender<()>,
     ) -> Result<(), Error> {
-        let count = workers(settings, lanes.len());
+        let count = workers(settings, lines.len());
         let mut parts: Vec<Vec<_>> = (0..count).map(|_| Vec::new()).collect();
-        for (at, lane) in lanes.into_iter().enumerate() {
-            parts[at % count].push(lane);
+        for (at, line) in lines.into_iter().enumerate() {
+            parts[at % count].push(line);
         }
-        for (index, lanes) in parts.into_iter().enumerate() {
+        for (index, lines) in parts.into_iter().enumerate() {
             let pace = pace(settings, Share { index, of: count }, start);
             let unanswered = settings.load.acks == Acks::None;
             let counts = Counts::new(Published::new(self.window));
             self.published.push(counts.clone());
-            let (security, stop) = (&settings.target.security, self.stop.clone());
-            let worker = Worker::new(lanes, security, pace, counts, stop, unanswered)?;
+            let worker = Worker::new(lines, pace, counts, self.stop.clone(), unanswered)?;
             let (cpu, alive) = (self.next_cpu(settings), alive.clone());
             let work = move || {
                 pin(cpu)?;

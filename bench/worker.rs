@@ -39,7 +39,7 @@ pub(crate) enum Pace {
 }
 
 #[derive(Debug)]
-struct Line {
+pub(crate) struct Line {
     lane: Lane,
     socket: Socket,
     session: Session,
@@ -64,8 +64,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn new(
-        lanes: Vec<Lane>,
-        security: &Security,
+        lines: Vec<Line>,
         pace: Pace,
         counts: Counts<Published>,
         stop: Stop,
@@ -73,19 +72,9 @@ impl Worker {
     ) -> Result<Self, Error> {
         let failed = |errno: Errno| Error::io("watch a socket")(errno.into());
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(failed)?;
-        let mut lines = Vec::new();
-        for (at, mut lane) in lanes.into_iter().enumerate() {
-            let (socket, session) = lane.connect(security)?;
-            socket.set_nonblocking()?;
+        for (at, line) in lines.iter().enumerate() {
             let data = EventData::new_u64(at as u64);
-            epoll::add(&epoll, &socket, data, EventFlags::IN).map_err(failed)?;
-            lines.push(Line {
-                lane,
-                socket,
-                session,
-                sent: VecDeque::new(),
-                blocked: false,
-            });
+            epoll::add(&epoll, &line.socket, data, EventFlags::IN).map_err(failed)?;
         }
         let window = counts.lock().window;
         Ok(Self {
@@ -321,6 +310,18 @@ impl Worker {
 }
 
 impl Line {
+    pub(crate) fn open(mut lane: Lane, security: &Security) -> Result<Self, Error> {
+        let (socket, session) = lane.connect(security)?;
+        socket.set_nonblocking()?;
+        Ok(Self {
+            lane,
+            socket,
+            session,
+            sent: VecDeque::new(),
+            blocked: false,
+        })
+    }
+
     fn send(&mut self, sent: Sent) -> Result<(), Error> {
         // It may have left when sending fails: then it is unanswered.
         self.sent.push_back(sent);

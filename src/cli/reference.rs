@@ -3,7 +3,7 @@
 use clap::{Arg, Command};
 
 /// Options that most commands have. They are described once.
-const SHARED: [&str; 2] = ["bootstrap", "format"];
+const SHARED: [&str; 4] = ["bootstrap", "command_config", "command_property", "format"];
 
 pub(super) fn markdown(mut root: Command) -> String {
     root.build();
@@ -71,7 +71,9 @@ fn section(name: &str, command: &Command) -> String {
 
 /// `bench` has a `--bootstrap` of its own, whose default follows its driver.
 fn is_shared(arg: &Arg) -> bool {
-    SHARED.contains(&arg.get_id().as_str()) && !arg.get_default_values().is_empty()
+    let id = arg.get_id().as_str();
+    let is_plain = arg.get_default_values().is_empty() && arg.get_env().is_none();
+    SHARED.contains(&id) && (!is_plain || id == "command_property")
 }
 
 fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {

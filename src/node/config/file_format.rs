@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::kafka::is_kafkas;
-use super::properties::{Property, properties};
+use corelog_auth::{Property, properties};
 use super::sources::Pair;
 
 const DATA: &str = "data";

@@ -10,7 +10,6 @@ mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;
 pub(crate) mod peer_name;
-mod properties;
 mod quorum;
 mod security_dir;
 pub(crate) mod settings;

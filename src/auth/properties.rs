@@ -1,12 +1,12 @@
-//! Kafka's format of settings: that of `java.util.Properties`.
+//! Kafka's format of settings, for brokers and clients: that of `java.util.Properties`.
 
 /// One entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Property {
+pub struct Property {
     /// On which it begins; the first is 1.
-    pub(super) line: usize,
-    pub(super) name: String,
-    pub(super) value: String,
+    pub line: usize,
+    pub name: String,
+    pub value: String,
 }
 
 /// The entries in their order; of one that stands twice, the last one counts.
@@ -14,7 +14,7 @@ pub(super) struct Property {
 /// Comments begin with `#` or `!`. A name ends at `=`, `:` or a blank. A backslash at the end of a line
 /// joins the next one to it; before another character it stands for that one, or for a control
 /// character. Quotes around a whole value are taken off: Java would keep them, and nobody means them.
-pub(super) fn properties(text: &str) -> Vec<Property> {
+pub fn properties(text: &str) -> Vec<Property> {
     let mut lines = (1..).zip(text.lines());
     let mut found = Vec::new();
     while let Some((line, first)) = lines.next() {
