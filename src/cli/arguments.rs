@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use super::{bench, cluster, common, completions, consume, group, produce, reference, topic, txn};
+use super::{acl, quota, user, bench, cluster, common, completions, consume, group, produce, reference, topic, txn};
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
@@ -36,6 +36,12 @@ enum Command<L: Local> {
     Txn(txn::Txn),
     Cluster(cluster::Cluster),
     Top(super::top::Top),
+    #[command(alias = "users")]
+    User(user::User),
+    #[command(alias = "acls")]
+    Acl(acl::Acls),
+    #[command(alias = "quotas")]
+    Quota(quota::Quota),
     Bench(bench::Bench),
     Completions(completions::Completions),
     /// Print the help of all commands as Markdown.
@@ -56,6 +62,9 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Txn(txn) => txn.run(),
         Command::Cluster(cluster) => cluster.run(),
         Command::Top(top) => top.run(),
+        Command::User(user) => user.run(),
+        Command::Acl(acl) => acl.run(),
+        Command::Quota(quota) => quota.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
         Command::Reference => {

@@ -9,6 +9,8 @@
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod acl;
+mod acl_scope;
 mod address;
 mod arguments;
 mod bench;
@@ -39,6 +41,7 @@ mod output;
 mod patience;
 mod produce;
 mod quantity;
+mod quota;
 mod recover;
 mod reference;
 mod screen;
@@ -57,6 +60,8 @@ mod topic_list;
 mod topic_trim;
 mod txn;
 mod upgrade;
+mod user;
+mod user_settings;
 
 pub use arguments::{Local, run};
 pub use common::{

@@ -9,6 +9,7 @@
 //! reads partitions that are assigned to it. Every [`Error`] says whether trying again may help;
 //! calls try again themselves until [`Options::retry_for`] has passed. [`Security`] adds TLS and a login.
 
+mod acls;
 mod assignment;
 mod backoff;
 mod client;
@@ -36,6 +37,7 @@ mod offsets;
 mod options;
 mod pool;
 mod producer;
+mod quotas;
 mod reply;
 mod routed;
 mod status;
@@ -48,14 +50,17 @@ mod throttle;
 mod topics;
 mod transactions;
 mod trouble;
+mod users;
 mod versions;
 
+pub use acls::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
 pub use assignment::{Assignment, ConsumerOptions, OutOfRange, Start};
 pub use client::Client;
 pub use cluster::{ClusterInfo, ClusterNode, ControllerQuorum};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource};
 pub use connection::{AnyRequest, Connection};
 pub use consumer::Consumer;
+pub use corelog_auth::{Hash, SecretString};
 pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::key_partition;
 pub use corelog_wire::kafka::{ConfigSource, Prospect};
@@ -73,9 +78,11 @@ pub use network::{Connecting, Network, Socket};
 pub use offsets::{DeletedRecords, FoundOffset, Isolation, OffsetAt};
 pub use options::Options;
 pub use producer::{Acks, Delivered, Delivery, NewRecord, Producer, ProducerOptions};
+pub use quotas::{QuotaEntity, QuotaValues};
 pub use reply::Reply;
 pub use routed::TopicPartition;
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{DescribedTransaction, ListedTransaction, PartitionProducer};
 pub use trouble::Trouble;
+pub use users::User;
 pub use versions::Versions;

@@ -1,0 +1,106 @@
+//! The settings with which a user's clients connect, as `corelog user` prints them.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use corelog_auth::{Hash, Mechanism};
+use corelog_client::{Broker, Client};
+
+/// They reach the cluster as this command did: by the same listener, with the same trust store.
+pub(crate) struct ClientSettings<'a> {
+    /// The lines that both clients spell alike.
+    shared: String,
+    trust: Trust,
+    user: &'a str,
+    password: &'a str,
+}
+
+enum Trust {
+    /// No TLS, or the host's authorities.
+    NotNeeded,
+    Pem(PathBuf),
+    /// JKS or PKCS12, which librdkafka doesn't read as a trust store.
+    OfJava(PathBuf),
+}
+
+impl<'a> ClientSettings<'a> {
+    pub(crate) fn of(client: &Client, hash: Hash, user: &'a str, password: &'a str) -> Self {
+        let brokers: Vec<String> = client.known().brokers.values().map(Broker::address).collect();
+        let tls = client.security().tls();
+        let shared = format!(
+            "bootstrap.servers={}\nsecurity.protocol={}\nsasl.mechanism={}\n",
+            brokers.join(","),
+            if tls.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" },
+            Mechanism::Scram(hash)
+        );
+        let file = tls.and_then(|tls| std::path::absolute(tls.trust_file()?).ok());
+        let trust = match file {
+            None => Trust::NotNeeded,
+            Some(path) => match std::fs::read_to_string(&path) {
+                Ok(text) if text.contains("BEGIN CERTIFICATE") => Trust::Pem(path),
+                _ => Trust::OfJava(path),
+            },
+        };
+        Self { shared, trust, user, password }
+    }
+
+    pub(crate) fn java(&self) -> String {
+        let quoted = |text: &str| escaped(&text.replace('\\', "\\\\").replace('"', "\\\""));
+        let location = |path: &PathBuf| format!("ssl.truststore.location={}\n", escaped(&path.to_string_lossy()));
+        let trust = match &self.trust {
+            Trust::NotNeeded => String::new(),
+            Trust::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
+            Trust::OfJava(path) => location(path) + "# Add ssl.truststore.password, if the store has one.\n",
+        };
+        format!(
+            "{}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+             username=\"{}\" password=\"{}\";\n{trust}",
+            self.shared,
+            quoted(self.user),
+            quoted(self.password)
+        )
+    }
+
+    pub(crate) fn librdkafka(&self) -> String {
+        let trust = match &self.trust {
+            Trust::NotNeeded => String::new(),
+            Trust::Pem(path) => format!("ssl.ca.location={}\n", path.display()),
+            Trust::OfJava(_) => "# Add ssl.ca.location, with the authority's certificate as PEM.\n".to_owned(),
+        };
+        let Self { shared, user, password, .. } = self;
+        format!("{shared}sasl.username={user}\nsasl.password={password}\n{trust}")
+    }
+}
+
+/// A value for `java.util.Properties`, which reads Latin-1.
+fn escaped(text: &str) -> String {
+    let mut out = String::new();
+    for unit in text.replace('\\', "\\\\").encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ b' '..=b'~') => out.push(char::from(byte)),
+            _ => write!(out, "\\u{unit:04x}").expect("a string takes all"),
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_auth::{ExposeSecret, Jaas, properties};
+
+    use super::*;
+
+    #[test]
+    fn any_name_survives_both_layers_of_javas_escapes() {
+        let user = "DOM\\Jö \"x\"";
+        let settings = ClientSettings {
+            shared: String::new(),
+            trust: Trust::NotNeeded,
+            user,
+            password: "p",
+        };
+        assert!(settings.java().is_ascii());
+        let jaas = Jaas::parse(&properties(&settings.java())[0].value).unwrap();
+        assert_eq!(jaas.get("username").unwrap().expose_secret(), user);
+    }
+}

@@ -1,0 +1,207 @@
+//! ACLs: who may do what (KIP-140, KIP-290).
+
+use std::time::Duration;
+
+use corelog_wire::kafka::{
+    AclCreation, CreateAclsRequest, CreateAclsResponse, DeleteAclsFilter, DeleteAclsRequest,
+    DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse,
+};
+
+use crate::error::check;
+use crate::{Client, Error, Kind};
+
+/// Kafka's number for "any" in each field of a filter.
+const ANY: i8 = 1;
+
+/// An enum with Kafka's numbers, and names in the spelling of corelog's command line.
+macro_rules! numbered {
+    ($(#[$meta:meta])* $name:ident { $($variant:ident = $number:literal $word:literal,)* }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        #[non_exhaustive]
+        pub enum $name { $($variant = $number,)* }
+
+        impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $word,)* }
+            }
+
+            fn of(number: i8) -> Result<Self, Error> {
+                let known = Self::ALL.iter().find(|known| **known as i8 == number);
+                known.copied().ok_or_else(|| {
+                    let what = stringify!($name);
+                    Error::new(Kind::Protocol, format!("an ACL has the unknown {what} {number}"))
+                })
+            }
+        }
+    };
+}
+
+numbered! {
+    AclResource {
+        Topic = 2 "topic",
+        Group = 3 "group",
+        Cluster = 4 "cluster",
+        TransactionalId = 5 "transactional-id",
+        DelegationToken = 6 "delegation-token",
+        User = 7 "user",
+    }
+}
+
+numbered! {
+    /// How a name is matched. The literal name `*` matches all.
+    AclPattern {
+        Literal = 3 "literal",
+        Prefixed = 4 "prefixed",
+    }
+}
+
+numbered! {
+    AclOperation {
+        All = 2 "all",
+        Read = 3 "read",
+        Write = 4 "write",
+        Create = 5 "create",
+        Delete = 6 "delete",
+        Alter = 7 "alter",
+        Describe = 8 "describe",
+        ClusterAction = 9 "cluster-action",
+        DescribeConfigs = 10 "describe-configs",
+        AlterConfigs = 11 "alter-configs",
+        IdempotentWrite = 12 "idempotent-write",
+        CreateTokens = 13 "create-tokens",
+        DescribeTokens = 14 "describe-tokens",
+        TwoPhaseCommit = 15 "two-phase-commit",
+    }
+}
+
+numbered! {
+    AclPermission {
+        Deny = 2 "deny",
+        Allow = 3 "allow",
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Acl {
+    /// With its type, such as `User:billing` or `User:*`.
+    pub principal: String,
+    pub permission: AclPermission,
+    pub resource: AclResource,
+    /// The cluster's is `kafka-cluster`.
+    pub name: String,
+    pub pattern: AclPattern,
+    pub operation: AclOperation,
+    /// `*`, an address, or a range of addresses.
+    pub host: String,
+}
+
+impl Client {
+    /// All ACLs, in order.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses; `Broker(SECURITY_DISABLED)` if it has no authorizer.
+    pub async fn acls(&self) -> Result<Vec<Acl>, Error> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let reply = self.answered(|| self.call_any(&request)).await?;
+        let response: DescribeAclsResponse<'_> = reply.read()?;
+        check(response.error_code, response.error_message, || "list the ACLs".to_owned())?;
+        let mut all = Vec::new();
+        for resource in response.resources.iter() {
+            for acl in resource.acls.iter() {
+                all.push(Acl {
+                    principal: acl.principal.to_owned(),
+                    permission: AclPermission::of(acl.permission_type)?,
+                    resource: AclResource::of(resource.resource_type)?,
+                    name: resource.resource_name.to_owned(),
+                    pattern: AclPattern::of(resource.pattern_type)?,
+                    operation: AclOperation::of(acl.operation)?,
+                    host: acl.host.to_owned(),
+                });
+            }
+        }
+        all.sort();
+        Ok(all)
+    }
+
+    /// Each ACL has its own outcome, in the order given. One that exists is no error.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn create_acls(&self, acls: &[Acl]) -> Result<Vec<Result<(), Error>>, Error> {
+        let creations = acls.iter().map(|acl| AclCreation {
+            resource_type: acl.resource as i8,
+            resource_name: &acl.name,
+            resource_pattern_type: acl.pattern as i8,
+            principal: &acl.principal,
+            host: &acl.host,
+            operation: acl.operation as i8,
+            permission_type: acl.permission as i8,
+        });
+        let request = CreateAclsRequest {
+            creations: creations.collect(),
+        };
+        self.answered(|| async {
+            let reply = self.call_controller(&request, Duration::ZERO).await?;
+            let response: CreateAclsResponse<'_> = reply.read()?;
+            let results = response.results.iter();
+            let outcomes = results.map(|result| check(result.error_code, result.error_message, || "create".to_owned()));
+            settled(outcomes.collect(), acls.len())
+        })
+        .await
+    }
+
+    /// Deletes exactly these ACLs. Each has its own outcome, in the order given. One that doesn't exist is no error.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn delete_acls(&self, acls: &[Acl]) -> Result<Vec<Result<(), Error>>, Error> {
+        let filters = acls.iter().map(|acl| DeleteAclsFilter {
+            resource_type_filter: acl.resource as i8,
+            resource_name_filter: Some(&acl.name),
+            pattern_type_filter: acl.pattern as i8,
+            principal_filter: Some(&acl.principal),
+            host_filter: Some(&acl.host),
+            operation: acl.operation as i8,
+            permission_type: acl.permission as i8,
+        });
+        let request = DeleteAclsRequest {
+            filters: filters.collect(),
+        };
+        self.answered(|| async {
+            let reply = self.call_controller(&request, Duration::ZERO).await?;
+            let response: DeleteAclsResponse<'_> = reply.read()?;
+            let outcomes = response.filter_results.iter().map(|result| {
+                let what = || "delete".to_owned();
+                check(result.error_code, result.error_message, what)?;
+                let mut matching = result.matching_acls.iter();
+                matching.try_for_each(|acl| check(acl.error_code, acl.error_message, what))
+            });
+            settled(outcomes.collect(), acls.len())
+        })
+        .await
+    }
+}
+
+/// Both changes can be repeated. So an error that may pass is the whole request's, which is then tried again.
+fn settled(outcomes: Vec<Result<(), Error>>, asked: usize) -> Result<Vec<Result<(), Error>>, Error> {
+    if outcomes.len() != asked {
+        let context = format!("the broker answers for {} of {asked} ACLs", outcomes.len());
+        return Err(Error::new(Kind::Protocol, context));
+    }
+    let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    match errors.find(|error| error.is_retriable()) {
+        Some(error) => Err(error.clone()),
+        None => Ok(outcomes),
+    }
+}

@@ -1,0 +1,133 @@
+//! Users: the SCRAM credentials that a cluster keeps (KIP-554).
+
+use std::time::Duration;
+
+use corelog_auth::{
+    ExposeSecret, Hash, ITERATIONS_MIN, SecretString, random_salt, salted_password,
+};
+use corelog_wire::kafka::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ErrorCode,
+    ScramCredentialDeletion, ScramCredentialUpsertion, ScramUser,
+};
+
+use crate::error::check;
+use crate::{Client, Error};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct User {
+    pub name: String,
+    /// The hash of each of its SCRAM mechanisms, with the iterations.
+    pub credentials: Vec<(Hash, i32)>,
+}
+
+impl Client {
+    /// All users, in the order of their names.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses.
+    pub async fn users(&self) -> Result<Vec<User>, Error> {
+        self.describe_users(None).await
+    }
+
+    /// None if there is no such user.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses.
+    pub async fn user(&self, name: &str) -> Result<Option<User>, Error> {
+        Ok(self.describe_users(Some(name)).await?.pop())
+    }
+
+    async fn describe_users(&self, name: Option<&str>) -> Result<Vec<User>, Error> {
+        // Kafka 4.4 never answers a forbidden request that has null here. An empty list also means all users.
+        let users = Some(name.map(|name| ScramUser { name }).into_iter().collect());
+        let request = DescribeUserScramCredentialsRequest { users };
+        let reply = self.answered(|| self.call_any(&request)).await?;
+        let response: DescribeUserScramCredentialsResponse<'_> = reply.read()?;
+        check(response.error_code, response.error_message, || "list the users".to_owned())?;
+        let mut users = Vec::new();
+        let results = response.results.iter();
+        for result in results.filter(|result| result.error_code != ErrorCode::RESOURCE_NOT_FOUND) {
+            check(result.error_code, result.error_message, || format!("describe user '{}'", result.user))?;
+            let infos = result.credential_infos.iter();
+            let known = infos.filter_map(|info| Some((Hash::from_number(info.mechanism)?, info.iterations)));
+            let mut credentials: Vec<_> = known.collect();
+            credentials.sort_by_key(|(hash, _)| hash.number());
+            let name = result.user.to_owned();
+            users.push(User { name, credentials });
+        }
+        users.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(users)
+    }
+
+    /// Creates a user, or changes its password, for the SCRAM mechanisms with these hashes. The password itself is not
+    /// sent, but what is sent is enough to log in: use TLS.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses. The first mechanisms may be done by then.
+    pub async fn set_password(
+        &self,
+        name: &str,
+        password: &SecretString,
+        hashes: &[Hash],
+    ) -> Result<(), Error> {
+        let what = format!("set the password of user '{name}'");
+        // A request may name a user only once. All keys are derived first, because a user that changes its own
+        // password loses its connection soon after the first request.
+        let derive = |hash: &Hash| {
+            let salt = random_salt();
+            (hash.number(), salted_password(*hash, password, &salt, ITERATIONS_MIN), salt)
+        };
+        let derived: Vec<_> = hashes.iter().map(derive).collect();
+        for (mechanism, salted, salt) in &derived {
+            let upsertion = ScramCredentialUpsertion {
+                name,
+                mechanism: *mechanism,
+                iterations: ITERATIONS_MIN.cast_signed(),
+                salt,
+                salted_password: salted.expose_secret(),
+            };
+            let request = AlterUserScramCredentialsRequest {
+                upsertions: vec![upsertion].into(),
+                ..Default::default()
+            };
+            self.alter_credentials(&request, &what).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes all credentials of a user. Its ACLs and quotas stay.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses.
+    pub async fn delete_user(&self, user: &User) -> Result<(), Error> {
+        let what = format!("delete user '{}'", user.name);
+        for (hash, _) in &user.credentials {
+            let deletion = ScramCredentialDeletion {
+                name: &user.name,
+                mechanism: hash.number(),
+            };
+            let request = AlterUserScramCredentialsRequest {
+                deletions: vec![deletion].into(),
+                ..Default::default()
+            };
+            self.alter_credentials(&request, &what).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_credentials(
+        &self,
+        request: &AlterUserScramCredentialsRequest<'_>,
+        what: &str,
+    ) -> Result<(), Error> {
+        self.answered(|| async {
+            let reply = self.call_controller(request, Duration::ZERO).await?;
+            let response: AlterUserScramCredentialsResponse<'_> = reply.read()?;
+            let mut results = response.results.iter();
+            results.try_for_each(|result| check(result.error_code, result.error_message, || what.to_owned()))
+        })
+        .await
+    }
+}
