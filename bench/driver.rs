@@ -90,7 +90,11 @@ impl Lane {
 
     /// Reads one frame that came: which of the requests without an answer it is for, counted from
     /// the oldest, and what became of it.
-    pub(crate) fn answer(&mut self, socket: &mut Socket, frame: Range<usize>) -> Result<(usize, Answer), Error> {
+    pub(crate) fn answer(
+        &mut self,
+        socket: &mut Socket,
+        frame: Range<usize>,
+    ) -> Result<(usize, Answer), Error> {
         match self {
             Self::Kafka(lane) => {
                 let (answer, throttle_ms) = lane.answer(socket.bytes(frame))?;

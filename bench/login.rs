@@ -63,13 +63,24 @@ impl Session {
 fn log_in(socket: &mut Socket, login: &Login) -> Result<u64, Error> {
     let failed = |error| Error::with(Kind::Refused, "log in", error);
     // Fetching a token needs tokio.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let started = runtime.map_err(Error::io("start a runtime"))?.block_on(login.start());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let started = runtime
+        .map_err(Error::io("start a runtime"))?
+        .block_on(login.start());
     let (mut steps, mut message) = started.map_err(failed)?;
     let mechanism = login.mechanism();
     if socket.framing() == Framing::Kafka {
-        let body = ask_kafka(socket, ApiKey::SaslHandshake, &SaslHandshakeRequest { mechanism })?;
-        check(SaslHandshakeResponse::decode(KAFKA_VERSION, &body)?.error_code, "")?;
+        let body = ask_kafka(
+            socket,
+            ApiKey::SaslHandshake,
+            &SaslHandshakeRequest { mechanism },
+        )?;
+        check(
+            SaslHandshakeResponse::decode(KAFKA_VERSION, &body)?.error_code,
+            "",
+        )?;
     }
     loop {
         let (answer, lifetime_ms) = match socket.framing() {
@@ -84,9 +95,16 @@ fn log_in(socket: &mut Socket, login: &Login) -> Result<u64, Error> {
 }
 
 fn kafka_step(socket: &mut Socket, auth_bytes: &[u8]) -> Result<Step, Error> {
-    let body = ask_kafka(socket, ApiKey::SaslAuthenticate, &SaslAuthenticateRequest { auth_bytes })?;
+    let body = ask_kafka(
+        socket,
+        ApiKey::SaslAuthenticate,
+        &SaslAuthenticateRequest { auth_bytes },
+    )?;
     let response = SaslAuthenticateResponse::decode(KAFKA_VERSION, &body)?;
-    check(response.error_code, response.error_message.unwrap_or_default())?;
+    check(
+        response.error_code,
+        response.error_message.unwrap_or_default(),
+    )?;
     let lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
     Ok((response.auth_bytes.to_vec(), lifetime_ms))
 }
@@ -101,7 +119,9 @@ fn ask_kafka<'a>(
     request.encode(KAFKA_VERSION, &mut encoder);
     let is_answer = |frame: &[u8]| frame.starts_with(&KAFKA_CORRELATION.to_be_bytes());
     let frame = socket.exchange(&encoder.finish()?.concat(), is_answer)?;
-    Ok(ResponseHeader::decode(api, KAFKA_VERSION, &frame)?.1.to_vec())
+    Ok(ResponseHeader::decode(api, KAFKA_VERSION, &frame)?
+        .1
+        .to_vec())
 }
 
 fn native_step(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Step, Error> {
@@ -111,7 +131,8 @@ fn native_step(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Ste
     };
     let request = encode(NATIVE_CORRELATION, 0, &request, Vec::new())?.concat();
     let is_answer = |frame: &[u8]| {
-        Header::parse(frame, NATIVE_LIMITS).is_ok_and(|header| header.correlation == NATIVE_CORRELATION)
+        Header::parse(frame, NATIVE_LIMITS)
+            .is_ok_and(|header| header.correlation == NATIVE_CORRELATION)
     };
     let frame = socket.exchange(&request, is_answer)?;
     let meta = Meta::of(Header::parse(&frame, NATIVE_LIMITS)?, &frame)?;
@@ -123,6 +144,9 @@ fn native_step(socket: &mut Socket, mechanism: &str, token: &[u8]) -> Result<Ste
 fn check(code: ErrorCode, message: &str) -> Result<(), Error> {
     match code.is_none() {
         true => Ok(()),
-        false => Err(Error::new(Kind::Refused, format!("a login was refused: {code} {message}"))),
+        false => Err(Error::new(
+            Kind::Refused,
+            format!("a login was refused: {code} {message}"),
+        )),
     }
 }

@@ -84,7 +84,11 @@ pub(crate) struct Socket {
 impl Socket {
     /// # Errors
     /// `Unreachable`.
-    pub(crate) fn connect(address: &str, framing: Framing, tls: Option<&Tls>) -> Result<Self, Error> {
+    pub(crate) fn connect(
+        address: &str,
+        framing: Framing,
+        tls: Option<&Tls>,
+    ) -> Result<Self, Error> {
         let failed = |error| Error::with(Kind::Unreachable, format!("connect to {address}"), error);
         let mut last = io::Error::from(ErrorKind::NotFound);
         for resolved in address.to_socket_addrs().map_err(failed)? {
@@ -220,7 +224,10 @@ impl Socket {
         }
         self.filled.start = first;
         Ok(found.map(|frame| {
-            let (bytes, start) = (self.bytes(frame.clone()).to_vec(), frame.start - self.framing.skipped_bytes());
+            let (bytes, start) = (
+                self.bytes(frame.clone()).to_vec(),
+                frame.start - self.framing.skipped_bytes(),
+            );
             self.input.copy_within(frame.end..self.filled.end, start);
             self.filled.end -= frame.end - start;
             bytes
@@ -353,8 +360,12 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut socket = Socket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
-        peer.write_all(b"\0\0\0\x01a\0\0\0\x02me\0\0\0\x01z").unwrap();
-        assert_eq!(socket.exchange(b"?", |frame| frame == b"me").unwrap(), b"me");
+        peer.write_all(b"\0\0\0\x01a\0\0\0\x02me\0\0\0\x01z")
+            .unwrap();
+        assert_eq!(
+            socket.exchange(b"?", |frame| frame == b"me").unwrap(),
+            b"me"
+        );
         for expected in [b"a", b"z"] {
             let frame = socket.frame().unwrap().unwrap();
             assert_eq!(socket.bytes(frame), expected);

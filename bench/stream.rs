@@ -71,7 +71,10 @@ impl Read for Stream {
             }
         }
         while tls.plain_bytes == 0 && !tls.unread.is_empty() {
-            match tls.session.read_tls(&mut &tls.received[tls.unread.clone()])? {
+            match tls
+                .session
+                .read_tls(&mut &tls.received[tls.unread.clone()])?
+            {
                 // The peer has said that it closes.
                 0 => return Ok(0),
                 count => tls.unread.start += count,

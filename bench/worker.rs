@@ -244,7 +244,10 @@ impl Worker {
             }
             _ => LOOK,
         };
-        let throttled = self.lines.iter().filter_map(|line| line.socket.throttled_until());
+        let throttled = self
+            .lines
+            .iter()
+            .filter_map(|line| line.socket.throttled_until());
         let until_free = throttled.min().map_or(LOOK, |end| end.since(now));
         let timeout = clock::timespec(until_next.min(until_free).min(LOOK));
         events.clear();

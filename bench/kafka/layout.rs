@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use corelog_base::{NodeId, PartitionIndex, TimestampMs};
 use corelog_client::{
-    Client, ConfigResource, Isolation, NewTopic, OffsetAt, Options, TopicFilter,
-    TopicMetadata, TopicPartition,
+    Client, ConfigResource, Isolation, NewTopic, OffsetAt, Options, TopicFilter, TopicMetadata,
+    TopicPartition,
 };
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 
@@ -51,7 +51,8 @@ impl Layout {
             client_id: CLIENT_ID.to_owned(),
             ..Options::default()
         };
-        let client = Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
+        let client =
+            Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
         let topic = find_or_create(&client, target).await?;
         let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for index in 0..target.partitions {

@@ -14,7 +14,11 @@ use crate::{Error, Kind, clock};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection, and the version that both sides speak of one API.
-pub(super) fn greet(address: &str, api: Api, security: &Security) -> Result<(Socket, Session, u16), Error> {
+pub(super) fn greet(
+    address: &str,
+    api: Api,
+    security: &Security,
+) -> Result<(Socket, Session, u16), Error> {
     let (mut socket, session) = Session::open(address, Framing::Native, security)?;
     socket.set_read_timeout(ANSWER_TIMEOUT)?;
     let ranges = Api::ALL.into_iter().map(Api::range).map(|range| Range {

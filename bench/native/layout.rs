@@ -38,7 +38,9 @@ impl Layout {
     }
 
     async fn find(target: &Target) -> Result<Self, Error> {
-        let mut builder = Client::builder().name(CLIENT_NAME).security(target.security.clone());
+        let mut builder = Client::builder()
+            .name(CLIENT_NAME)
+            .security(target.security.clone());
         for address in &target.bootstrap {
             builder = builder.bootstrap(address);
         }

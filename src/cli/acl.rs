@@ -9,7 +9,9 @@ use corelog_client::{Acl, AclPattern, AclPermission, AclResource, Client, Error}
 use serde_json::{Value, json};
 
 use super::acl_scope::Scope;
-use super::common::{Common, EXIT_PARTIAL, Failure, has_code, outcomes, print, print_json, run, say, table};
+use super::common::{
+    Common, EXIT_PARTIAL, Failure, has_code, outcomes, print, print_json, run, say, table,
+};
 use super::terminal::visible;
 
 /// Say who may do what. Once clients log in, only what an ACL allows is possible.
@@ -79,7 +81,9 @@ struct List {
 }
 
 fn principal(text: &str) -> Result<String, String> {
-    Ok(Principal::user(&super::user::name(text)?).as_str().to_owned())
+    Ok(Principal::user(&super::user::name(text)?)
+        .as_str()
+        .to_owned())
 }
 
 /// Brokers compare addresses, so an ACL with a host's name would never match.
@@ -87,7 +91,9 @@ fn host(text: &str) -> Result<String, String> {
     let address = text.split_once('/').map_or(text, |(address, _)| address);
     match text == "*" || address.parse::<IpAddr>().is_ok() {
         true => Ok(text.to_owned()),
-        false => Err("give an IP address, or a range such as 10.0.0.0/8; names don't work".to_owned()),
+        false => {
+            Err("give an IP address, or a range such as 10.0.0.0/8; names don't work".to_owned())
+        }
     }
 }
 
@@ -120,14 +126,18 @@ impl Change {
     async fn add(self, permission: AclPermission) -> Result<(), Failure> {
         let mut wanted = Vec::new();
         for acl in self.scope.acls(&self.principal, permission)? {
-            let hosts = self.host.iter().map(|host| Acl { host: host.clone(), ..acl.clone() });
+            let hosts = self.host.iter().map(|host| Acl {
+                host: host.clone(),
+                ..acl.clone()
+            });
             wanted.extend(hosts);
             wanted.extend(self.host.is_empty().then_some(acl));
         }
         wanted.dedup();
         let client = self.common.client().await?;
         let before = existing(&client).await?;
-        let (kept, new): (Vec<Acl>, Vec<Acl>) = wanted.into_iter().partition(|acl| before.contains(acl));
+        let (kept, new): (Vec<Acl>, Vec<Acl>) =
+            wanted.into_iter().partition(|acl| before.contains(acl));
         // Before the change, which may take this command's own permission away.
         let notes = self.notes(&client, permission, &before).await;
         let results = match self.dry || new.is_empty() {
@@ -141,7 +151,12 @@ impl Change {
     }
 
     /// What the person has probably overlooked.
-    async fn notes(&self, client: &Client, permission: AclPermission, before: &[Acl]) -> Vec<String> {
+    async fn notes(
+        &self,
+        client: &Client,
+        permission: AclPermission,
+        before: &[Acl],
+    ) -> Vec<String> {
         let mut notes = Vec::new();
         let name = self.principal.trim_start_matches("User:");
         let is_one = name != "*" && name != Principal::anonymous().name();
@@ -150,8 +165,12 @@ impl Change {
                 "There is no user '{name}' with a password. That is fine if it logs in with a certificate or a token."
             ));
         }
-        let has_group = |acl: &Acl| applies_to(acl, &self.principal) && acl.resource == AclResource::Group;
-        if permission == AclPermission::Allow && self.scope.reads_without_group() && !before.iter().any(has_group) {
+        let has_group =
+            |acl: &Acl| applies_to(acl, &self.principal) && acl.resource == AclResource::Group;
+        if permission == AclPermission::Allow
+            && self.scope.reads_without_group()
+            && !before.iter().any(has_group)
+        {
             notes.push("A consumer in a group also needs --group GROUP.".to_owned());
         }
         notes
@@ -173,10 +192,14 @@ impl Change {
         }
         if self.common.is_json() {
             let each = |acls: &[Acl]| acls.iter().map(as_json).collect::<Value>();
-            print_json(&json!({ "changed": each(&changed), "unchanged": each(kept), "dry": self.dry }))?;
+            print_json(
+                &json!({ "changed": each(&changed), "unchanged": each(kept), "dry": self.dry }),
+            )?;
         } else {
             for (verb, acls) in [(verb, &changed[..]), ("Already there", kept)] {
-                let lines = acls.iter().map(|acl| format!("{verb}: {}\n", visible(&sentence(acl))));
+                let lines = acls
+                    .iter()
+                    .map(|acl| format!("{verb}: {}\n", visible(&sentence(acl))));
                 print(&lines.collect::<String>())?;
             }
         }
@@ -187,7 +210,11 @@ impl Change {
 impl Revoke {
     async fn run(self) -> Result<(), Failure> {
         let change = &self.change;
-        let permission = if self.deny { AclPermission::Deny } else { AclPermission::Allow };
+        let permission = if self.deny {
+            AclPermission::Deny
+        } else {
+            AclPermission::Allow
+        };
         let named = match (self.all, change.scope.is_empty()) {
             (true, true) => None,
             (true, false) => return Err(Failure::usage("give either --all, or what to revoke")),
@@ -195,12 +222,21 @@ impl Revoke {
         };
         let client = change.common.client().await?;
         let is_meant = |acl: &Acl| {
-            let from_anywhere = Acl { host: "*".to_owned(), ..acl.clone() };
+            let from_anywhere = Acl {
+                host: "*".to_owned(),
+                ..acl.clone()
+            };
             (&acl.principal, acl.permission) == (&change.principal, permission)
                 && (change.host.is_empty() || change.host.contains(&acl.host))
-                && named.as_ref().is_none_or(|named| named.contains(&from_anywhere))
+                && named
+                    .as_ref()
+                    .is_none_or(|named| named.contains(&from_anywhere))
         };
-        let meant: Vec<Acl> = existing(&client).await?.into_iter().filter(is_meant).collect();
+        let meant: Vec<Acl> = existing(&client)
+            .await?
+            .into_iter()
+            .filter(is_meant)
+            .collect();
         let hint = Some(format!(
             "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, or override it with \
              'corelog acl deny'.",
@@ -208,20 +244,40 @@ impl Revoke {
         ));
         if meant.is_empty() {
             let why = format!("{} has no such ACL", visible(&change.principal));
-            return Err(Failure { hint, ..Failure::refused(why) });
+            return Err(Failure {
+                hint,
+                ..Failure::refused(why)
+            });
         }
-        let is_found = |acl: &&Acl| meant.iter().any(|found| Acl { host: acl.host.clone(), ..found.clone() } == **acl);
+        let is_found = |acl: &&Acl| {
+            meant.iter().any(|found| {
+                Acl {
+                    host: acl.host.clone(),
+                    ..found.clone()
+                } == **acl
+            })
+        };
         let missing = named.iter().flatten().filter(|acl| !is_found(acl));
-        let missing: Vec<String> = missing.map(|acl| format!("there is no ACL '{}'", visible(&sentence(acl)))).collect();
+        let missing: Vec<String> = missing
+            .map(|acl| format!("there is no ACL '{}'", visible(&sentence(acl))))
+            .collect();
         let results = match change.dry {
             true => meant.iter().map(|_| Ok(())).collect(),
             false => client.delete_acls(&meant).await?,
         };
-        let verb = if change.dry { "Would revoke" } else { "Revoked" };
+        let verb = if change.dry {
+            "Would revoke"
+        } else {
+            "Revoked"
+        };
         change.tell(verb, meant.into_iter().zip(results), &[])?;
         match missing.is_empty() {
             true => Ok(()),
-            false => Err(Failure { code: EXIT_PARTIAL, message: missing.join("\ncorelog: "), hint }),
+            false => Err(Failure {
+                code: EXIT_PARTIAL,
+                message: missing.join("\ncorelog: "),
+                hint,
+            }),
         }
     }
 }
@@ -229,20 +285,45 @@ impl Revoke {
 impl List {
     async fn run(self) -> Result<(), Failure> {
         let mut acls = existing(&self.common.client().await?).await?;
-        let names = [(AclResource::Topic, &self.topic), (AclResource::Group, &self.group)];
-        let names: Vec<_> = names.into_iter().filter_map(|(resource, name)| Some((resource, name.as_ref()?))).collect();
+        let names = [
+            (AclResource::Topic, &self.topic),
+            (AclResource::Group, &self.group),
+        ];
+        let names: Vec<_> = names
+            .into_iter()
+            .filter_map(|(resource, name)| Some((resource, name.as_ref()?)))
+            .collect();
         acls.retain(|acl| {
-            self.principal.as_ref().is_none_or(|principal| applies_to(acl, principal))
-                && (names.is_empty() || names.iter().any(|(resource, name)| covers(acl, *resource, name)))
+            self.principal
+                .as_ref()
+                .is_none_or(|principal| applies_to(acl, principal))
+                && (names.is_empty()
+                    || names
+                        .iter()
+                        .any(|(resource, name)| covers(acl, *resource, name)))
         });
         if self.common.is_json() {
             return print_json(&acls.iter().map(as_json).collect());
         }
         let rows = acls.iter().map(|acl| {
-            let words = [&acl.principal, acl.permission.name(), acl.operation.name(), acl.resource.name(), &shown_name(acl), &acl.host];
+            let words = [
+                &acl.principal,
+                acl.permission.name(),
+                acl.operation.name(),
+                acl.resource.name(),
+                &shown_name(acl),
+                &acl.host,
+            ];
             words.map(str::to_owned).to_vec()
         });
-        let head = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "HOST"];
+        let head = [
+            "PRINCIPAL",
+            "PERMISSION",
+            "OPERATION",
+            "RESOURCE",
+            "NAME",
+            "HOST",
+        ];
         print(&table(&head, &rows.collect::<Vec<_>>()))
     }
 }
@@ -274,7 +355,11 @@ fn sentence(acl: &Acl) -> String {
         resource => format!("{} {}", resource.name(), shown_name(acl)),
     };
     let from = (acl.host != "*").then(|| format!(" from {}", acl.host));
-    format!("{permission} {} {operation} on {resource}{}", acl.principal, from.unwrap_or_default())
+    format!(
+        "{permission} {} {operation} on {resource}{}",
+        acl.principal,
+        from.unwrap_or_default()
+    )
 }
 
 fn as_json(acl: &Acl) -> Value {

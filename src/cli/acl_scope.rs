@@ -63,7 +63,10 @@ fn topic(text: &str) -> Result<Name, String> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*".contains(c);
     match text.trim().chars().all(is_legal) {
         true => name(text.trim()),
-        false => Err("a topic's name has ASCII letters, digits, '.', '_' and '-', and here may end with '*'".to_owned()),
+        false => Err(
+            "a topic's name has ASCII letters, digits, '.', '_' and '-', and here may end with '*'"
+                .to_owned(),
+        ),
     }
 }
 
@@ -75,10 +78,12 @@ fn literal(name: &str) -> Name {
 fn operation(text: &str) -> Result<AclOperation, String> {
     let bare = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
     let all = AclOperation::ALL.iter().copied();
-    all.clone().find(|known| bare(known.name()) == bare(text)).ok_or_else(|| {
-        let names: Vec<&str> = all.map(AclOperation::name).collect();
-        format!("the operations are {}", names.join(", "))
-    })
+    all.clone()
+        .find(|known| bare(known.name()) == bare(text))
+        .ok_or_else(|| {
+            let names: Vec<&str> = all.map(AclOperation::name).collect();
+            format!("the operations are {}", names.join(", "))
+        })
 }
 
 impl Scope {
@@ -92,8 +97,14 @@ impl Scope {
     }
 
     /// One ACL for each resource and operation, from any host.
-    pub(crate) fn acls(&self, principal: &str, permission: AclPermission) -> Result<BTreeSet<Acl>, Failure> {
-        use AclOperation::{All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+    pub(crate) fn acls(
+        &self,
+        principal: &str,
+        permission: AclPermission,
+    ) -> Result<BTreeSet<Acl>, Failure> {
+        use AclOperation::{
+            All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+        };
         use AclResource::{Cluster, Group, Topic, TransactionalId};
         let mut acls = BTreeSet::new();
         let mut add = |resource, names: &[Name], operations: &[AclOperation]| {
@@ -122,7 +133,12 @@ impl Scope {
         if self.cluster {
             add(Cluster, &[literal(CLUSTER)], &self.operation);
         }
-        for (resource, name) in [(Topic, "*"), (Group, "*"), (TransactionalId, "*"), (Cluster, CLUSTER)] {
+        for (resource, name) in [
+            (Topic, "*"),
+            (Group, "*"),
+            (TransactionalId, "*"),
+            (Cluster, CLUSTER),
+        ] {
             let operations: &[AclOperation] = match (self.admin, self.monitor) {
                 (true, _) => &[All],
                 (false, true) if resource == TransactionalId => &[Describe],
@@ -152,7 +168,10 @@ mod tests {
     fn names_and_operations_as_people_write_them() {
         assert_eq!(topic("*"), Ok(literal("*")));
         assert_eq!(topic(" a.b"), Ok(literal("a.b")));
-        assert_eq!(topic("a-*"), Ok(Name(AclPattern::Prefixed, "a-".to_owned())));
+        assert_eq!(
+            topic("a-*"),
+            Ok(Name(AclPattern::Prefixed, "a-".to_owned()))
+        );
         for wrong in ["", "*a", "a*b*", "**", "'a-*'", "a b", "^a.+"] {
             assert!(topic(wrong).is_err(), "{wrong}");
         }

@@ -25,7 +25,9 @@ pub(crate) fn addresses(given: &[String], port: u16) -> Result<Vec<String>, Fail
 
 /// The TLS or SASL that an address asks for, as `SASL_SSL://HOST:PORT` does.
 pub(crate) fn protocol_of(given: &[String]) -> Option<Protocol> {
-    let named = given.iter().filter_map(|text| text.trim().split_once("://"));
+    let named = given
+        .iter()
+        .filter_map(|text| text.trim().split_once("://"));
     let mut protocols = named.filter_map(|(listener, _)| listener.parse().ok());
     protocols.find(|protocol| *protocol != Protocol::Plaintext)
 }
@@ -71,14 +73,7 @@ mod tests {
         ] {
             assert_eq!(address(text, KAFKA_PORT).as_deref(), Ok(expected));
         }
-        for wrong in [
-            "a:",
-            "a:0",
-            "a:99999",
-            "a:x",
-            "a:1 b:2",
-            "a:1;b:2",
-        ] {
+        for wrong in ["a:", "a:0", "a:99999", "a:x", "a:1 b:2", "a:1;b:2"] {
             assert!(address(wrong, KAFKA_PORT).is_err(), "{wrong}");
         }
         let asked = ["PLAINTEXT://a:1", "sasl_ssl://b:1"].map(str::to_owned);

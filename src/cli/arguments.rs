@@ -4,7 +4,10 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use super::{acl, quota, user, bench, cluster, common, completions, consume, group, produce, reference, topic, txn};
+use super::{
+    acl, bench, cluster, common, completions, consume, group, produce, quota, reference, topic,
+    txn, user,
+};
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]

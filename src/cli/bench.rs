@@ -10,7 +10,8 @@ use corelog_bench::{
 };
 
 use super::common::{
-    EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, hint_for, print, print_json, run, say, table,
+    EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, Failure, Format, hint_for, print, print_json, run,
+    say, table,
 };
 use super::credentials::{Route, without_secret};
 use super::load::{LoadArgs, brokers};
@@ -191,10 +192,7 @@ impl Run {
             corelog_bench::run(settings, &command(), stop, &mut say)
         })?;
         print(&text(&outcome))?;
-        print(&format!(
-            "\n{}\n",
-            result.display()
-        ))?;
+        print(&format!("\n{}\n", result.display()))?;
         judge(&outcome)
     }
 }
@@ -288,7 +286,11 @@ fn by_route<T>(
     measure: impl Fn(&Settings) -> Result<T, Error>,
 ) -> Result<T, Failure> {
     let mut measured = measure(&settings);
-    if let Some(other) = measured.as_ref().err().and_then(|error| route.instead(error.mismatch)) {
+    if let Some(other) = measured
+        .as_ref()
+        .err()
+        .and_then(|error| route.instead(error.mismatch))
+    {
         settings.target.security = other;
         measured = measure(&settings);
     }

@@ -95,7 +95,8 @@ impl Credentials {
         if let Some(asked) = protocol_of(&listed) {
             let written = properties.protocol().map(str::parse::<Protocol>);
             if let Some(Ok(written)) = written.filter(|written| *written != Ok(asked)) {
-                let why = format!("the address asks for {asked}, and security.protocol is {written}");
+                let why =
+                    format!("the address asks for {asked}, and security.protocol is {written}");
                 return Err(Failure::usage(why));
             }
             properties.set("security.protocol", asked.to_string());
@@ -117,12 +118,19 @@ impl Credentials {
         let origin = format!("The settings are from {path}. {HOW}");
         let mut first = found.choices.remove(0);
         // Somebody who names a user wants to be neither the node nor nobody.
-        let names_login = self.command_property.iter().any(|(key, _)| key.starts_with("sasl."));
+        let names_login = self
+            .command_property
+            .iter()
+            .any(|(key, _)| key.starts_with("sasl."));
         if names_login && found.is_of_node {
             first.set("ssl.keystore.location", "");
         }
         let has_brokers = first.bootstrap().is_some();
-        let own = Brokers { given: &[], port: KAFKA_PORT }.listed(&first);
+        let own = Brokers {
+            given: &[],
+            port: KAFKA_PORT,
+        }
+        .listed(&first);
         let first = self.overridden(first);
         let (own, listed) = (addresses(&own, KAFKA_PORT)?, brokers.listed(&first));
         let asked = addresses(&listed, brokers.port)?;
@@ -183,11 +191,16 @@ impl Brokers<'_> {
 
 impl Found {
     fn look() -> Result<Option<Self>, Failure> {
-        let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let variable = |name| {
+            env::var_os(name)
+                .filter(|value| !value.is_empty())
+                .map(PathBuf::from)
+        };
         let home = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
         let own = home.map(|home| home.join("corelog/client.properties"));
         let Some(path) = own.filter(|path| path.exists()) else {
-            return Directory::of_this_machine().map_or(Ok(None), |directory| Self::of_node(&directory));
+            return Directory::of_this_machine()
+                .map_or(Ok(None), |directory| Self::of_node(&directory));
         };
         Ok(Some(Self {
             choices: vec![Properties::read(&path)?],
@@ -208,11 +221,17 @@ impl Found {
         }
         let mut by_key = Properties::new();
         if is_readable(&directory.node_key_store()) {
-            by_key.set("ssl.keystore.location", directory.node_key_store().to_string_lossy());
+            by_key.set(
+                "ssl.keystore.location",
+                directory.node_key_store().to_string_lossy(),
+            );
         }
         choices.push(by_key);
         for choice in &mut choices {
-            choice.set("ssl.truststore.location", directory.authority_certificate().to_string_lossy());
+            choice.set(
+                "ssl.truststore.location",
+                directory.authority_certificate().to_string_lossy(),
+            );
             if let Some(address) = directory.bootstrap() {
                 choice.set("bootstrap.servers", address);
             }
@@ -256,7 +275,9 @@ impl Route {
     pub(crate) fn instead(&self, mismatch: Option<Mismatch>) -> Option<Security> {
         let needs_tls = match mismatch? {
             Mismatch::HasNoTls => false,
-            Mismatch::Credentials | Mismatch::Mechanism | Mismatch::HasNoLogin
+            Mismatch::Credentials
+            | Mismatch::Mechanism
+            | Mismatch::HasNoLogin
             | Mismatch::ClientCertificate => true,
             _ => return None,
         };
@@ -284,7 +305,10 @@ impl Route {
 
 /// An argument of a command line as it may be kept in a report: without the value of a setting that may be secret.
 pub(crate) fn without_secret(argument: &str) -> String {
-    let start = ["sasl.", "ssl."].iter().filter_map(|start| argument.find(start)).min();
+    let start = ["sasl.", "ssl."]
+        .iter()
+        .filter_map(|start| argument.find(start))
+        .min();
     let end = start.and_then(|start| Some(start + argument[start..].find('=')?));
     match end {
         Some(end) => format!("{}=[hidden]", &argument[..end]),
@@ -301,7 +325,10 @@ mod tests {
         for (argument, kept) in [
             ("sasl.password=a=b", "sasl.password=[hidden]"),
             ("-Xssl.key.password=a", "-Xssl.key.password=[hidden]"),
-            ("--command-property=sasl.jaas.config=a", "--command-property=sasl.jaas.config=[hidden]"),
+            (
+                "--command-property=sasl.jaas.config=a",
+                "--command-property=sasl.jaas.config=[hidden]",
+            ),
             ("--topic=a", "--topic=a"),
         ] {
             assert_eq!(without_secret(argument), kept);

@@ -212,10 +212,21 @@ pub(crate) fn brokers(given: &[String], driver: Driver) -> Result<Vec<String>, F
     addresses(given, defaults(driver).1)
 }
 
-fn route(mut given: Vec<String>, driver: Driver, credentials: &Credentials) -> Result<Route, Failure> {
+fn route(
+    mut given: Vec<String>,
+    driver: Driver,
+    credentials: &Credentials,
+) -> Result<Route, Failure> {
     let (variable, port) = defaults(driver);
     if let Some(list) = std::env::var_os(variable).filter(|_| given.is_empty()) {
-        given = list.to_string_lossy().split(',').map(str::to_owned).collect();
+        given = list
+            .to_string_lossy()
+            .split(',')
+            .map(str::to_owned)
+            .collect();
     }
-    credentials.route(&Brokers { given: &given, port })
+    credentials.route(&Brokers {
+        given: &given,
+        port,
+    })
 }

@@ -165,19 +165,39 @@ impl Whom {
             (self.client_id.clone(), self.default_client_id),
             (self.ip.map(|ip| ip.to_string()), self.default_ip),
         ];
-        let given = TYPES.iter().zip(parts).filter(|(_, (name, is_default))| name.is_some() || *is_default);
-        given.map(|((kind, ..), (name, _))| ((*kind).to_owned(), name)).collect()
+        let given = TYPES
+            .iter()
+            .zip(parts)
+            .filter(|(_, (name, is_default))| name.is_some() || *is_default);
+        given
+            .map(|((kind, ..), (name, _))| ((*kind).to_owned(), name))
+            .collect()
     }
 }
 
 impl Set {
     async fn run(self) -> Result<(), Failure> {
-        let values = [self.produce, self.fetch, self.request_time, self.mutations, self.connections];
+        let values = [
+            self.produce,
+            self.fetch,
+            self.request_time,
+            self.mutations,
+            self.connections,
+        ];
         let limits = Limit::value_variants().iter().zip(values);
-        let set: QuotaValues = limits.filter_map(|(limit, value)| Some((limit.names().0.to_owned(), value?))).collect();
-        let changes: Vec<_> = set.iter().map(|(key, value)| (key.as_str(), Some(*value))).collect();
+        let set: QuotaValues = limits
+            .filter_map(|(limit, value)| Some((limit.names().0.to_owned(), value?)))
+            .collect();
+        let changes: Vec<_> = set
+            .iter()
+            .map(|(key, value)| (key.as_str(), Some(*value)))
+            .collect();
         let entity = self.whom.entity();
-        self.common.client().await?.alter_quota(&entity, &changes).await?;
+        self.common
+            .client()
+            .await?
+            .alter_quota(&entity, &changes)
+            .await?;
         tell(&self.common, "Set", &entity, &set)
     }
 }
@@ -186,7 +206,9 @@ impl Delete {
     async fn run(self) -> Result<(), Failure> {
         let (entity, client) = (self.whom.entity(), self.common.client().await?);
         let mut values = client.quotas().await?.remove(&entity).unwrap_or_default();
-        values.retain(|key, _| self.only.is_empty() || self.only.iter().any(|limit| limit.names().0 == key));
+        values.retain(|key, _| {
+            self.only.is_empty() || self.only.iter().any(|limit| limit.names().0 == key)
+        });
         if values.is_empty() {
             return Err(Failure {
                 hint: Some("'corelog quota list' shows the quotas.".to_owned()),
@@ -203,36 +225,63 @@ impl List {
     async fn run(self) -> Result<(), Failure> {
         let quotas = self.common.client().await?.quotas().await?;
         if self.common.is_json() {
-            return print_json(&quotas.iter().map(|(entity, values)| as_json(entity, values)).collect());
+            return print_json(
+                &quotas
+                    .iter()
+                    .map(|(entity, values)| as_json(entity, values))
+                    .collect(),
+            );
         }
         let limits = Limit::value_variants().iter().map(|limit| limit.names());
         let rows = quotas.iter().map(|(entity, values)| {
-            let names = TYPES.iter().map(|(kind, ..)| Some(entity.get(*kind)?.as_deref().unwrap_or(DEFAULT).to_owned()));
-            let values = limits.clone().map(|(key, _)| values.get(key).map(f64::to_string));
-            names.chain(values).map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+            let names = TYPES.iter().map(|(kind, ..)| {
+                Some(entity.get(*kind)?.as_deref().unwrap_or(DEFAULT).to_owned())
+            });
+            let values = limits
+                .clone()
+                .map(|(key, _)| values.get(key).map(f64::to_string));
+            names
+                .chain(values)
+                .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+                .collect()
         });
-        let head = TYPES.iter().map(|(.., column)| *column).chain(limits.clone().map(|(_, column)| column));
+        let head = TYPES
+            .iter()
+            .map(|(.., column)| *column)
+            .chain(limits.clone().map(|(_, column)| column));
         print(&table(&head.collect::<Vec<_>>(), &rows.collect::<Vec<_>>()))
     }
 }
 
-fn tell(common: &Common, verb: &str, entity: &QuotaEntity, values: &QuotaValues) -> Result<(), Failure> {
+fn tell(
+    common: &Common,
+    verb: &str,
+    entity: &QuotaEntity,
+    values: &QuotaValues,
+) -> Result<(), Failure> {
     if common.is_json() {
         return print_json(&as_json(entity, values));
     }
     let whom = named(entity);
-    let lines = values.iter().map(|(key, value)| format!("{verb} {key}={value} of {whom}\n"));
+    let lines = values
+        .iter()
+        .map(|(key, value)| format!("{verb} {key}={value} of {whom}\n"));
     print(&lines.collect::<String>())
 }
 
 /// Such as `user billing with client-id <default>`.
 fn named(entity: &QuotaEntity) -> String {
-    let parts = entity.iter().rev().map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT)));
+    let parts = entity
+        .iter()
+        .rev()
+        .map(|(kind, name)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT)));
     visible(&parts.collect::<Vec<_>>().join(" with "))
 }
 
 /// The entity has a key for each of its types, with null for the default.
 fn as_json(entity: &QuotaEntity, values: &QuotaValues) -> Value {
-    let parts = TYPES.iter().filter_map(|(kind, key, _)| Some((*key, entity.get(*kind)?.clone())));
+    let parts = TYPES
+        .iter()
+        .filter_map(|(kind, key, _)| Some((*key, entity.get(*kind)?.clone())));
     json!({ "entity": parts.collect::<Value>(), "values": values })
 }

@@ -95,17 +95,27 @@ impl Password {
         let name = visible(&self.name);
         // As a principal, each of these stands for many clients.
         if self.name == "*" || self.name == Principal::anonymous().name() {
-            return Err(Failure::usage(format!("'{name}' has a meaning of its own in ACLs: choose another name")));
+            return Err(Failure::usage(format!(
+                "'{name}' has a meaning of its own in ACLs: choose another name"
+            )));
         }
         let password = self.password()?;
         let client = self.common.client().await?;
         if client.user(&self.name).await?.is_some() {
             return Err(Failure {
-                hint: Some(format!("'corelog user password {name}' gives it a new password.")),
+                hint: Some(format!(
+                    "'corelog user password {name}' gives it a new password."
+                )),
                 ..Failure::refused(format!("user '{name}' exists already"))
             });
         }
-        self.set(&client, &password, &Hash::ALL, &format!("Created user {name}")).await?;
+        self.set(
+            &client,
+            &password,
+            &Hash::ALL,
+            &format!("Created user {name}"),
+        )
+        .await?;
         if !self.common.is_json() {
             say(&format!(
                 "ACLs say what it may do, such as: corelog acl allow {name} --read TOPIC --group GROUP"
@@ -117,14 +127,19 @@ impl Password {
     async fn change(self) -> Result<(), Failure> {
         let password = self.password()?;
         let client = self.common.client().await?;
-        let user = client.user(&self.name).await?.ok_or_else(|| unknown(&self.name))?;
+        let user = client
+            .user(&self.name)
+            .await?
+            .ok_or_else(|| unknown(&self.name))?;
         let hashes: Vec<Hash> = user.credentials.iter().map(|(hash, _)| *hash).collect();
         let done = format!("Changed the password of user {}", visible(&self.name));
         self.set(&client, &password, &hashes, &done).await
     }
 
     fn password(&self) -> Result<SecretString, Failure> {
-        self.password_file.as_deref().map_or_else(|| Ok(random_password()), read_password)
+        self.password_file
+            .as_deref()
+            .map_or_else(|| Ok(random_password()), read_password)
     }
 
     async fn set(
@@ -135,7 +150,10 @@ impl Password {
         done: &str,
     ) -> Result<(), Failure> {
         client.set_password(&self.name, password, hashes).await?;
-        let shown = self.password_file.is_none().then(|| password.expose_secret());
+        let shown = self
+            .password_file
+            .is_none()
+            .then(|| password.expose_secret());
         let hash = hashes.last().copied().unwrap_or(Hash::Sha512);
         let settings = ClientSettings::of(client, hash, &self.name, shown.unwrap_or("PASSWORD"));
         let (java, librdkafka) = (settings.java(), settings.librdkafka());
@@ -148,7 +166,8 @@ impl Password {
                 "librdkafka": librdkafka,
             }));
         }
-        let told = shown.map(|password| format!("Password: {password}\nIt is shown only this once.\n"));
+        let told =
+            shown.map(|password| format!("Password: {password}\nIt is shown only this once.\n"));
         print(&format!(
             "{done}\n{}\n# For Java clients and Kafka's tools\n{java}\n# For librdkafka and kcat\n{librdkafka}",
             told.unwrap_or_default()
@@ -172,9 +191,12 @@ fn read_password(path: &Path) -> Result<SecretString, Failure> {
     let mut bytes = Vec::new();
     let read = match path == Path::new("-") {
         true => io::stdin().take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes),
-        false => File::open(path).and_then(|file| file.take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes)),
+        false => {
+            File::open(path).and_then(|file| file.take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes))
+        }
     };
-    if read.map_err(|error| wrong(format!("can't be read: {error}")))? as u64 == PASSWORD_BYTES_MAX {
+    if read.map_err(|error| wrong(format!("can't be read: {error}")))? as u64 == PASSWORD_BYTES_MAX
+    {
         return Err(wrong("is too long for a password".to_owned()));
     }
     let saved = SavedText::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
@@ -188,13 +210,20 @@ impl List {
     async fn run(self) -> Result<(), Failure> {
         let users = self.common.client().await?.users().await?;
         let mechanisms = |user: &corelog_client::User| -> Vec<&str> {
-            user.credentials.iter().map(|(hash, _)| mechanism(*hash)).collect()
+            user.credentials
+                .iter()
+                .map(|(hash, _)| mechanism(*hash))
+                .collect()
         };
         if self.common.is_json() {
-            let each = users.iter().map(|user| json!({ "name": user.name, "mechanisms": mechanisms(user) }));
+            let each = users
+                .iter()
+                .map(|user| json!({ "name": user.name, "mechanisms": mechanisms(user) }));
             return print_json(&each.collect());
         }
-        let rows = users.iter().map(|user| vec![user.name.clone(), mechanisms(user).join(",")]);
+        let rows = users
+            .iter()
+            .map(|user| vec![user.name.clone(), mechanisms(user).join(",")]);
         print(&table(&["USER", "MECHANISMS"], &rows.collect::<Vec<_>>()))
     }
 }
@@ -211,7 +240,9 @@ impl Delete {
             match self.delete(&client, name).await {
                 Ok(()) => {
                     let principal = Principal::user(name);
-                    let left = acls.iter().filter(|acl| acl.principal == principal.as_str());
+                    let left = acls
+                        .iter()
+                        .filter(|acl| acl.principal == principal.as_str());
                     done.push((name, left.count()));
                 }
                 Err(failure) => failed.push(failure),
@@ -225,7 +256,10 @@ impl Delete {
         match all {
             None => Ok(()),
             Some(failure) if done.is_empty() => Err(failure),
-            Some(failure) => Err(Failure { code: EXIT_PARTIAL, ..failure }),
+            Some(failure) => Err(Failure {
+                code: EXIT_PARTIAL,
+                ..failure
+            }),
         }
     }
 
@@ -240,11 +274,16 @@ impl Delete {
     /// `done` has each user with the number of its ACLs.
     fn tell(&self, done: &[(&String, usize)]) -> Result<(), Failure> {
         if self.common.is_json() {
-            let each = done.iter().map(|(name, acls)| json!({ "name": name, "acls_left": acls, "dry": self.dry }));
+            let each = done
+                .iter()
+                .map(|(name, acls)| json!({ "name": name, "acls_left": acls, "dry": self.dry }));
             return print_json(&each.collect());
         }
         for (name, acls) in done {
-            let (name, verb) = (visible(name), if self.dry { "Would delete" } else { "Deleted" });
+            let (name, verb) = (
+                visible(name),
+                if self.dry { "Would delete" } else { "Deleted" },
+            );
             print(&format!("{verb} user {name}\n"))?;
             if *acls > 0 {
                 say(&format!(

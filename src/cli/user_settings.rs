@@ -25,12 +25,21 @@ enum Trust {
 
 impl<'a> ClientSettings<'a> {
     pub(crate) fn of(client: &Client, hash: Hash, user: &'a str, password: &'a str) -> Self {
-        let brokers: Vec<String> = client.known().brokers.values().map(Broker::address).collect();
+        let brokers: Vec<String> = client
+            .known()
+            .brokers
+            .values()
+            .map(Broker::address)
+            .collect();
         let tls = client.security().tls();
         let shared = format!(
             "bootstrap.servers={}\nsecurity.protocol={}\nsasl.mechanism={}\n",
             brokers.join(","),
-            if tls.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" },
+            if tls.is_some() {
+                "SASL_SSL"
+            } else {
+                "SASL_PLAINTEXT"
+            },
             Mechanism::Scram(hash)
         );
         let file = tls.and_then(|tls| std::path::absolute(tls.trust_file()?).ok());
@@ -41,16 +50,28 @@ impl<'a> ClientSettings<'a> {
                 _ => Trust::OfJava(path),
             },
         };
-        Self { shared, trust, user, password }
+        Self {
+            shared,
+            trust,
+            user,
+            password,
+        }
     }
 
     pub(crate) fn java(&self) -> String {
         let quoted = |text: &str| escaped(&text.replace('\\', "\\\\").replace('"', "\\\""));
-        let location = |path: &PathBuf| format!("ssl.truststore.location={}\n", escaped(&path.to_string_lossy()));
+        let location = |path: &PathBuf| {
+            format!(
+                "ssl.truststore.location={}\n",
+                escaped(&path.to_string_lossy())
+            )
+        };
         let trust = match &self.trust {
             Trust::NotNeeded => String::new(),
             Trust::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
-            Trust::OfJava(path) => location(path) + "# Add ssl.truststore.password, if the store has one.\n",
+            Trust::OfJava(path) => {
+                location(path) + "# Add ssl.truststore.password, if the store has one.\n"
+            }
         };
         format!(
             "{}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
@@ -65,9 +86,16 @@ impl<'a> ClientSettings<'a> {
         let trust = match &self.trust {
             Trust::NotNeeded => String::new(),
             Trust::Pem(path) => format!("ssl.ca.location={}\n", path.display()),
-            Trust::OfJava(_) => "# Add ssl.ca.location, with the authority's certificate as PEM.\n".to_owned(),
+            Trust::OfJava(_) => {
+                "# Add ssl.ca.location, with the authority's certificate as PEM.\n".to_owned()
+            }
         };
-        let Self { shared, user, password, .. } = self;
+        let Self {
+            shared,
+            user,
+            password,
+            ..
+        } = self;
         format!("{shared}sasl.username={user}\nsasl.password={password}\n{trust}")
     }
 }

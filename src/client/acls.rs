@@ -115,7 +115,9 @@ impl Client {
         };
         let reply = self.answered(|| self.call_any(&request)).await?;
         let response: DescribeAclsResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || "list the ACLs".to_owned())?;
+        check(response.error_code, response.error_message, || {
+            "list the ACLs".to_owned()
+        })?;
         let mut all = Vec::new();
         for resource in response.resources.iter() {
             for acl in resource.acls.iter() {
@@ -155,7 +157,11 @@ impl Client {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: CreateAclsResponse<'_> = reply.read()?;
             let results = response.results.iter();
-            let outcomes = results.map(|result| check(result.error_code, result.error_message, || "create".to_owned()));
+            let outcomes = results.map(|result| {
+                check(result.error_code, result.error_message, || {
+                    "create".to_owned()
+                })
+            });
             settled(outcomes.collect(), acls.len())
         })
         .await
@@ -194,7 +200,10 @@ impl Client {
 }
 
 /// Both changes can be repeated. So an error that may pass is the whole request's, which is then tried again.
-fn settled(outcomes: Vec<Result<(), Error>>, asked: usize) -> Result<Vec<Result<(), Error>>, Error> {
+fn settled(
+    outcomes: Vec<Result<(), Error>>,
+    asked: usize,
+) -> Result<Vec<Result<(), Error>>, Error> {
     if outcomes.len() != asked {
         let context = format!("the broker answers for {} of {asked} ACLs", outcomes.len());
         return Err(Error::new(Kind::Protocol, context));

@@ -314,7 +314,9 @@ impl Client {
                     let connection = self.open(&address).await?;
                     match ask(&connection, filter).await {
                         Ok(metadata) => Ok((connection, metadata)),
-                        Err(error) if is_first => Err(self.dialer().explained(&address, error).await),
+                        Err(error) if is_first => {
+                            Err(self.dialer().explained(&address, error).await)
+                        }
                         Err(error) => Err(error),
                     }
                 }));

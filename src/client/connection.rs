@@ -108,7 +108,11 @@ impl Connection {
     }
 
     /// Learns what the broker at the other end speaks.
-    pub(crate) async fn over(address: &str, socket: Socket, options: &Options) -> Result<Self, Error> {
+    pub(crate) async fn over(
+        address: &str,
+        socket: Socket,
+        options: &Options,
+    ) -> Result<Self, Error> {
         let mut connection = Self {
             shared: Arc::new(Shared::start(address, socket, options)),
             versions: Arc::default(),
@@ -127,7 +131,9 @@ impl Connection {
     async fn negotiate(&self) -> Result<Versions, Error> {
         let mut version = *ApiKey::ApiVersions.versions().end();
         loop {
-            let mut reply = self.call_at(version, &SOFTWARE, Duration::ZERO, None).await?;
+            let mut reply = self
+                .call_at(version, &SOFTWARE, Duration::ZERO, None)
+                .await?;
             // The refusal of a version is written at version 0.
             let refused =
                 reply.body.get(..2) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes());
@@ -175,7 +181,10 @@ impl Connection {
 
     /// Until when the broker throttles this connection, if it does now.
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
-        self.shared.throttle.end().filter(|end| Instant::now() < *end)
+        self.shared
+            .throttle
+            .end()
+            .filter(|end| Instant::now() < *end)
     }
 
     /// Waits while the broker throttles the connection, or a login is under way.

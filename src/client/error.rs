@@ -104,7 +104,8 @@ impl Error {
     /// to do. Such an error is never retriable.
     pub fn mismatch(&self) -> Option<Mismatch> {
         let is_refused = self.kind == Kind::Broker(ErrorCode::SASL_AUTHENTICATION_FAILED);
-        self.mismatch.or(is_refused.then_some(Mismatch::Credentials))
+        self.mismatch
+            .or(is_refused.then_some(Mismatch::Credentials))
     }
 
     /// Whether the same call may succeed later, without anything else being changed.

@@ -222,7 +222,10 @@ impl Reader {
         let mut prefix = [0; 4];
         buffer.copy_to_slice(&mut prefix);
         if corelog_tls::is_alert(&prefix) {
-            return Err(Error::mismatched(Mismatch::NeedsTls, "the listener speaks only TLS"));
+            return Err(Error::mismatched(
+                Mismatch::NeedsTls,
+                "the listener speaks only TLS",
+            ));
         }
         let length = frame_bytes(prefix, self.frame_bytes_max)?;
         self.fill(buffer, length).await?;

@@ -40,10 +40,10 @@ mod producer;
 mod quotas;
 mod reply;
 mod routed;
-mod status;
 mod session;
 #[cfg(test)]
 mod session_test;
+mod status;
 #[cfg(test)]
 mod testing;
 mod throttle;

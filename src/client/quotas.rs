@@ -26,12 +26,22 @@ impl Client {
         let request = DescribeClientQuotasRequest::default();
         let reply = self.answered(|| self.call_any(&request)).await?;
         let response: DescribeClientQuotasResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || "list the quotas".to_owned())?;
+        check(response.error_code, response.error_message, || {
+            "list the quotas".to_owned()
+        })?;
         let entries = response.entries.iter().flat_map(|entries| entries.iter());
         let quotas = entries.map(|entry| {
             let parts = entry.entity.iter();
-            let entity = parts.map(|part| (part.entity_type.to_owned(), part.entity_name.map(str::to_owned)));
-            let values = entry.values.iter().map(|value| (value.key.to_owned(), value.value));
+            let entity = parts.map(|part| {
+                (
+                    part.entity_type.to_owned(),
+                    part.entity_name.map(str::to_owned),
+                )
+            });
+            let values = entry
+                .values
+                .iter()
+                .map(|value| (value.key.to_owned(), value.value));
             (entity.collect(), values.collect())
         });
         Ok(quotas.collect())
@@ -67,7 +77,11 @@ impl Client {
             let reply = self.call_controller(&request, Duration::ZERO).await?;
             let response: AlterClientQuotasResponse<'_> = reply.read()?;
             let mut results = response.entries.iter();
-            results.try_for_each(|result| check(result.error_code, result.error_message, || "change the quota".to_owned()))
+            results.try_for_each(|result| {
+                check(result.error_code, result.error_message, || {
+                    "change the quota".to_owned()
+                })
+            })
         })
         .await
     }

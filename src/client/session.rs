@@ -46,7 +46,10 @@ impl Dialer<'_> {
         };
         let connection = Connection::over(address, socket, self.options).await;
         let connection = connection.map_err(|error| {
-            match error.io().and_then(|source| refused_by_tls(address, source)) {
+            match error
+                .io()
+                .and_then(|source| refused_by_tls(address, source))
+            {
                 Some(refused) => refused,
                 None => error,
             }
@@ -72,7 +75,10 @@ impl Dialer<'_> {
         let Some(tls) = self.security.tls() else {
             return Ok(plain);
         };
-        match tls.connect(address, tokio::io::join(plain.read, plain.write)).await {
+        match tls
+            .connect(address, tokio::io::join(plain.read, plain.write))
+            .await
+        {
             Ok(stream) => {
                 let (read, write) = tokio::io::split(stream);
                 Ok(Socket {
@@ -95,7 +101,9 @@ impl Dialer<'_> {
     /// Asks only for versions, which gives nothing away.
     async fn answers_plain(self, address: &str) -> bool {
         match self.plain_socket(address).await {
-            Ok(socket) => Connection::over(address, socket, self.options).await.is_ok(),
+            Ok(socket) => Connection::over(address, socket, self.options)
+                .await
+                .is_ok(),
             Err(_) => false,
         }
     }
@@ -153,7 +161,9 @@ async fn shake_hands(connection: &Connection, mechanism: &str) -> Result<Offer, 
         return Ok(Offer::NoSasl);
     }
     let request = SaslHandshakeRequest { mechanism };
-    let reply = connection.call_at(1, &request, Duration::ZERO, None).await?;
+    let reply = connection
+        .call_at(1, &request, Duration::ZERO, None)
+        .await?;
     let response: SaslHandshakeResponse<'_> = reply.read()?;
     match response.error_code {
         ErrorCode::ILLEGAL_SASL_STATE => Ok(Offer::NoSasl),
@@ -168,7 +178,11 @@ async fn shake_hands(connection: &Connection, mechanism: &str) -> Result<Offer, 
 
 /// Gives the time at which the next login is due.
 async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant>, Error> {
-    let context = format!("log in to {} by {}", connection.address(), login.mechanism());
+    let context = format!(
+        "log in to {} by {}",
+        connection.address(),
+        login.mechanism()
+    );
     let failed = |error| Error::of_login(&context, error);
     let (mut steps, mut message) = login.start().await.map_err(failed)?;
     let began = Instant::now();
@@ -180,14 +194,20 @@ async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant
     if let Some((mismatch, why)) = refusal {
         return Err(Error::mismatched(mismatch, format!("{context}: {why}")));
     }
-    let version = connection.versions().pick(ApiKey::SaslAuthenticate, 0..=i16::MAX)?;
+    let version = connection
+        .versions()
+        .pick(ApiKey::SaslAuthenticate, 0..=i16::MAX)?;
     loop {
         let request = SaslAuthenticateRequest {
             auth_bytes: message.expose_secret(),
         };
-        let reply = connection.call_at(version, &request, Duration::ZERO, None).await?;
+        let reply = connection
+            .call_at(version, &request, Duration::ZERO, None)
+            .await?;
         let response: SaslAuthenticateResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || context.clone())?;
+        check(response.error_code, response.error_message, || {
+            context.clone()
+        })?;
         match steps.step(response.auth_bytes).map_err(failed)? {
             ClientStep::Send(next) => message = next,
             ClientStep::Done => {
@@ -204,5 +224,8 @@ fn not_connected(address: &str, error: io::Error) -> Error {
 
 fn refused_by_tls(address: &str, error: &io::Error) -> Option<Error> {
     let mismatch = Mismatch::of_handshake(error)?;
-    Some(Error::mismatched(mismatch, format!("connect to {address}: {}", mismatch.cause(error))))
+    Some(Error::mismatched(
+        mismatch,
+        format!("connect to {address}: {}", mismatch.cause(error)),
+    ))
 }

@@ -55,10 +55,14 @@ impl Listener {
                 stream.read_to_end(&mut Vec::new()).await.ok().map(drop)
             }
             (Some(tls), true) => {
-                let accepted = TlsAcceptor::from(tls.config()?).accept(stream).into_fallible();
+                let accepted = TlsAcceptor::from(tls.config()?)
+                    .accept(stream)
+                    .into_fallible();
                 match accepted.await {
                     Ok(stream) => self.serve(stream).await,
-                    Err((_, mut stream)) => stream.read_to_end(&mut Vec::new()).await.ok().map(drop),
+                    Err((_, mut stream)) => {
+                        stream.read_to_end(&mut Vec::new()).await.ok().map(drop)
+                    }
                 }
             }
         }
@@ -84,7 +88,14 @@ impl Listener {
                         (true, _) => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
                     };
                     let mechanisms = vec!["PLAIN"].into();
-                    encode(api, &header, &SaslHandshakeResponse { error_code, mechanisms })
+                    encode(
+                        api,
+                        &header,
+                        &SaslHandshakeResponse {
+                            error_code,
+                            mechanisms,
+                        },
+                    )
                 }
                 ApiKey::SaslAuthenticate => {
                     let request = SaslAuthenticateRequest::decode(header.version, body).unwrap();
@@ -111,12 +122,21 @@ impl Listener {
     }
 
     fn count(&self, api: ApiKey) -> usize {
-        self.seen.lock().unwrap().iter().filter(|seen| **seen == api).count()
+        self.seen
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|seen| **seen == api)
+            .count()
     }
 }
 
 fn versions(header: &RequestHeader<'_>) -> Vec<u8> {
-    let known = [(ApiKey::Metadata, 9), (ApiKey::SaslHandshake, 1), (ApiKey::SaslAuthenticate, 2)];
+    let known = [
+        (ApiKey::Metadata, 9),
+        (ApiKey::SaslHandshake, 1),
+        (ApiKey::SaslAuthenticate, 2),
+    ];
     let known = known.map(|(api, version)| ApiVersion {
         api_key: api.number(),
         min_version: version,
@@ -141,7 +161,10 @@ fn security(protocol: &str, more: &[(&str, &str)]) -> Security {
 
 async fn ask(connection: &Connection) {
     let request = MetadataRequest::default();
-    connection.call(9..=9, &request, Duration::ZERO).await.unwrap();
+    connection
+        .call(9..=9, &request, Duration::ZERO)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -154,7 +177,13 @@ async fn each_mismatch_is_named_and_not_tried_again() {
             ..ServerOptions::new(ours.issue("broker", &[host]).identity())
         });
         let tls = tls.map(|options| Acceptor::new(&options).unwrap());
-        Listener { tls, has_sasl, ..Listener::default() }.start().await
+        Listener {
+            tls,
+            has_sasl,
+            ..Listener::default()
+        }
+        .start()
+        .await
     };
     let plain = listen(None, ClientAuth::None, false).await;
     let secure = listen(Some("127.0.0.1"), ClientAuth::None, true).await;
@@ -163,8 +192,16 @@ async fn each_mismatch_is_named_and_not_tried_again() {
     let (pem, other_pem) = (ours.pem(), other.pem());
     let (ca, foreign_ca) = (("ssl.ca.pem", &*pem), ("ssl.ca.pem", &*other_pem));
     let (own, foreign) = (ours.issue("ann", &[]), other.issue("ann", &[]));
-    let own = [ca, ("ssl.key.pem", &own.key_pem), ("ssl.certificate.pem", &own.chain_pem)];
-    let foreign = [ca, ("ssl.key.pem", &foreign.key_pem), ("ssl.certificate.pem", &foreign.chain_pem)];
+    let own = [
+        ca,
+        ("ssl.key.pem", &own.key_pem),
+        ("ssl.certificate.pem", &own.chain_pem),
+    ];
+    let foreign = [
+        ca,
+        ("ssl.key.pem", &foreign.key_pem),
+        ("ssl.certificate.pem", &foreign.chain_pem),
+    ];
     let any_host = [ca, ("ssl.endpoint.identification.algorithm", "")];
     let cases: [(&str, &str, &[(&str, &str)], _); 13] = [
         (&secure, "SASL_SSL", &[ca], None),
@@ -172,40 +209,77 @@ async fn each_mismatch_is_named_and_not_tried_again() {
         (&misnamed, "SASL_SSL", &any_host, None),
         (&secure, "PLAINTEXT", &[], Some(Mismatch::NeedsTls)),
         (&plain, "SASL_SSL", &[ca], Some(Mismatch::HasNoTls)),
-        (&secure, "SASL_SSL", &[foreign_ca], Some(Mismatch::UnknownAuthority)),
+        (
+            &secure,
+            "SASL_SSL",
+            &[foreign_ca],
+            Some(Mismatch::UnknownAuthority),
+        ),
         (&misnamed, "SASL_SSL", &[ca], Some(Mismatch::HostName)),
         (&mutual, "SSL", &[ca], Some(Mismatch::ClientCertificate)),
         (&mutual, "SSL", &foreign, Some(Mismatch::ClientCertificate)),
         (&secure, "SSL", &[ca], Some(Mismatch::NeedsLogin)),
         (&plain, "SASL_PLAINTEXT", &[], Some(Mismatch::HasNoLogin)),
-        (&secure, "SASL_SSL", &[ca, ("sasl.mechanism", "SCRAM-SHA-256")], Some(Mismatch::Mechanism)),
-        (&secure, "SASL_SSL", &[ca, ("sasl.password", "wrong")], Some(Mismatch::Credentials)),
+        (
+            &secure,
+            "SASL_SSL",
+            &[ca, ("sasl.mechanism", "SCRAM-SHA-256")],
+            Some(Mismatch::Mechanism),
+        ),
+        (
+            &secure,
+            "SASL_SSL",
+            &[ca, ("sasl.password", "wrong")],
+            Some(Mismatch::Credentials),
+        ),
     ];
     for (address, protocol, more, expected) in cases {
         let addresses = [address];
-        let client = Client::connect_secure(&addresses, Options::default(), security(protocol, more));
+        let client =
+            Client::connect_secure(&addresses, Options::default(), security(protocol, more));
         let error = client.await.err();
-        let found = error.as_ref().map(|error| (error.mismatch(), error.is_retriable()));
-        assert_eq!(found, expected.map(|_| (expected, false)), "{protocol}: {error:?}");
+        let found = error
+            .as_ref()
+            .map(|error| (error.mismatch(), error.is_retriable()));
+        assert_eq!(
+            found,
+            expected.map(|_| (expected, false)),
+            "{protocol}: {error:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_wrong_password_does_not_wait_for_a_broker_that_hangs() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let listener = Listener { has_sasl: true, ..Listener::default() };
-    let addresses = [listener.start().await, silent.local_addr().unwrap().to_string()];
+    let listener = Listener {
+        has_sasl: true,
+        ..Listener::default()
+    };
+    let addresses = [
+        listener.start().await,
+        silent.local_addr().unwrap().to_string(),
+    ];
     let wrong = security("SASL_PLAINTEXT", &[("sasl.password", "wrong")]);
     let client = Client::connect_secure(&addresses, Options::default(), wrong);
-    let error = timeout(Duration::from_secs(20), client).await.unwrap().unwrap_err();
+    let error = timeout(Duration::from_secs(20), client)
+        .await
+        .unwrap()
+        .unwrap_err();
     assert_eq!(error.mismatch(), Some(Mismatch::Credentials));
 }
 
 #[tokio::test]
 async fn a_busy_connection_logs_in_again_between_requests() {
-    let listener = Listener { has_sasl: true, lifetime_ms: 1000, ..Listener::default() };
+    let listener = Listener {
+        has_sasl: true,
+        lifetime_ms: 1000,
+        ..Listener::default()
+    };
     let (address, security) = (listener.start().await, security("SASL_PLAINTEXT", &[]));
-    let connection = Connection::open_secure(&address, &Options::default(), &security).await.unwrap();
+    let connection = Connection::open_secure(&address, &Options::default(), &security)
+        .await
+        .unwrap();
     let mut callers = JoinSet::new();
     for _ in 0..4 {
         let (connection, listener) = (connection.clone(), listener.clone());
@@ -216,14 +290,21 @@ async fn a_busy_connection_logs_in_again_between_requests() {
             ask(&connection).await;
         });
     }
-    timeout(Duration::from_secs(60), callers.join_all()).await.unwrap();
+    timeout(Duration::from_secs(60), callers.join_all())
+        .await
+        .unwrap();
     assert_eq!(listener.count(ApiKey::ApiVersions), 1);
 }
 
 #[tokio::test]
 async fn a_throttled_connection_waits_before_its_next_request() {
-    let listener = Listener { throttle_ms: 500, ..Listener::default() };
-    let connection = Connection::open(&listener.start().await, &Options::default()).await.unwrap();
+    let listener = Listener {
+        throttle_ms: 500,
+        ..Listener::default()
+    };
+    let connection = Connection::open(&listener.start().await, &Options::default())
+        .await
+        .unwrap();
     let began = Instant::now();
     ask(&connection).await;
     ask(&connection).await;

@@ -23,7 +23,11 @@ pub(crate) async fn next(socket: &mut TcpStream) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-pub(crate) fn encode<'m>(api: ApiKey, header: &RequestHeader<'_>, message: &impl Message<'m>) -> Vec<u8> {
+pub(crate) fn encode<'m>(
+    api: ApiKey,
+    header: &RequestHeader<'_>,
+    message: &impl Message<'m>,
+) -> Vec<u8> {
     let mut encoder = Encoder::response(api, header.version, header.correlation_id);
     message.encode(header.version, &mut encoder);
     encoder.finish().unwrap().concat()

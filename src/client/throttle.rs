@@ -76,7 +76,9 @@ impl Client {
             if backoff.again(error).await.is_err() {
                 break;
             }
-            let refused = outcomes.iter().filter(|(_, outcome)| refusal(outcome).is_some());
+            let refused = outcomes
+                .iter()
+                .filter(|(_, outcome)| refusal(outcome).is_some());
             let names: BTreeSet<String> = refused.map(|(name, _)| name.clone()).collect();
             // Some topics may be done, so their outcomes must not get lost.
             let Ok(again) = ask(names).await else {

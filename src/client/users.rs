@@ -45,13 +45,18 @@ impl Client {
         let request = DescribeUserScramCredentialsRequest { users };
         let reply = self.answered(|| self.call_any(&request)).await?;
         let response: DescribeUserScramCredentialsResponse<'_> = reply.read()?;
-        check(response.error_code, response.error_message, || "list the users".to_owned())?;
+        check(response.error_code, response.error_message, || {
+            "list the users".to_owned()
+        })?;
         let mut users = Vec::new();
         let results = response.results.iter();
         for result in results.filter(|result| result.error_code != ErrorCode::RESOURCE_NOT_FOUND) {
-            check(result.error_code, result.error_message, || format!("describe user '{}'", result.user))?;
+            check(result.error_code, result.error_message, || {
+                format!("describe user '{}'", result.user)
+            })?;
             let infos = result.credential_infos.iter();
-            let known = infos.filter_map(|info| Some((Hash::from_number(info.mechanism)?, info.iterations)));
+            let known = infos
+                .filter_map(|info| Some((Hash::from_number(info.mechanism)?, info.iterations)));
             let mut credentials: Vec<_> = known.collect();
             credentials.sort_by_key(|(hash, _)| hash.number());
             let name = result.user.to_owned();
@@ -77,7 +82,11 @@ impl Client {
         // password loses its connection soon after the first request.
         let derive = |hash: &Hash| {
             let salt = random_salt();
-            (hash.number(), salted_password(*hash, password, &salt, ITERATIONS_MIN), salt)
+            (
+                hash.number(),
+                salted_password(*hash, password, &salt, ITERATIONS_MIN),
+                salt,
+            )
         };
         let derived: Vec<_> = hashes.iter().map(derive).collect();
         for (mechanism, salted, salt) in &derived {
@@ -126,7 +135,9 @@ impl Client {
             let reply = self.call_controller(request, Duration::ZERO).await?;
             let response: AlterUserScramCredentialsResponse<'_> = reply.read()?;
             let mut results = response.results.iter();
-            results.try_for_each(|result| check(result.error_code, result.error_message, || what.to_owned()))
+            results.try_for_each(|result| {
+                check(result.error_code, result.error_message, || what.to_owned())
+            })
         })
         .await
     }

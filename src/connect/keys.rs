@@ -80,7 +80,10 @@ const WITHOUT_EFFECT: &[&str] = &[
 ];
 
 fn all() -> impl Iterator<Item = &'static str> {
-    [OF_LIBRDKAFKA, OF_BOTH, OF_JAVA].into_iter().flatten().copied()
+    [OF_LIBRDKAFKA, OF_BOTH, OF_JAVA]
+        .into_iter()
+        .flatten()
+        .copied()
 }
 
 pub(crate) fn is_read(key: &str) -> bool {
@@ -95,7 +98,9 @@ pub(crate) fn meant(key: &str) -> Option<&'static str> {
 
 /// Whether a key is about TLS or logins. A file's other keys, such as `acks`, are meant for other programs.
 pub(crate) fn is_about_security(key: &str) -> bool {
-    ["sasl.", "ssl.", "security."].iter().any(|start| key.starts_with(start))
+    ["sasl.", "ssl.", "security."]
+        .iter()
+        .any(|start| key.starts_with(start))
 }
 
 /// Whether the value names a file.

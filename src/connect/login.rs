@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_auth::{
-    ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism,
-};
+use corelog_auth::{ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism};
 
 use crate::properties::secret_of;
 use crate::tokens::Tokens;
@@ -32,20 +30,27 @@ pub fn renewal_after(lifetime_ms: u64) -> Option<Duration> {
 
 impl Login {
     pub(crate) fn of(properties: &Properties) -> Result<Self, SecurityError> {
-        let jaas = properties.get("sasl.jaas.config").map(Jaas::parse).transpose();
+        let jaas = properties
+            .get("sasl.jaas.config")
+            .map(Jaas::parse)
+            .transpose();
         let jaas = jaas.map_err(|why| SecurityError::new(format!("sasl.jaas.config: {why}")))?;
         let given = Given {
             properties,
             jaas: jaas.as_ref(),
         };
         let hash = match given.mechanism()? {
-            Mechanism::OAuthBearer => return Ok(Self(Source::Tokens(Box::new(Tokens::of(given)?)))),
+            Mechanism::OAuthBearer => {
+                return Ok(Self(Source::Tokens(Box::new(Tokens::of(given)?))));
+            }
             Mechanism::Scram(hash) => Some(hash),
             Mechanism::Plain => None,
         };
         let password = match properties.get("sasl.password.file") {
             Some(path) => Some(secret_of(Path::new(path))?),
-            None => given.first(&["sasl.password"], &["password"]).map(Into::into),
+            None => given
+                .first(&["sasl.password"], &["password"])
+                .map(Into::into),
         };
         let user = given.first(&["sasl.username"], &["username"]);
         let (Some(user), Some(password)) = (user.map(str::to_owned), password) else {
@@ -55,7 +60,11 @@ impl Login {
             ));
         };
         Ok(Self(Source::Password(match hash {
-            Some(hash) => Credentials::Scram { hash, user, password },
+            Some(hash) => Credentials::Scram {
+                hash,
+                user,
+                password,
+            },
             None => Credentials::Plain { user, password },
         })))
     }
@@ -100,7 +109,10 @@ impl<'a> Given<'a> {
 
     /// Kafka's default is GSSAPI, which is not supported. So without a name the credentials decide.
     fn mechanism(self) -> Result<Mechanism, SecurityError> {
-        if let Some(name) = self.properties.first(&["sasl.mechanism", "sasl.mechanisms"]) {
+        if let Some(name) = self
+            .properties
+            .first(&["sasl.mechanism", "sasl.mechanisms"])
+        {
             let named = name.parse();
             return named.map_err(|why| SecurityError::new(format!("sasl.mechanism: {why}")));
         }

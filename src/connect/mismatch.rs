@@ -63,7 +63,9 @@ impl Mismatch {
     /// The refusal of [`Mismatch::of_handshake`] in words.
     pub fn cause(self, error: &io::Error) -> String {
         match self {
-            Self::UnknownAuthority => "the broker's certificate is from an unknown authority".to_owned(),
+            Self::UnknownAuthority => {
+                "the broker's certificate is from an unknown authority".to_owned()
+            }
             Self::ClientCertificate => {
                 format!("the broker wants a client certificate that it trusts: {error}")
             }

@@ -118,7 +118,9 @@ impl Properties {
 
     /// The keys that have a value.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.keys().filter_map(|key| Some((key.as_str(), self.get(key)?)))
+        self.0
+            .keys()
+            .filter_map(|key| Some((key.as_str(), self.get(key)?)))
     }
 
     /// Refuses a key that a program or a person has set, and that nothing reads.
@@ -136,7 +138,9 @@ impl Properties {
 }
 
 fn is_secret(key: &str) -> bool {
-    [".password", ".secret", ".username"].iter().any(|end| key.ends_with(end))
+    [".password", ".secret", ".username"]
+        .iter()
+        .any(|end| key.ends_with(end))
 }
 
 /// Passing over such a key would leave the connection less safe than the file says.

@@ -14,7 +14,10 @@ pub(crate) fn resolve(value: &str, file: &[Property]) -> Result<String, Security
         && let Some((placeholder, after)) = after.split_once('}')
     {
         let declared = placeholder.split_once(':').and_then(|(name, place)| {
-            Some((last(file, &format!("config.providers.{name}.class"))?, place))
+            Some((
+                last(file, &format!("config.providers.{name}.class"))?,
+                place,
+            ))
         });
         resolved += before;
         resolved += &match declared {

@@ -30,24 +30,43 @@ async fn a_password_arrives_as_its_client_would_send_it() {
     fs::write(dir.path().join("secrets"), "word=provided\n").unwrap();
     let kcat = "sasl.mechanisms=plain\nsasl.username=ann\n";
     let java = |password: &str| {
-        format!("sasl.jaas.config={PLAIN} required \\\n  username=\"ann\" \\\n  password=\"{password}\";\n")
+        format!(
+            "sasl.jaas.config={PLAIN} required \\\n  username=\"ann\" \\\n  password=\"{password}\";\n"
+        )
     };
-    let provider = |class: &str| format!("config.providers=p\nconfig.providers.p.class=a.{class}\n");
+    let provider =
+        |class: &str| format!("config.providers=p\nconfig.providers.p.class=a.{class}\n");
     for (text, password) in [
         (format!("{kcat}sasl.password=a\\b=c#d"), "a\\b=c#d"),
         (format!("{kcat}sasl.password = \"quoted\" "), "\"quoted\""),
         (format!("{kcat}sasl.password=${{p:x}}"), "${p:x}"),
-        (format!("{kcat}sasl.password.file={at}/secret"), "in a file "),
+        (
+            format!("{kcat}sasl.password.file={at}/secret"),
+            "in a file ",
+        ),
         (java("K\\u00f6ln"), "Köln"),
         (java("old") + "sasl.password=new", "new"),
-        (provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:word}}")), "provided"),
-        (provider("DirectoryConfigProvider") + &java(&format!("${{p:{at}:secret}}")), "in a file "),
-        (provider("EnvVarConfigProvider") + &java("${p:CARGO_PKG_NAME}"), "corelog-connect"),
+        (
+            provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:word}}")),
+            "provided",
+        ),
+        (
+            provider("DirectoryConfigProvider") + &java(&format!("${{p:{at}:secret}}")),
+            "in a file ",
+        ),
+        (
+            provider("EnvVarConfigProvider") + &java("${p:CARGO_PKG_NAME}"),
+            "corelog-connect",
+        ),
     ] {
         let text = format!("security.protocol=sasl_plaintext\nacks=all\n{text}");
         let security = security(&text).unwrap();
         assert!(security.tls().is_none());
-        assert_eq!(first_message(&security).await, format!("\0ann\0{password}"), "{text}");
+        assert_eq!(
+            first_message(&security).await,
+            format!("\0ann\0{password}"),
+            "{text}"
+        );
         let printed = format!("{security:?} {:?}", Properties::parse(&text));
         assert!(!printed.contains(password), "{printed}");
     }
@@ -85,7 +104,11 @@ fn a_file_from_windows_finds_the_authority_beside_it() {
     assert_eq!(security.login().unwrap().mechanism(), "SCRAM-SHA-512");
     assert!(security.tls().unwrap().is_pinned());
 
-    fs::write(dir.path().join("other.pem"), TestAuthority::new("other").pem()).unwrap();
+    fs::write(
+        dir.path().join("other.pem"),
+        TestAuthority::new("other").pem(),
+    )
+    .unwrap();
     let many = self::security(&format!("ssl.ca.location={}", dir.path().display()));
     assert!(!many.unwrap().tls().unwrap().is_pinned());
 }
@@ -97,25 +120,51 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
     fs::write(dir.path().join("expired.pem"), expired.pem()).unwrap();
     let expired = format!("ssl.keystore.location={}/expired.pem", dir.path().display());
     for (text, expected) in [
-        ("sasl.pasword=hunter2", "line 1: there is no client setting 'sasl.pasword': did you mean sasl.password?"),
+        (
+            "sasl.pasword=hunter2",
+            "line 1: there is no client setting 'sasl.pasword': did you mean sasl.password?",
+        ),
         ("security.protcol=SSL", "did you mean security.protocol?"),
         ("security.protocol=TLS", "security.protocol: "),
-        ("sasl.password=hunter2", "a login needs a user and a password"),
+        (
+            "sasl.password=hunter2",
+            "a login needs a user and a password",
+        ),
         ("sasl.mechanism=GSSAPI", "sasl.mechanism: "),
-        ("sasl.jaas.config=a.Krb5LoginModule required password=hunter2;", "a.Krb5LoginModule is not supported"),
-        ("sasl.jaas.config=a required password=\"hunter2", "sasl.jaas.config: "),
+        (
+            "sasl.jaas.config=a.Krb5LoginModule required password=hunter2;",
+            "a.Krb5LoginModule is not supported",
+        ),
+        (
+            "sasl.jaas.config=a required password=\"hunter2",
+            "sasl.jaas.config: ",
+        ),
         ("sasl.mechanism=OAUTHBEARER", "OAUTHBEARER needs a token"),
-        ("sasl.oauthbearer.token.endpoint.url=https://a/b", "needs sasl.oauthbearer.client.id"),
+        (
+            "sasl.oauthbearer.token.endpoint.url=https://a/b",
+            "needs sasl.oauthbearer.client.id",
+        ),
         ("ssl.ca.location=/no/such.pem", "/no/such.pem"),
         ("ssl.crl.location=a", "revocation lists"),
-        ("security.protocol=SSL\nenable.ssl.certificate.verification=false", "can only be true"),
+        (
+            "security.protocol=SSL\nenable.ssl.certificate.verification=false",
+            "can only be true",
+        ),
         (&expired, "expired"),
     ] {
         let error = security(text).unwrap_err();
-        assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+        assert!(
+            error.contains(expected) && !error.contains("hunter2"),
+            "{text}: {error}"
+        );
     }
     let unread = Security::from_properties(Properties::new().set("acks", "all"));
-    assert!(unread.unwrap_err().to_string().contains("'acks' has no effect"));
+    assert!(
+        unread
+            .unwrap_err()
+            .to_string()
+            .contains("'acks' has no effect")
+    );
 }
 
 #[test]

@@ -49,7 +49,10 @@ impl Tls {
             trust,
             identity,
             host_name_check: host_name_check(properties)?,
-            versions: versions.transpose().map_err(SecurityError::new)?.unwrap_or_default(),
+            versions: versions
+                .transpose()
+                .map_err(SecurityError::new)?
+                .unwrap_or_default(),
         };
         Ok(Self {
             connector: Connector::new(&options)?,
@@ -119,7 +122,9 @@ fn certificates_in(directory: &Path) -> Result<String, SecurityError> {
         SecurityError::new(format!("{} can't be read: {error}", directory.display()))
     })?;
     let paths = entries.flatten().map(|entry| entry.path());
-    let texts = paths.filter(|path| path.is_file()).filter_map(|path| text_of(&path).ok());
+    let texts = paths
+        .filter(|path| path.is_file())
+        .filter_map(|path| text_of(&path).ok());
     let certificates = texts.filter(|text| text.contains("BEGIN CERTIFICATE"));
     Ok(certificates.map(|text| text + "\n").collect())
 }

@@ -68,7 +68,9 @@ impl Issuer {
         }
         let token = self.endpoint.fetch().await?;
         // A session is renewed after 85 % of its time, and must get a newer token then.
-        let until = token.lifetime.and_then(|lifetime| asked.checked_add(lifetime / 4 * 3));
+        let until = token
+            .lifetime
+            .and_then(|lifetime| asked.checked_add(lifetime / 4 * 3));
         *last = until.map(|until| (token.value.clone(), until));
         Ok(token.value)
     }
@@ -77,23 +79,34 @@ impl Issuer {
 fn endpoint(given: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
     let file = given.properties.get("sasl.oauthbearer.token.file");
     let file = file.map(|path| std::path::absolute(path).map_err(SecurityError::new));
-    let file = file.transpose()?.map(|path| format!("file:{}", path.display()));
-    let named = given.first(&["sasl.oauthbearer.token.endpoint.url"], &["oauth.token.endpoint.uri"]);
+    let file = file
+        .transpose()?
+        .map(|path| format!("file:{}", path.display()));
+    let named = given.first(
+        &["sasl.oauthbearer.token.endpoint.url"],
+        &["oauth.token.endpoint.uri"],
+    );
     let Some(text) = file.as_deref().or(named) else {
         return Err(SecurityError::new(
             "OAUTHBEARER needs a token: set sasl.oauthbearer.token.endpoint.url, sasl.oauthbearer.token.file or \
              sasl.oauthbearer.token",
         ));
     };
-    let url: Url = text.parse().map_err(|why| {
-        SecurityError::new(format!("sasl.oauthbearer.token.endpoint.url: {why}"))
-    })?;
+    let url: Url = text
+        .parse()
+        .map_err(|why| SecurityError::new(format!("sasl.oauthbearer.token.endpoint.url: {why}")))?;
     let id = given.first(
-        &["sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"],
+        &[
+            "sasl.oauthbearer.client.id",
+            "sasl.oauthbearer.client.credentials.client.id",
+        ],
         &["clientId", "oauth.client.id"],
     );
     let secret = given.first(
-        &["sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"],
+        &[
+            "sasl.oauthbearer.client.secret",
+            "sasl.oauthbearer.client.credentials.client.secret",
+        ],
         &["clientSecret", "oauth.client.secret"],
     );
     if !text.starts_with("file:") && id.and(secret).is_none() {
@@ -119,7 +132,9 @@ fn endpoint_tls(given: Given<'_>) -> Result<Option<Arc<ClientConfig>>, SecurityE
     };
     let stores = Stores {
         truststore: Some(path.into()),
-        truststore_password: given.first(&[], &["ssl.truststore.password"]).map(Into::into),
+        truststore_password: given
+            .first(&[], &["ssl.truststore.password"])
+            .map(Into::into),
         ..Stores::default()
     };
     let options = ClientOptions {

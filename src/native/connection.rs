@@ -10,13 +10,13 @@ use corelog_wire::native::{Api, encode};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use crate::Error;
 use crate::hello::{self, Hello};
 use crate::link::{Link, Many, Once};
 use crate::login::{self, Renewal};
 use crate::options::Options;
 use crate::reply::Reply;
 use crate::socket::{Failure, Socket, not_connected, refused_by_tls};
-use crate::Error;
 
 /// Clones share it; it ends with the last of them.
 #[derive(Clone)]
@@ -35,10 +35,13 @@ impl Connection {
         runtime: &Handle,
     ) -> Result<Self, Error> {
         let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
-        let socket = socket.map_err(|_| not_connected(address, io::ErrorKind::TimedOut.into()))??;
+        let socket =
+            socket.map_err(|_| not_connected(address, io::ErrorKind::TimedOut.into()))??;
         let link = Arc::new(Link::start(address, socket, options, runtime));
         Self::begin(link, options, runtime).await.map_err(|error| {
-            let refused = error.io().and_then(|source| refused_by_tls(address, source));
+            let refused = error
+                .io()
+                .and_then(|source| refused_by_tls(address, source));
             refused.unwrap_or(error)
         })
     }
@@ -81,7 +84,9 @@ impl Connection {
         encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
         let version = self.hello.version(api)?;
-        self.link.call(self.request_timeout, (api, version), encoded).await
+        self.link
+            .call(self.request_timeout, (api, version), encoded)
+            .await
     }
 
     /// Asks; the answer, or why there is none, is handed over where it comes.
@@ -143,7 +148,9 @@ async fn connect(address: &str, options: &Options, runtime: &Handle) -> Result<S
     // A plain listener closes the connection, and so does a broker that stops. A Hello tells them apart, and holds no
     // credentials.
     if let Ok(plain) = Socket::connect(address, None).await
-        && greet(&Link::start(address, plain, options, runtime), options).await.is_ok()
+        && greet(&Link::start(address, plain, options, runtime), options)
+            .await
+            .is_ok()
     {
         let why = format!("connect to {address}: the listener doesn't speak TLS");
         return Err(Error::mismatched(Mismatch::HasNoTls, why));
@@ -154,5 +161,6 @@ async fn connect(address: &str, options: &Options, runtime: &Handle) -> Result<S
 async fn greet(link: &Link, options: &Options) -> Result<Reply, Error> {
     let greeting = hello::request(options);
     let asked = |correlation| encode(correlation, 0, &greeting, Vec::new());
-    link.call(options.connect_timeout, (Api::Hello, 1), asked).await
+    link.call(options.connect_timeout, (Api::Hello, 1), asked)
+        .await
 }

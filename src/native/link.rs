@@ -142,33 +142,33 @@ impl Link {
         self.core.ask(correlation, parts, Waiter::Once(answer));
     }
 
-/// A call that times out ends the link: who does not answer one request answers none.
-pub(crate) async fn call(
-    &self,
-    time: Duration,
-    (api, version): (Api, u16),
-    encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
-) -> Result<Reply, Error> {
-    let correlation = self.correlation();
-    let parts = encoded(correlation)?;
-    let (to, from) = oneshot::channel();
-    let answer = Box::new(move |answer| drop(to.send(answer)));
-    self.ask(correlation, parts, answer);
-    match timeout(time, from).await {
-        Ok(Ok(answer)) => {
-            let answer = answer?;
-            answer.expect(api, version)?;
-            Ok(answer)
-        }
-        Ok(Err(_)) => Err(crate::error::closed()),
-        Err(_) => {
-            let context = format!("{} did not answer {api:?} in time", self.address());
-            let error = Error::new(Kind::TimedOut, context);
-            self.end(error.clone());
-            Err(error)
+    /// A call that times out ends the link: who does not answer one request answers none.
+    pub(crate) async fn call(
+        &self,
+        time: Duration,
+        (api, version): (Api, u16),
+        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+    ) -> Result<Reply, Error> {
+        let correlation = self.correlation();
+        let parts = encoded(correlation)?;
+        let (to, from) = oneshot::channel();
+        let answer = Box::new(move |answer| drop(to.send(answer)));
+        self.ask(correlation, parts, answer);
+        match timeout(time, from).await {
+            Ok(Ok(answer)) => {
+                let answer = answer?;
+                answer.expect(api, version)?;
+                Ok(answer)
+            }
+            Ok(Err(_)) => Err(crate::error::closed()),
+            Err(_) => {
+                let context = format!("{} did not answer {api:?} in time", self.address());
+                let error = Error::new(Kind::TimedOut, context);
+                self.end(error.clone());
+                Err(error)
+            }
         }
     }
-}
 
     /// Posts a request with many answers; the last one has no [`Reply::has_more`], or is an error.
     pub(crate) fn ask_many(&self, correlation: u64, parts: Vec<Bytes>, answers: Many) {
@@ -340,7 +340,10 @@ impl Reader {
         let filled = self.fill(HEADER_BYTES).await;
         // An alert is shorter than a header, and the connection ends behind it.
         if corelog_tls::is_alert(&self.buffer) {
-            let why = format!("connect to {}: the listener speaks only TLS", self.core.address);
+            let why = format!(
+                "connect to {}: the listener speaks only TLS",
+                self.core.address
+            );
             return Err(Error::mismatched(Mismatch::NeedsTls, why));
         }
         filled?;

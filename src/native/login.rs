@@ -68,7 +68,12 @@ async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Durat
 async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Instant>, Error> {
     let context = format!("log in to {} by {}", link.address(), login.mechanism());
     let failed = |error| Error::of_login(&context, error);
-    let no_sasl = || Error::mismatched(Mismatch::HasNoLogin, format!("{context}: the listener has no SASL"));
+    let no_sasl = || {
+        Error::mismatched(
+            Mismatch::HasNoLogin,
+            format!("{context}: the listener has no SASL"),
+        )
+    };
     let (mut steps, mut message) = login.start().await.map_err(failed)?;
     let began = Instant::now();
     loop {
@@ -88,7 +93,11 @@ async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Ins
         match ErrorCode(response.error.to_native()) {
             ErrorCode::ILLEGAL_SASL_STATE => return Err(no_sasl()),
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
-                let all: Vec<&str> = response.mechanisms.iter().map(|name| name.as_str()).collect();
+                let all: Vec<&str> = response
+                    .mechanisms
+                    .iter()
+                    .map(|name| name.as_str())
+                    .collect();
                 let why = format!("{context}: the listener has only {}", all.join(", "));
                 return Err(Error::mismatched(Mismatch::Mechanism, why));
             }

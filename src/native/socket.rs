@@ -58,5 +58,8 @@ pub(crate) fn not_connected(address: &str, error: io::Error) -> Error {
 
 pub(crate) fn refused_by_tls(address: &str, error: &io::Error) -> Option<Error> {
     let mismatch = Mismatch::of_handshake(error)?;
-    Some(Error::mismatched(mismatch, format!("connect to {address}: {}", mismatch.cause(error))))
+    Some(Error::mismatched(
+        mismatch,
+        format!("connect to {address}: {}", mismatch.cause(error)),
+    ))
 }

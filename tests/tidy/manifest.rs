@@ -79,12 +79,15 @@ const FLOORS: &[(&str, &[&str])] = &[
     ),
     (
         "client",
-        &["connect", "tls", "auth", "metrics", "base", "record", "wire", "status"],
+        &[
+            "connect", "tls", "auth", "metrics", "base", "record", "wire", "status",
+        ],
     ),
-    ("native", &["connect", "tls", "auth", "base", "record", "wire"]),
     (
         "bench",
-        &["connect", "tls", "auth", "base", "record", "wire", "client", "native"],
+        &[
+            "connect", "tls", "auth", "base", "record", "wire", "client", "native",
+        ],
     ),
     ("sim", &["base", "rt"]),
     ("history", &["base"]),

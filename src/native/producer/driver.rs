@@ -295,11 +295,16 @@ impl Driver {
             Event::Answered(request, answer) => self.answered(request, answer, now),
             Event::Opened(core, opened) => {
                 self.stale |= opened.is_err();
-                let refusal = opened.as_ref().err().filter(|error| error.mismatch().is_some());
+                let refusal = opened
+                    .as_ref()
+                    .err()
+                    .filter(|error| error.mismatch().is_some());
                 let refusal = refusal.cloned();
                 let waiting = self.roads.opened(core, opened, now);
                 if let Some(error) = refusal {
-                    waiting.iter().for_each(|partition| self.refuse(*partition, &error, now));
+                    waiting
+                        .iter()
+                        .for_each(|partition| self.refuse(*partition, &error, now));
                 }
                 self.ready.extend(waiting);
             }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::kafka::is_kafkas;
-use corelog_auth::{Property, properties};
 use super::sources::Pair;
+use corelog_auth::{Property, properties};
 
 const DATA: &str = "data";
 const CORES: &str = "cores";

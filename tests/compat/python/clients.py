@@ -23,7 +23,16 @@ def run(command, **options):
     return done.stdout
 
 
+def settings_of_tool(main):
+    """The flag that gives one of Kafka's tools the settings which the other clients find in the environment."""
+    if "COMPAT_JAVA_CONFIG" not in os.environ or not main.startswith(("org.apache.kafka.tools.", "kafka.admin.")):
+        return []
+    flag = "--producer.config" if "Producer" in main else "--consumer.config" if "ConsoleConsumer" in main else "--command-config"
+    return [flag, os.environ["COMPAT_JAVA_CONFIG"]]
+
+
 def java(main, *arguments, jars=CLASS_PATH):
+    arguments = [*settings_of_tool(main), *arguments]
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
     return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", quiet, "-cp", jars, main, *arguments]
 

@@ -9,6 +9,8 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
+import settings
+
 
 def decode(field):
     return None if field == "-" else base64.b64decode(field)
@@ -21,7 +23,7 @@ def encode(value):
 def produce(bootstrap, topic, cases, acks, codec, idempotent):
     producer = Producer(
         {
-            "bootstrap.servers": bootstrap,
+            **settings.of(bootstrap),
             "acks": acks,
             "compression.type": codec,
             "enable.idempotence": idempotent,
@@ -72,7 +74,7 @@ def consume(bootstrap, topic, *wanted):
 def read(bootstrap, topic, partition, start, count):
     consumer = Consumer(
         {
-            "bootstrap.servers": bootstrap,
+            **settings.of(bootstrap),
             "group.id": "unused",
             "enable.auto.commit": False,
             "auto.offset.reset": "error",

@@ -9,6 +9,7 @@ import urllib.request
 
 from clients import JARS, java
 from groups import Member
+from settings import read as read_settings
 
 LINES = 2000
 PATIENCE_SECONDS = 120
@@ -62,9 +63,11 @@ class Files:
 
 def worker(context, files, port, more):
     text = "org.apache.kafka.connect.storage.StringConverter"
+    secured = read_settings("COMPAT_JAVA_CONFIG").items()
     return files.properties(
         "worker",
         {
+            **{prefix + key: value for prefix in ["", "producer.", "consumer.", "admin."] for key, value in secured},
             "bootstrap.servers": context.bootstrap,
             "key.converter": text,
             "value.converter": text,

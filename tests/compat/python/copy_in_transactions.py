@@ -11,13 +11,14 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
+import settings
 from errors import report
 
 
 def copy(bootstrap, source, target, group, name):
     consumer = Consumer(
         {
-            "bootstrap.servers": bootstrap,
+            **settings.of(bootstrap),
             "group.id": group,
             "isolation.level": "read_committed",
             "auto.offset.reset": "earliest",
@@ -27,7 +28,7 @@ def copy(bootstrap, source, target, group, name):
     )
     producer = Producer(
         {
-            "bootstrap.servers": bootstrap,
+            **settings.of(bootstrap),
             "transactional.id": name,
             "transaction.timeout.ms": 10_000,
         }

@@ -8,6 +8,7 @@ import time
 from confluent_kafka import Producer
 
 import errors
+import settings
 from clients import HERE, java, run
 
 PARTITIONS = 6
@@ -90,7 +91,7 @@ def restart_and_produce(context, topic, first, count):
     if context.options.nodes == 1:
         context.broker.restart()
         return produce(context, topic, first, count)
-    config = {"bootstrap.servers": context.bootstrap, "enable.idempotence": True, "log_level": 0}
+    config = {**settings.of(context.bootstrap), "enable.idempotence": True, "log_level": 0}
     producer, outcomes, restarted = Producer(config), [], threading.Event()
 
     def delivered(error, _message):

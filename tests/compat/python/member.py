@@ -9,12 +9,13 @@ import sys
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
+import settings
 from errors import report
 
 
 def main(bootstrap, topic, group, protocol):
     config = {
-        "bootstrap.servers": bootstrap,
+        **settings.of(bootstrap),
         "group.id": group,
         "auto.offset.reset": "earliest",
         "enable.auto.commit": False,

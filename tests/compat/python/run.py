@@ -1,12 +1,13 @@
 """Real clients against the broker: every producer's records are read by every consumer.
 
     run.py --build DIR --binary PATH [--runtime ring|glommio] [--only NAME …] [--without NAME …]
-           [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka]
+           [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka | --secure]
 
 --only, --without and --clients narrow what runs.
 With --nodes 3, clients see a cluster, and where one broker is
 killed otherwise, each node is killed in its turn while the others serve. --kafka runs the same checks against Apache Kafka, which must
-pass them all.
+pass them all. With --secure, the cluster has TLS, logins and ACLs: the checks of secure.py run, and those others that
+don't expect an open cluster.
 """
 
 import argparse
@@ -15,9 +16,11 @@ import time
 import traceback
 
 import checks
+import secure
 from broker import Corelog, Kafka
 from clients import Skipped, all_clients
 from cluster import Cluster, corelog_nodes, kafka_nodes
+from secure_cluster import SecureCluster
 
 # Kafka keeps one replica unless it is told otherwise. Few internal partitions make its restarts quick.
 KAFKA_CLUSTER = {
@@ -29,12 +32,36 @@ KAFKA_CLUSTER = {
     "share.coordinator.state.topic.num.partitions": "3",
 }
 
+# They expect a cluster without users, or name the settings of their clients themselves.
+ONLY_OPEN = {check.__name__ for check in [*checks.admin.ALL, *checks.moves.ALL]} | {
+    "segments_are_kafkas",
+    "streams_share_out_tasks",
+    "transactions_are_ended_from_outside",
+}
+
+
+def passes(check, context):
+    """None if it was skipped."""
+    name, started = check.__name__, time.monotonic()
+    try:
+        check(context)
+    except Skipped as why:
+        print(f"{name}: SKIPPED: {why}", flush=True)
+        return None
+    except Exception:
+        print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
+        return False
+    print(f"pass {name} ({time.monotonic() - started:.1f} s)", flush=True)
+    return True
+
 
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--build", required=True)
     parser.add_argument("--binary")
-    parser.add_argument("--kafka", action="store_true")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--kafka", action="store_true")
+    kind.add_argument("--secure", action="store_true")
     parser.add_argument("--only", nargs="*", default=[])
     parser.add_argument("--without", nargs="*", default=[])
     parser.add_argument("--clients", nargs="*", default=[])
@@ -52,7 +79,9 @@ def main():
         broker = Kafka(options.build, options.port)
     else:
         extra = ["--runtime", options.runtime] if options.runtime else []
-        if options.nodes > 1:
+        if options.secure:
+            broker = SecureCluster(options.build, options.port, options.binary, extra, options.nodes)
+        elif options.nodes > 1:
             nodes = corelog_nodes(options.build, options.port, options.binary, extra, options.nodes)
             broker = Cluster(nodes, options.binary)
         else:
@@ -60,31 +89,28 @@ def main():
     clients = all_clients(options.build)
     if options.clients:
         clients = [client for client in clients if client.name in options.clients]
-    known = {check.__name__ for check in checks.ALL}
+    chosen = checks.ALL
+    if options.secure:
+        chosen = secure.ALL + [check for check in chosen if check.__name__ not in ONLY_OPEN]
+    known = {check.__name__ for check in chosen}
     if not clients or not known.issuperset(options.only + options.without):
         parser.error(f"checks are {', '.join(sorted(known))}")
     context = checks.Context(options, broker, clients)
     broker.start()
-    passed = failed = 0
-    for check in checks.ALL:
+    outcomes = []
+    for check in chosen:
         name = check.__name__
         if name in options.without or (options.only and name not in options.only):
             continue
-        started = time.monotonic()
-        try:
-            check(context)
-            passed += 1
-            print(f"pass {name} ({time.monotonic() - started:.1f} s)", flush=True)
-        except Skipped as why:
-            print(f"{name}: SKIPPED: {why}", flush=True)
-        except Exception:
-            failed += 1
-            print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
-            if broker.process.poll() is not None:
-                print(f"the broker has ended with {broker.process.returncode}", flush=True)
-                time.sleep(5)
-                broker.start()
+        outcomes.append(passes(check, context))
+        if outcomes[-1] is False and broker.process.poll() is not None:
+            print(f"the broker has ended with {broker.process.returncode}", flush=True)
+            time.sleep(5)
+            broker.start()
     code = broker.stop()
+    if options.secure:
+        outcomes.append(passes(secure.no_secret_is_logged, context))
+    passed, failed = outcomes.count(True), outcomes.count(False)
     if code != 0 and not options.kafka:
         failed += 1
         print(f"FAIL drain: SIGTERM ended the broker with {code}")
