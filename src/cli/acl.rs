@@ -1,5 +1,6 @@
 //! `corelog acl`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
 
@@ -208,18 +209,28 @@ impl Change {
 }
 
 impl Revoke {
+    fn permission(&self) -> AclPermission {
+        match self.deny {
+            true => AclPermission::Deny,
+            false => AclPermission::Allow,
+        }
+    }
+
+    /// None stands for all.
+    fn named(&self) -> Result<Option<BTreeSet<Acl>>, Failure> {
+        let Change {
+            scope, principal, ..
+        } = &self.change;
+        match (self.all, scope.is_empty()) {
+            (true, true) => Ok(None),
+            (true, false) => Err(Failure::usage("give either --all, or what to revoke")),
+            (false, _) => scope.acls(principal, self.permission()).map(Some),
+        }
+    }
+
     async fn run(self) -> Result<(), Failure> {
         let change = &self.change;
-        let permission = if self.deny {
-            AclPermission::Deny
-        } else {
-            AclPermission::Allow
-        };
-        let named = match (self.all, change.scope.is_empty()) {
-            (true, true) => None,
-            (true, false) => return Err(Failure::usage("give either --all, or what to revoke")),
-            (false, _) => Some(change.scope.acls(&change.principal, permission)?),
-        };
+        let (permission, named) = (self.permission(), self.named()?);
         let client = change.common.client().await?;
         let is_meant = |acl: &Acl| {
             let from_anywhere = Acl {

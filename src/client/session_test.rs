@@ -167,85 +167,96 @@ async fn ask(connection: &Connection) {
         .unwrap();
 }
 
-#[tokio::test]
-async fn each_mismatch_is_named_and_not_tried_again() {
-    let (ours, other) = (TestAuthority::new("ours"), TestAuthority::new("other"));
-    let listen = async |host: Option<&str>, client_auth, has_sasl| {
-        let tls = host.map(|host| ServerOptions {
-            client_auth,
-            trust: Some(ours.trust()),
-            ..ServerOptions::new(ours.issue("broker", &[host]).identity())
-        });
-        let tls = tls.map(|options| Acceptor::new(&options).unwrap());
-        Listener {
-            tls,
-            has_sasl,
-            ..Listener::default()
-        }
-        .start()
+/// With TLS for this host, if there is one.
+async fn listen(ours: &TestAuthority, host: Option<&str>, client_auth: ClientAuth) -> String {
+    let tls = host.map(|host| ServerOptions {
+        client_auth,
+        trust: Some(ours.trust()),
+        ..ServerOptions::new(ours.issue("broker", &[host]).identity())
+    });
+    let tls = tls.map(|options| Acceptor::new(&options).unwrap());
+    let has_sasl = tls.is_some() && client_auth == ClientAuth::None;
+    Listener {
+        tls,
+        has_sasl,
+        ..Listener::default()
+    }
+    .start()
+    .await
+}
+
+/// A mismatch is named, and is not worth another try.
+async fn check(address: &str, protocol: &str, more: &[(&str, &str)], expected: Option<Mismatch>) {
+    let security = security(protocol, more);
+    let error = Client::connect_secure(&[address], Options::default(), security)
         .await
-    };
-    let plain = listen(None, ClientAuth::None, false).await;
-    let secure = listen(Some("127.0.0.1"), ClientAuth::None, true).await;
-    let misnamed = listen(Some("elsewhere"), ClientAuth::None, true).await;
-    let mutual = listen(Some("127.0.0.1"), ClientAuth::Required, false).await;
+        .err();
+    let found = error
+        .as_ref()
+        .map(|error| (error.mismatch(), error.is_retriable()));
+    assert_eq!(
+        found,
+        expected.map(|_| (expected, false)),
+        "{protocol}: {error:?}"
+    );
+}
+
+#[tokio::test]
+async fn settings_that_do_not_fit_the_listener() {
+    use Mismatch::*;
+    let ours = TestAuthority::new("ours");
+    let plain = listen(&ours, None, ClientAuth::None).await;
+    let secure = listen(&ours, Some("127.0.0.1"), ClientAuth::None).await;
+    let pem = ours.pem();
+    let ca = ("ssl.ca.pem", &*pem);
+    check(&secure, "SASL_SSL", &[ca], None).await;
+    check(&secure, "PLAINTEXT", &[], Some(NeedsTls)).await;
+    check(&plain, "SASL_SSL", &[ca], Some(HasNoTls)).await;
+    check(&secure, "SSL", &[ca], Some(NeedsLogin)).await;
+    check(&plain, "SASL_PLAINTEXT", &[], Some(HasNoLogin)).await;
+    check(
+        &secure,
+        "SASL_SSL",
+        &[ca, ("sasl.mechanism", "SCRAM-SHA-256")],
+        Some(Mechanism),
+    )
+    .await;
+    check(
+        &secure,
+        "SASL_SSL",
+        &[ca, ("sasl.password", "wrong")],
+        Some(Credentials),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn certificates_that_are_not_trusted() {
+    use Mismatch::*;
+    let (ours, other) = (TestAuthority::new("ours"), TestAuthority::new("other"));
+    let misnamed = listen(&ours, Some("elsewhere"), ClientAuth::None).await;
+    let mutual = listen(&ours, Some("127.0.0.1"), ClientAuth::Required).await;
     let (pem, other_pem) = (ours.pem(), other.pem());
-    let (ca, foreign_ca) = (("ssl.ca.pem", &*pem), ("ssl.ca.pem", &*other_pem));
-    let (own, foreign) = (ours.issue("ann", &[]), other.issue("ann", &[]));
-    let own = [
-        ca,
-        ("ssl.key.pem", &own.key_pem),
-        ("ssl.certificate.pem", &own.chain_pem),
-    ];
-    let foreign = [
-        ca,
-        ("ssl.key.pem", &foreign.key_pem),
-        ("ssl.certificate.pem", &foreign.chain_pem),
-    ];
-    let any_host = [ca, ("ssl.endpoint.identification.algorithm", "")];
-    let cases: [(&str, &str, &[(&str, &str)], _); 13] = [
-        (&secure, "SASL_SSL", &[ca], None),
-        (&mutual, "SSL", &own, None),
-        (&misnamed, "SASL_SSL", &any_host, None),
-        (&secure, "PLAINTEXT", &[], Some(Mismatch::NeedsTls)),
-        (&plain, "SASL_SSL", &[ca], Some(Mismatch::HasNoTls)),
-        (
-            &secure,
-            "SASL_SSL",
-            &[foreign_ca],
-            Some(Mismatch::UnknownAuthority),
-        ),
-        (&misnamed, "SASL_SSL", &[ca], Some(Mismatch::HostName)),
-        (&mutual, "SSL", &[ca], Some(Mismatch::ClientCertificate)),
-        (&mutual, "SSL", &foreign, Some(Mismatch::ClientCertificate)),
-        (&secure, "SSL", &[ca], Some(Mismatch::NeedsLogin)),
-        (&plain, "SASL_PLAINTEXT", &[], Some(Mismatch::HasNoLogin)),
-        (
-            &secure,
-            "SASL_SSL",
-            &[ca, ("sasl.mechanism", "SCRAM-SHA-256")],
-            Some(Mismatch::Mechanism),
-        ),
-        (
-            &secure,
-            "SASL_SSL",
-            &[ca, ("sasl.password", "wrong")],
-            Some(Mismatch::Credentials),
-        ),
-    ];
-    for (address, protocol, more, expected) in cases {
-        let addresses = [address];
-        let client =
-            Client::connect_secure(&addresses, Options::default(), security(protocol, more));
-        let error = client.await.err();
-        let found = error
-            .as_ref()
-            .map(|error| (error.mismatch(), error.is_retriable()));
-        assert_eq!(
-            found,
-            expected.map(|_| (expected, false)),
-            "{protocol}: {error:?}"
-        );
+    let ca = ("ssl.ca.pem", &*pem);
+    let any_host = ("ssl.endpoint.identification.algorithm", "");
+    check(&misnamed, "SASL_SSL", &[ca], Some(HostName)).await;
+    check(&misnamed, "SASL_SSL", &[ca, any_host], None).await;
+    check(
+        &misnamed,
+        "SASL_SSL",
+        &[("ssl.ca.pem", &other_pem), any_host],
+        Some(UnknownAuthority),
+    )
+    .await;
+    check(&mutual, "SSL", &[ca], Some(ClientCertificate)).await;
+    for (authority, expected) in [(ours, None), (other, Some(ClientCertificate))] {
+        let issued = authority.issue("ann", &[]);
+        let more = [
+            ca,
+            ("ssl.key.pem", &issued.key_pem),
+            ("ssl.certificate.pem", &issued.chain_pem),
+        ];
+        check(&mutual, "SSL", &more, expected).await;
     }
 }
 

@@ -84,6 +84,10 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "native",
+        &["connect", "tls", "auth", "base", "record", "wire"],
+    ),
+    (
         "bench",
         &[
             "connect", "tls", "auth", "base", "record", "wire", "client", "native",
