@@ -330,5 +330,17 @@ pub struct Counters {
     pub elections: u64,
 }
 
+/// What one replica has done since its last sample.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ReplicaTraffic {
+    /// Proposed as the leader, without transaction markers.
+    pub in_bytes: u64,
+    pub in_records: u64,
+    pub in_batches: u64,
+    /// Committed, in any role.
+    pub written_bytes: u64,
+    pub written_batches: u64,
+}
+
 /// Results in the order of the parts that were asked.
 pub type Outcomes<T> = Vec<Result<T>>;

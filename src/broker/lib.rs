@@ -12,6 +12,7 @@
 //! | `core` | loops, effects and jobs; messages to other cores and nodes |
 //! | `shard` | owns the state of a core, and routes each event to the part that it concerns |
 //! | `health` | derives findings from that state, and the verdicts from all nodes' reports |
+//! | `sample` | what a core measures for metrics |
 //! | `repair` | block repair, snapshots, forced reconfiguration |
 //! | `replication` | catch-up, throttle, ISR, leader transfer, reassignment |
 //! | `metadata`, `coordinators` | the controller and the start of a core; group, transaction and share coordinators |
@@ -40,6 +41,7 @@ mod replica;
 mod replication;
 mod report;
 mod routing;
+pub mod sample;
 mod shard;
 mod site;
 mod status;
@@ -53,7 +55,7 @@ pub use api::{
     Aborted, Acks, Counters, EndMarker, EpochFound, EpochPart, FetchPart, FetchRequest, Fetched,
     Isolation, Leadership, MarkerEpoch, MarkerPart, OffsetFound, OffsetPart, OffsetQuery, Outcomes,
     PartitionKey, PartitionSize, ProducePart, ProduceRequest, Produced, ProducerInfo, Quorum,
-    RemainingReplica, Route, Source, Standing, StandingPart, TrimPart, Verified,
+    RemainingReplica, ReplicaTraffic, Route, Source, Standing, StandingPart, TrimPart, Verified,
 };
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};

@@ -175,7 +175,7 @@ impl ClusterStatus {
 
     /// Replicas that the partition has lost, or has started without, have no vote yet. Where somebody has raised its
     /// replication factor, that only counts while the voters are no majority or below `min.insync.replicas`.
-    fn has_few_votes(&self, topic: &Topic, partition: &Partition) -> bool {
+    pub(crate) fn has_few_votes(&self, topic: &Topic, partition: &Partition) -> bool {
         let all = partition.target();
         let is_new = |behind: &&Behind| {
             all.iter().any(|member| member.node == behind.node)

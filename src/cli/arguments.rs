@@ -46,6 +46,7 @@ enum Command<L: Local> {
     #[command(alias = "quotas")]
     Quota(quota::Quota),
     Bench(bench::Bench),
+    Generate(super::generate::Generate),
     Completions(completions::Completions),
     /// Print the help of all commands as Markdown.
     Reference,
@@ -69,6 +70,7 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Acl(acl) => acl.run(),
         Command::Quota(quota) => quota.run(),
         Command::Bench(bench) => bench.run(),
+        Command::Generate(generate) => generate.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
         Command::Reference => {
             let page = reference::markdown(Arguments::<L>::command());

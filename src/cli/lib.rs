@@ -22,6 +22,7 @@ mod credentials;
 mod decoded;
 mod drain;
 mod findings;
+mod generate;
 mod group;
 mod group_details;
 mod group_lags;

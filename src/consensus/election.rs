@@ -8,6 +8,7 @@ use raft::{INVALID_ID, ProgressState, StateRole};
 
 use crate::api::Out;
 use crate::engine::Engine;
+use crate::observation::ElectionReason;
 use crate::validation::TERM_MAX;
 
 /// How long it takes to ask for votes: each voter campaigns so much later than the one before it, when their
@@ -139,6 +140,7 @@ impl Engine {
         groups: u32,
     ) -> Result<(), String> {
         self.node.raft.leader_id = INVALID_ID;
+        self.elected_for = ElectionReason::LeaderLost;
         if !self.node.raft.promotable() {
             return Ok(());
         }

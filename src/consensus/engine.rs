@@ -18,6 +18,7 @@ use crate::election::Election;
 use crate::lost_state::LostState;
 use crate::members::Members;
 use crate::message::PeerMessage;
+use crate::observation::ElectionReason;
 use crate::piggyback::{FromMember, Piggyback, Status};
 use crate::quiesce::Quiescence;
 use crate::reconfiguration::TargetConfiguration;
@@ -56,6 +57,8 @@ pub(crate) struct Engine {
     pub(crate) lost_state: LostState,
     pub(crate) contradiction: Contradiction,
     pub(crate) election: Election,
+    /// Why it has campaigned, or why it would if it did now.
+    pub(crate) elected_for: ElectionReason,
     pub(crate) quiescence: Quiescence,
     pub(crate) said: Option<Said>,
     /// A proposal was refused although this replica leads: the leadership is said again once
@@ -137,6 +140,7 @@ impl Engine {
             lost_state: LostState::new(forgot, life),
             contradiction: Contradiction::default(),
             election: Election::default(),
+            elected_for: ElectionReason::Start,
             quiescence: Quiescence::default(),
             said: None,
             refused: false,
@@ -170,6 +174,9 @@ impl Engine {
             self.turn.is_changed = true;
             let spread = random.below(ELECTION_TICKS as u64) as usize;
             let before = std::mem::replace(&mut self.timeout, (role, ELECTION_TICKS + spread)).0;
+            if !self.leads() && (role.1 != raft::INVALID_ID || before.2 == StateRole::Leader) {
+                self.elected_for = ElectionReason::Timeout;
+            }
             if self.leads() && (before.0, before.2) != (role.0, role.2) {
                 self.members.lead(now, self.node.raft.raft_log.committed);
                 if self.is_shortened() {
@@ -285,6 +292,10 @@ impl Engine {
                 if is_heartbeat {
                     self.trust();
                 }
+            }
+            MsgTimeoutNow if is_present => {
+                self.elected_for = ElectionReason::Transfer;
+                self.see(message.raft);
             }
             MsgSnapshot => self.receive_snapshot(&message.raft, out),
             MsgRequestVoteResponse | MsgRequestPreVoteResponse if !message.raft.reject => {

@@ -44,6 +44,7 @@ mod members;
 mod message;
 #[cfg(test)]
 mod message_test;
+mod observation;
 #[cfg(test)]
 mod peers_test;
 mod piggyback;
@@ -71,4 +72,5 @@ pub use api::{In, Limits, LogSnapshot, Out, Restored, Role, Spec, Standing, Stat
 pub use configuration::Configuration;
 pub use machine::Consensus;
 pub use message::{MessageError, PeerMessage};
+pub use observation::{ElectionReason, FollowerLag};
 pub use reconfiguration::TargetConfiguration;

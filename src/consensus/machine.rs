@@ -18,7 +18,7 @@ pub struct Consensus {
     node: NodeId,
     limits: Limits,
     random: Random,
-    groups: Slots<Box<Engine>>,
+    pub(crate) groups: Slots<Box<Engine>>,
     /// Groups with more than one voter where something happens: they hear the clock.
     ticking: BTreeSet<GroupId>,
     /// Groups with other members, whether something happens there or not.

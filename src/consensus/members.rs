@@ -248,6 +248,19 @@ impl Members {
         }
     }
 
+    /// How many committed entries a member lacks, and when it last had all. None if it lacks none.
+    pub(crate) fn lag(&self, peer: &Peer, node: &RawNode<Store>) -> Option<(u64, Monotonic)> {
+        let progress = node.raft.prs().get(peer.member.id)?;
+        // A member that has acknowledged nothing to this leader is taken to have what lies before the next probe.
+        let held = match progress.matched {
+            0 => progress.next_idx.saturating_sub(1),
+            matched => matched,
+        };
+        let entries = node.raft.raft_log.committed.saturating_sub(held);
+        let since = || self.caught_up(peer, node).unwrap_or(self.led_since);
+        (entries > 0).then(|| (entries, since()))
+    }
+
     /// Whether a member holds what was committed at the last tick: it can decide, or take over, at once.
     pub(crate) fn is_close(&self, node: &RawNode<Store>, id: u64) -> bool {
         self.get(id)

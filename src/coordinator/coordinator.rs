@@ -6,7 +6,7 @@ use bytes::Bytes;
 use corelog_base::{Monotonic, TimestampMs, TopicId};
 
 use crate::api::{groups, shares, transactions};
-use crate::{Producer, Result, Settings};
+use crate::{Bookmark, Producer, ProgressPage, Result, Settings};
 
 /// State of one partition of an internal topic.
 ///
@@ -39,6 +39,11 @@ pub trait Coordinator {
     /// When the next `Tick` is due, if ever. After a late one, everybody who may have spoken in vain
     /// has time to speak again before something is decided for want of a word.
     fn deadline(&self) -> Option<Monotonic>;
+
+    /// How far its groups have read, if it has any.
+    fn progress(&self, _from: &Bookmark, _topics: &dyn Topics) -> ProgressPage {
+        ProgressPage::default()
+    }
 }
 
 /// When a step is taken, and what it may look at.

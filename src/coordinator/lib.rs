@@ -17,6 +17,7 @@ mod factory;
 pub mod groups;
 mod kind;
 mod pattern;
+mod progress;
 mod settings;
 pub mod shares;
 #[cfg(test)]
@@ -29,4 +30,5 @@ pub use coordinator::{
 };
 pub use error::{Error, Result};
 pub use kind::{Kind, java_hash};
+pub use progress::{Bookmark, PAGE_STEPS, Progress, ProgressPage};
 pub use settings::{GroupSettings, Settings, ShareSettings, StreamsSettings, TransactionSettings};

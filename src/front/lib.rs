@@ -12,6 +12,8 @@ mod connection;
 mod housekeeping;
 pub mod http;
 pub mod kafka;
+#[cfg(test)]
+mod meter_test;
 pub mod native;
 #[cfg(test)]
 mod node;
@@ -21,7 +23,9 @@ mod socket;
 mod status;
 
 pub use access::Access;
+pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;
+pub use operation::{api_name, error_name};
 pub use socket::{Socket, SocketListener, connect, listen};
 pub use status::Desk;

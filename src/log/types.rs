@@ -251,6 +251,10 @@ pub struct CoreStats {
     pub scrub: ScrubStats,
     pub fenced: bool,
     pub disk_full: bool,
+    /// Of the file system. 0 until it has been looked at.
+    pub disk_bytes: u64,
+    pub disk_free_bytes: u64,
+    pub disk_reserve_bytes: u64,
 }
 
 /// A file of aborted transactions, as a group's owner names it.

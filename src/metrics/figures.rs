@@ -239,6 +239,8 @@ pub struct ClientFigures {
     pub client_id: String,
     /// The IP address of one of its connections.
     pub address: String,
+    /// Open on this node.
+    pub connections: u32,
     pub requests: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,

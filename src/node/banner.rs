@@ -70,6 +70,12 @@ pub(crate) fn print_banner(
         "  http        {} (/live /ready /metrics)",
         settings.http_listen
     )?;
+    if let Some(address) = settings.metrics_listen {
+        writeln!(
+            out,
+            "  metrics     {address} (only /metrics, without a login)"
+        )?;
+    }
     writeln!(out, "  durability  {}", durability(settings))?;
     if let Some(first) = plan.listeners.first() {
         let told = HostPort::of(first.host.clone(), first.port);

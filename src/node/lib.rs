@@ -5,7 +5,7 @@
 //! HTTP, it leaves all work on files to other threads.
 //!
 //! Start reading at `server.rs`. A folder uses only those before it in this order: `data_dir`, `config`, `host`,
-//! `membership`, `security`, `cores`, `offline`.
+//! `membership`, `security`, `figures`, `cores`, `offline`.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -15,8 +15,10 @@ mod config;
 mod cores;
 mod data_dir;
 mod end;
+mod figures;
 mod host;
 mod membership;
+mod metrics_listener;
 mod offline;
 mod preflight;
 mod security;
@@ -26,6 +28,7 @@ pub use config::{
     CoreChoice, Explained, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources, explain,
 };
 pub use corelog_peers::Stage;
+pub use cores::metrics::metrics;
 pub use cores::stages::CoreStats;
 pub use end::End;
 pub use membership::reclamation::reclaim;

@@ -33,6 +33,7 @@ use crate::data_dir::identity::{DirState, Identity, lock, read_state};
 use crate::data_dir::member::{Member, replicas};
 use crate::data_dir::removal;
 use crate::end::End;
+use crate::figures::Observer;
 use crate::host::checks::{
     check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
     wait_for_http_port,
@@ -49,6 +50,7 @@ use crate::membership::reclamation::Reclaim;
 use crate::membership::rendezvous::Rendezvous;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
 use crate::security::start::{self as security, Security};
+use crate::metrics_listener::open_metrics;
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
@@ -274,6 +276,7 @@ async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle
     wait_for_http_port(settings).await?;
     let listener = http::listen(settings.http_listen).await;
     let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
+    open_metrics(settings, board).await?;
     let (board, wait) = (Arc::clone(board), settings.http_wait);
     Ok(tokio::spawn(async move {
         http::serve(listener, board, wait).await;
@@ -333,10 +336,18 @@ async fn serve_until(
     tokio::spawn(remove_empty_topic_folders(supervisor.plan().dir.clone()));
     let mut watchdog = Watchdog::new(supervisor.heartbeats(), Instant::now());
     let mut looks = tokio::time::interval(LOOK_EVERY);
+    let (plan, samples, began) = (supervisor.plan(), supervisor.samples(), Instant::now());
+    let mut observer = Observer::new(plan.node.id, plan.node.cores);
+    let show = |figures: Option<_>| {
+        figures
+            .into_iter()
+            .for_each(|f| board.set_figures(Arc::new(f)))
+    };
     loop {
         tokio::select! {
             () = signals.next() => return Ok(()),
             report = supervisor.next() => return report.map(|_| ()),
+            Ok((core, sample)) = samples.recv_async() => show(observer.take(began.elapsed(), core, sample)),
             _ = looks.tick() => {
                 corelog_logging::log_due_repeats();
                 let alive = watchdog.look(Instant::now());
@@ -346,6 +357,7 @@ async fn serve_until(
                 supervisor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
                 board.set_unready(why.or_else(|| supervisor.unready()));
                 board.set_metrics(render(supervisor.stats(), &alive));
+                show(observer.look(began.elapsed(), &alive, supervisor.connections()));
             }
         }
     }

@@ -161,6 +161,10 @@ impl Runtime for AnyRuntime {
         ask!(self, rt => rt.wall())
     }
 
+    fn busy(&self) -> Duration {
+        ask!(self, rt => rt.busy())
+    }
+
     fn random(&self) -> u64 {
         ask!(self, rt => rt.random())
     }

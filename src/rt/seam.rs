@@ -24,6 +24,11 @@ pub trait Runtime: Clone + 'static {
     fn core(&self) -> CoreId;
     fn now(&self) -> Monotonic;
     fn wall(&self) -> TimestampMs;
+    /// For how long this core has worked since its start, without the time in which it was parked or spun. Work takes no
+    /// time in a simulation.
+    fn busy(&self) -> Duration {
+        Duration::ZERO
+    }
     /// From a generator seeded at start: repeatable under simulation.
     fn random(&self) -> u64;
     /// Bytes that nobody can predict, for nonces and salts. Only a simulation repeats them.

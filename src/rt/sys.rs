@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::time::Duration;
 
 use corelog_base::{Monotonic, TimestampMs};
 
@@ -31,6 +32,13 @@ pub(crate) fn monotonic() -> Monotonic {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Monotonic(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
+}
+
+/// The CPU time of the calling thread, in the kernel too.
+pub(crate) fn thread_time() -> Duration {
+    let time = clock(libc::CLOCK_THREAD_CPUTIME_ID);
+    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 /// CLOCK_REALTIME.

@@ -16,8 +16,9 @@ use bytes::BytesMut;
 use corelog_base::{Monotonic, TopicId};
 use corelog_cluster::Change;
 use corelog_coordinator::{
-    Coordinator, Effect, Error as Refusal, Event, Replayed, Reply as Answer, Request,
-    Result as Answered, Token, shares::DeadLetters, transactions::Mark,
+    Bookmark, Coordinator, Effect, Error as Refusal, Event, ProgressPage, Replayed,
+    Reply as Answer, Request, Result as Answered, Token, Topics, shares::DeadLetters,
+    transactions::Mark,
 };
 use corelog_partition::Origin;
 use corelog_record::{BatchHeader, records};
@@ -111,6 +112,10 @@ impl Hosted {
 
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading
+    }
+
+    pub(crate) fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
+        self.machine.progress(from, topics)
     }
 
     /// Everything that it has left is committed.

@@ -81,6 +81,11 @@ impl Coordinators {
         }
     }
 
+    /// The partitions in which coordinators live.
+    pub(crate) fn hosts(&self) -> Vec<GroupId> {
+        self.hosted.keys().copied().collect()
+    }
+
     pub(crate) fn get_mut(&mut self, id: GroupId) -> Option<&mut Hosted> {
         self.hosted.get_mut(&id)
     }

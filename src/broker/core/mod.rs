@@ -32,6 +32,9 @@ mod permit;
 mod reads_test;
 #[cfg(test)]
 mod replaced_test;
+pub(crate) mod sampling;
+#[cfg(test)]
+mod sampling_test;
 mod scatter;
 mod start;
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod leaderless;
 mod produce;
 mod repair;
 mod routing;
+mod sample;
 mod scatter;
 mod status;
 mod transactions;

@@ -381,6 +381,11 @@ fn propose(replica: &mut Replica, append: Append, cx: &mut Cx<'_>) {
     };
     replica.batches.proposed.wait(accepted.next, wait);
     uncommitted::proposed(replica, batch.len() as u64, cx);
+    if !append.header.attributes.is_control() {
+        replica.traffic.in_batches += 1;
+        replica.traffic.in_bytes += batch.len() as u64;
+        replica.traffic.in_records += u64::from(append.header.record_count.unsigned_abs());
+    }
     cx.counters.produced_batches += 1;
     cx.counters.produced_bytes += batch.len() as u64;
     cx.propose(

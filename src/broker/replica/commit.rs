@@ -123,6 +123,11 @@ fn commit(
                     committed,
                 }));
             }
+            replica.traffic.written_batches += 1;
+            replica.traffic.written_bytes += entry.data.len() as u64;
+            if marker.is_none() {
+                replica.records_end = Some(entry.next_offset);
+            }
             match entry.index <= replica.checkpointed {
                 true => replica.partition.recommit(&header),
                 false => replica.partition.commit(&header, marker, now),

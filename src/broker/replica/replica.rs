@@ -7,7 +7,7 @@ use corelog_partition::{FetchWaiters, Partition};
 use super::append::Batches;
 use super::restore::Restored;
 use super::upkeep::Upkeep;
-use crate::api::{Leadership, PartitionKey};
+use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::visits::ItemId;
 use crate::{Error, Result};
 
@@ -66,6 +66,9 @@ pub(crate) struct Replica {
     /// The instance of the coordinator that lives here.
     pub(super) coordinator: Option<u64>,
     pub(crate) upkeep: Upkeep,
+    pub(crate) traffic: ReplicaTraffic,
+    /// After the last committed batch that is no transaction marker. None if there was none since the start.
+    pub(crate) records_end: Option<Offset>,
 }
 
 /// A DeleteRecords request that waits until the log start has moved.
@@ -102,6 +105,8 @@ impl Replica {
             is_transferring: false,
             coordinator: None,
             upkeep,
+            traffic: ReplicaTraffic::default(),
+            records_end: None,
         }
     }
 

@@ -19,6 +19,7 @@ pub(crate) fn log_events<R: Runtime>(shard: &mut Shard<R>, events: Vec<Event>, f
     for event in events {
         match event {
             Event::Persisted { group, index, term } => {
+                shard.meter.persisted(group, index, || shard.site.rt.now());
                 fx.inputs.push(In::Persisted { group, index, term });
             }
             Event::HardStatePersisted { group, hard_state } => {

@@ -27,6 +27,7 @@ mod removal;
 mod repairs;
 pub(crate) mod requests;
 pub(crate) mod rescue;
+mod samples;
 // The shard itself: the other files are its steps.
 #[allow(clippy::module_inception)]
 mod shard;

@@ -32,6 +32,7 @@ pub(crate) fn flush<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     for id in std::mem::take(&mut shard.waiting.spreading) {
         shard.with(id, fx, confirm);
     }
+    shard.meter.end_turn();
     shard.raft.end_turn(fx);
 }
 
@@ -51,6 +52,8 @@ fn take_out<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
             entries,
             is_durable,
         } => {
+            let now = || shard.site.rt.now();
+            shard.meter.committed(group, &entries, now);
             shard.with(group, fx, |replica, cx| {
                 replica.committed(&entries, is_durable, cx);
             });
@@ -111,6 +114,8 @@ fn append<R: Runtime>(
     hard_state: Option<HardState>,
     fx: &mut Effects,
 ) {
+    let now = || shard.site.rt.now();
+    shard.meter.appended(group, &entries, now);
     match shard.conditions.of(group) {
         // Its vote doesn't count, so nobody minds that it is stored nowhere.
         Condition::Corrupt => {
@@ -225,6 +230,10 @@ fn take_role<R: Runtime>(
     if is_here && leadership.epoch >= known.epoch {
         if known.leader == Some(shard.site.node) && leadership.leader.is_none() {
             fx.resigned.push(group);
+        }
+        if role == Role::Leader && known != leadership {
+            let reason = shard.raft.consensus.election_reason(group);
+            shard.meter.elected(reason);
         }
         shard.leaders.set(group, leadership);
         fx.leaders.push((group, leadership));

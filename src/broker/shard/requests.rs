@@ -99,6 +99,9 @@ fn count<T>(items: &[T]) -> u32 {
 fn produce<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
     let id = shard.waiting.produces.open(to, count(&visit.items));
     shard.waiting.produces.limit(id, visit.wait);
+    if let Some(first) = visit.items.first() {
+        shard.meter.produced(first.group);
+    }
     for (index, item) in (0u32..).zip(visit.items) {
         let append = Append {
             appender: Appender::Item(ItemId::new(id, index)),

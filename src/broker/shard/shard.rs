@@ -25,6 +25,7 @@ use crate::repair::Repairs;
 use crate::replica::condition::{self, Conditions};
 use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Replicas, Rounds};
 use crate::replication::{self, Replication};
+use crate::sample::Meter;
 use crate::site::Site;
 use crate::status::ClusterStatus;
 use crate::view::View;
@@ -55,6 +56,7 @@ pub(crate) struct Shard<R: Runtime> {
     pub(super) rounds: Rounds,
     pub(super) findings: Findings,
     pub(super) counters: Counters,
+    pub(super) meter: Meter,
     /// Empty between steps, and kept for its memory.
     news: Vec<News>,
 }
@@ -100,6 +102,7 @@ impl<R: Runtime> Shard<R> {
             repairs: Repairs::default(),
             findings: Findings::default(),
             counters: Counters::default(),
+            meter: Meter::default(),
             news: Vec::new(),
         }
     }

@@ -11,6 +11,7 @@ mod cx;
 mod group;
 mod offset_requests;
 mod offsets;
+mod progress;
 mod records;
 mod replay;
 mod retell;

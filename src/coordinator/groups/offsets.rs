@@ -1,6 +1,7 @@
 //! The offsets of one group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
@@ -63,6 +64,20 @@ impl Offsets {
             } = offset;
             let said = format!("{partition} {committed:?} {time:?} {expires:?} {id:?}");
             (topic, said)
+        })
+    }
+
+    /// The committed ones from a partition of a topic on.
+    pub(super) fn from<'a>(
+        &'a self,
+        topic: &'a str,
+        partition: i32,
+    ) -> impl Iterator<Item = (&'a str, i32, &'a Offset)> {
+        let rest = (Bound::Included(topic), Bound::Unbounded);
+        let topics = self.committed.range::<str, _>(rest);
+        topics.flat_map(move |(name, partitions)| {
+            let rest = partitions.range(if name == topic { partition } else { 0 }..);
+            rest.map(|(index, offset)| (name.as_str(), *index, offset))
         })
     }
 

@@ -11,7 +11,8 @@ use super::group::{Group, Members};
 use super::offset_requests::Gone;
 use super::{ConsumerHeartbeat, Join, List, Reply, Request, StreamsHeartbeat};
 use crate::{
-    At, Coordinator, Effect, Error, Event, Marker, Replayed, Request as AnyRequest, Result, Token,
+    At, Bookmark, Coordinator, Effect, Error, Event, Marker, ProgressPage, Replayed,
+    Request as AnyRequest, Result, Token, Topics,
 };
 
 /// Groups of one partition; beyond it, new ones are refused.
@@ -375,6 +376,10 @@ impl Coordinator for Groups {
 
     fn retell(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
         self.retell_all(at, out);
+    }
+
+    fn progress(&self, from: &Bookmark, topics: &dyn Topics) -> ProgressPage {
+        super::progress::page(self, from, topics)
     }
 
     fn deadline(&self) -> Option<Monotonic> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::Monotonic;
+use corelog_base::{Monotonic, PartitionIndex};
 use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateKey};
 
 use super::partition::Partition;
@@ -11,8 +11,8 @@ use super::stored::snapshot_key;
 use super::writes::Writes;
 use super::{Key, Next, Reply, Request};
 use crate::{
-    At, Coordinator, Effect, Error, Event, Marker, Replayed, Reply as AnyReply,
-    Request as AnyRequest, Result, ShareSettings, Stored,
+    At, Bookmark, Coordinator, Effect, Error, Event, Marker, PAGE_STEPS, Progress, ProgressPage,
+    Replayed, Reply as AnyReply, Request as AnyRequest, Result, ShareSettings, Stored, Topics,
 };
 
 /// Groups in partitions; beyond it, new ones are refused.
@@ -286,6 +286,34 @@ impl Coordinator for Shares {
             records: all.map(|(key, known)| known.record(key, at.wall)).collect(),
             producer: None,
         });
+    }
+
+    fn progress(&self, from: &Bookmark, _topics: &dyn Topics) -> ProgressPage {
+        let first = Key {
+            group: from.group.clone(),
+            topic: from.topic_id,
+            partition: from.partition,
+        };
+        let mut rest = self.partitions.range(first..);
+        let rows = rest.by_ref().take(PAGE_STEPS).map(|(key, partition)| {
+            let position = partition.position();
+            Progress {
+                group: key.group.as_str().into(),
+                members: None,
+                topic: key.topic,
+                partition: PartitionIndex(key.partition),
+                offset: position.start,
+                done: u64::try_from(position.done).unwrap_or(0),
+            }
+        });
+        let rows = rows.collect();
+        let next = rest.next().map(|(key, _)| Bookmark {
+            group: key.group.clone(),
+            topic: String::new(),
+            topic_id: key.topic,
+            partition: key.partition,
+        });
+        ProgressPage { rows, next }
     }
 
     fn deadline(&self) -> Option<Monotonic> {

@@ -1,7 +1,8 @@
-//! What the listeners of one core share: memory, and places for connections.
+//! What the listeners of one core share: memory, places for connections, and their counts.
 
 use corelog_rt::Credits;
 
+use super::meter::Meter;
 use super::options::Options;
 use super::places::Places;
 
@@ -19,6 +20,7 @@ pub struct Budget {
     /// For what subscriptions remember. Nobody waits for it, as it is held for hours.
     pub(crate) streams: Credits,
     pub(crate) connections: Places,
+    pub(crate) meter: Meter,
 }
 
 impl Budget {
@@ -33,6 +35,7 @@ impl Budget {
             records: Credits::new(all - frames - work - streams),
             streams: Credits::new(streams),
             connections: Places::new(options.connections_max),
+            meter: Meter::new(),
         }
     }
 

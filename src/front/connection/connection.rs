@@ -20,6 +20,7 @@ use super::lane::{End, Lane, Outgoing};
 use super::options::{DRAIN_MAX, SEND_BYTES_MAX};
 use super::pushes::Pushes;
 use super::service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
+use super::stopwatch::Stopwatch;
 
 pub(crate) struct Connection<R: Runtime> {
     pub(crate) rt: R,
@@ -27,6 +28,7 @@ pub(crate) struct Connection<R: Runtime> {
     pub(crate) lane: Lane,
     pub(crate) service: Box<dyn Service>,
     pub(crate) counters: Shared<Counters>,
+    pub(super) stopwatch: Stopwatch<R>,
 }
 
 impl<R: Runtime> Connection<R> {
@@ -73,7 +75,8 @@ impl<R: Runtime> Connection<R> {
             self.lane.may_read().await;
             self.unmuted().await;
             match frames.next().await {
-                Ok(frame) => {
+                Ok(mut frame) => {
+                    self.stopwatch.read(&mut frame);
                     let bytes = frame.bytes.len() as u64;
                     self.counters.with(|c| c.received(bytes));
                     // A throttle that began while this frame arrived holds for it too.
@@ -128,7 +131,7 @@ impl<R: Runtime> Connection<R> {
     async fn work(&self) {
         while let Some(frame) = self.lane.next_request().await {
             if self.service.order(&frame.bytes) == Order::Overlaps {
-                match self.service.start(frame).await {
+                match self.stopwatch.start(&*self.service, frame).await {
                     Started::Later(task) => self.lane.run(task),
                     Started::Done(reply) => self.lane.run(Box::pin(ready(reply))),
                 }
@@ -136,7 +139,7 @@ impl<R: Runtime> Connection<R> {
             }
             let alone = async {
                 self.lane.earlier_finished().await;
-                match self.service.start(frame).await {
+                match self.stopwatch.start(&*self.service, frame).await {
                     Started::Done(reply) => reply,
                     Started::Later(task) => task.await,
                 }
@@ -173,7 +176,9 @@ impl<R: Runtime> Connection<R> {
         loop {
             let mut gathered = Gathered::default();
             let mut goes_on = true;
-            for outgoing in self.lane.outgoing().await {
+            let finished = self.lane.outgoing().await;
+            self.stopwatch.send_begins();
+            for outgoing in finished {
                 match outgoing {
                     Outgoing::Response(response) => {
                         if !gathered.takes(&response) {
@@ -195,6 +200,7 @@ impl<R: Runtime> Connection<R> {
                 self.stream.close();
                 return std::future::pending().await;
             }
+            self.stopwatch.send_ends();
             self.lane.sent();
         }
     }
@@ -223,6 +229,7 @@ impl<R: Runtime> Connection<R> {
             self.lane.mute(self.rt.now() + throttle);
         }
         self.counters.with(|c| c.sent(count, bytes));
+        self.stopwatch.count_sent(bytes);
         true
     }
 }

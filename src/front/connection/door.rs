@@ -20,6 +20,7 @@ use super::options::{ACCEPT_PAUSE_MAX, ACCEPT_PAUSE_MIN, Options, SWEEP_EVERY};
 use super::places::{Admission, Place};
 use super::service::Service;
 use super::session::Session;
+use super::stopwatch::Stopwatch;
 
 /// Clients connect again at once, so the log says only this often that the limit is reached.
 const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
@@ -163,6 +164,11 @@ impl<R: Runtime> Door<R> {
         self.0.budget.streams.free()
     }
 
+    /// All listeners of a core share it.
+    pub fn meter(&self) -> &super::Meter {
+        &self.0.budget.meter
+    }
+
     pub fn counters(&self) -> Counters {
         self.0.counters.with(|counters| *counters)
     }
@@ -227,11 +233,14 @@ impl<R: Runtime> Inner<R> {
             self.framing,
             self.options.request_bytes_max,
         );
+        let session = Session::new(stream.peer_addr());
+        let (meter, labels) = (self.budget.meter.clone(), self.framing.labels);
         let connection = Connection {
+            stopwatch: Stopwatch::new(self.rt.clone(), meter, labels, session.clone()),
             rt: self.rt.clone(),
             stream: stream.clone(),
             lane: lane.clone(),
-            service: (self.services)(Session::new(stream.peer_addr())),
+            service: (self.services)(session),
             counters: self.counters.clone(),
         };
         self.open.with(|open| open.insert(id, (lane, stream)));

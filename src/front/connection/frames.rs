@@ -23,6 +23,7 @@ pub(crate) struct Framing {
     /// From a prefix and the largest request, the length of what the service is given, or why there
     /// is no such frame.
     pub(crate) measure: fn(&[u8], u32) -> Result<u32, String>,
+    pub(crate) labels: super::Labels,
 }
 
 /// What becomes of a frame's prefix.
@@ -121,6 +122,7 @@ impl<S: Stream> Frames<S> {
         Ok(Frame {
             bytes: frame,
             credit,
+            timed: None,
         })
     }
 

@@ -10,11 +10,13 @@ mod connection;
 mod door;
 mod frames;
 mod lane;
+mod meter;
 mod options;
 mod places;
 mod pushes;
 mod service;
 mod session;
+mod stopwatch;
 
 #[cfg(test)]
 mod connection_test;
@@ -29,7 +31,9 @@ pub use budget::Budget;
 pub(crate) use door::Services;
 pub use door::{Counters, Door};
 pub(crate) use frames::{Framing, Prefix};
+pub use meter::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use options::Options;
 pub(crate) use pushes::Pushes;
 pub(crate) use service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
 pub(crate) use session::Session;
+pub(crate) use stopwatch::Labels;

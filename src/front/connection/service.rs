@@ -5,8 +5,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use corelog_base::Monotonic;
 use corelog_rt::Credit;
 
+use super::meter::ApiId;
 use super::pushes::Pushes;
 
 /// A future of this core.
@@ -16,6 +18,16 @@ pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) struct Frame {
     pub(crate) bytes: BytesMut,
     pub(crate) credit: Credit,
+    /// Of a request that was chosen to be timed, until it starts.
+    pub(super) timed: Option<Timed>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Timed {
+    pub(super) api: ApiId,
+    /// For how many requests it stands.
+    pub(super) weight: u64,
+    pub(super) read: Monotonic,
 }
 
 /// May a request start while earlier ones of its connection run?

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use corelog_metrics::Figures;
+use corelog_metrics::prometheus::Exposition;
 use tokio::sync::watch;
 
 use crate::status::Desk;
@@ -15,8 +16,11 @@ pub struct Board(Mutex<Shown>);
 struct Shown {
     /// Why the broker does not serve, or None if it does.
     unready: Option<String>,
-    /// In Prometheus' text format.
+    /// Of the cores, in Prometheus' text format.
     metrics: String,
+    exposition: Exposition,
+    /// Its text, once somebody has asked since the last change. So a flood of scrapes costs only copies.
+    exposed: Option<String>,
     figures: watch::Sender<Arc<Figures>>,
     desk: Desk,
 }
@@ -31,17 +35,21 @@ impl Board {
 
     /// Why the broker does not serve, in words; None if it does.
     pub fn set_unready(&self, why: Option<String>) {
-        self.with(|shown| shown.unready = why);
+        self.with(|shown| (shown.unready, shown.exposed) = (why, None));
     }
 
-    /// In Prometheus' text format.
+    /// The metrics that the cores count themselves, in Prometheus' text format.
     pub fn set_metrics(&self, text: String) {
         self.with(|shown| shown.metrics = text);
     }
 
     /// What the node has measured in the interval that has just ended.
     pub fn set_figures(&self, figures: Arc<Figures>) {
-        self.with(|shown| drop(shown.figures.send_replace(figures)));
+        self.with(|shown| {
+            shown.exposition.add(Arc::clone(&figures));
+            shown.exposed = None;
+            shown.figures.send_replace(figures);
+        });
     }
 
     /// Changes about once a second while the cores serve. Before that, it has an interval of no length.
@@ -59,7 +67,14 @@ impl Board {
     }
 
     pub(super) fn metrics(&self) -> String {
-        self.with(|shown| shown.metrics.clone())
+        self.with(|shown| {
+            let text = || shown.exposition.text(shown.unready.is_none());
+            [
+                shown.exposed.get_or_insert_with(text).as_str(),
+                &shown.metrics,
+            ]
+            .concat()
+        })
     }
 
     fn with<O>(&self, look: impl FnOnce(&mut Shown) -> O) -> O {

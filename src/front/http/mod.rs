@@ -9,7 +9,9 @@
 mod board;
 mod guard;
 mod page;
+mod scrape;
 mod server;
 
 pub use board::Board;
+pub use scrape::serve_metrics;
 pub use server::{listen, serve};

@@ -127,7 +127,8 @@ mod tests {
         assert!(ask(address, "/metrics").await.ends_with("corelog_x 1\n"));
         // A body's length is told, and no body comes.
         let head = send(address, "HEAD", "/metrics").await;
-        assert!(head.starts_with("HTTP/1.1 200") && head.contains("content-length: 12\r\n"));
+        let length = format!("content-length: {}\r\n", board.metrics().len());
+        assert!(head.starts_with("HTTP/1.1 200") && head.contains(&length));
         assert!(head.ends_with("\r\n\r\n"));
         assert!(ask(address, "/else").await.starts_with("HTTP/1.1 404"));
         let posted = send(address, "POST", "/ready").await;

@@ -10,7 +10,7 @@ use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
 use super::api::{Api, Estimate};
 use super::context::Context;
-use crate::connection::{Frame, Reply, Response, Session};
+use crate::connection::{ApiId, Frame, Meter, Reply, Response, Session};
 pub(super) use crate::operation::Fault;
 
 /// The body contradicts its format: the connection is closed, as Kafka does.
@@ -104,7 +104,8 @@ impl<R: Runtime> Call<R> {
     }
 
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        encode(self.api, self.version, self.correlation_id, message)
+        let meter = &self.context.meter;
+        encode(meter, self.api, self.version, self.correlation_id, message)
     }
 
     pub(super) fn refuse(&self, malformed: &Malformed) -> Reply {
@@ -127,13 +128,21 @@ pub(super) struct Caller<R: Runtime> {
 
 impl<R: Runtime> Caller<R> {
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        encode(self.api, self.version, self.correlation_id, message)
+        let meter = &self.context.meter;
+        encode(meter, self.api, self.version, self.correlation_id, message)
     }
 }
 
-fn encode<'m>(api: &Api, version: i16, correlation_id: i32, message: &impl Message<'m>) -> Reply {
+fn encode<'m>(
+    meter: &Meter,
+    api: &Api,
+    version: i16,
+    correlation_id: i32,
+    message: &impl Message<'m>,
+) -> Reply {
     let mut encoder = Encoder::answer(api.key, version, correlation_id);
     message.encode(version, &mut encoder);
+    meter.outcome(ApiId::kafka(api.key.number()), encoder.first_code().0);
     match encoder.finish() {
         Ok(parts) => Reply::Send(Response {
             parts,

@@ -13,6 +13,7 @@ use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
 use crate::status::Desk;
+use crate::connection::Meter;
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
@@ -28,6 +29,7 @@ pub(super) struct Context<R: Runtime> {
     /// Memory for records on their way out, and for recompressed batches. Who holds it waits for
     /// a socket or a disk, and those have deadlines: shorter ones while somebody waits for it.
     pub(super) records: Credits,
+    pub(super) meter: Meter,
     /// `socket.request.max.bytes`: decompressed batches are bounded by it too.
     pub(super) request_bytes_max: u32,
     /// By which the clients of these handlers have come.

@@ -6,12 +6,13 @@ use std::rc::Rc;
 
 use corelog_broker::Broker;
 use corelog_rt::{Runtime, Shared};
+use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::Requests;
 use super::context::Context;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
-use crate::connection::{Budget, Door, Framing, Options, Prefix, Services};
+use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
 
 /// Key, version and correlation id: no request is shorter.
 const FRAME_BYTES_MIN: u32 = 8;
@@ -21,6 +22,17 @@ pub(crate) const FRAMING: Framing = Framing {
     prefix_bytes: 4,
     prefix: Prefix::Dropped,
     measure,
+    labels: Labels {
+        api: |frame| {
+            ApiId::kafka(
+                frame
+                    .first_chunk()
+                    .map_or(-1, |key| i16::from_be_bytes(*key)),
+            )
+        },
+        produce: || ApiId::kafka(ApiKey::Produce.number()),
+        client_id: |frame| Some(RequestHeader::decode(frame).ok()?.0.client_id?.to_owned()),
+    },
 };
 
 fn measure(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
@@ -63,6 +75,7 @@ pub async fn open<R: Runtime>(
         shares: Shared::new(ShareSessions::default()),
         work: budget.work.clone(),
         records: budget.records.clone(),
+        meter: budget.meter.clone(),
         request_bytes_max: options.request_bytes_max,
         listener,
     });

@@ -102,6 +102,7 @@ impl<R: Runtime> Call<R> {
     }
 
     pub(super) fn reply_with(&self, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
+        self.context.count_outcome(message.outcome());
         reply(self.header.correlation, message, payload)
     }
 
@@ -121,6 +122,7 @@ pub(super) struct Caller<R: Runtime> {
 
 impl<R: Runtime> Caller<R> {
     pub(super) fn reply(&self, message: &impl Outbound) -> Reply {
+        self.context.count_outcome(message.outcome());
         reply(self.correlation, message, Vec::new())
     }
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use corelog_broker::Broker;
 use corelog_rt::Runtime;
+use corelog_wire::native::Api;
 
 use crate::access::Access;
-use crate::connection::Budget;
+use crate::connection::{ApiId, Budget};
 use crate::operation::Memory;
 
 /// Where clients reach the cores of this node.
@@ -49,6 +50,11 @@ pub(super) fn silence_max(idle_max: Option<Duration>) -> Duration {
 }
 
 impl<R: Runtime> Context<R> {
+    /// The API of a response, and its first error code.
+    pub(super) fn count_outcome(&self, (api, code): (Api, i16)) {
+        self.budget.meter.outcome(ApiId::native(api.number()), code);
+    }
+
     pub(super) fn memory(&self) -> Memory<'_, R> {
         Memory {
             broker: &self.broker,

@@ -6,18 +6,33 @@ use std::rc::Rc;
 
 use corelog_broker::Broker;
 use corelog_rt::Runtime;
-use corelog_wire::native::{Header, Limits, META_BYTES_MAX, PREFIX_BYTES};
+use corelog_wire::native::{Api, Header, Limits, META_BYTES_MAX, PREFIX_BYTES, View, v1};
 
 use super::context::{Address, Context, silence_max};
-use super::requests::Requests;
-use crate::connection::{Budget, Door, Framing, Options, Prefix, Services};
+use super::requests::{Requests, api_of};
+use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
 
 /// A header that tells the lengths of all else.
 pub(super) const FRAMING: Framing = Framing {
     prefix_bytes: PREFIX_BYTES,
     prefix: Prefix::Kept,
     measure,
+    labels: Labels {
+        api: |frame| ApiId::native(api_of(frame).map_or(0, Api::number)),
+        produce: || ApiId::native(Api::Produce.number()),
+        client_id,
+    },
 };
+
+/// Only the greeting names the client.
+fn client_id(frame: &[u8]) -> Option<String> {
+    let header = Header::parse(frame, limits(u32::MAX)).ok()?;
+    if (header.api, header.version) != (Api::Hello.number(), 1) {
+        return None;
+    }
+    let view = View::of(header, frame).ok()?;
+    Some(view.read::<v1::HelloRequest>().ok()?.client.to_string())
+}
 
 /// What a request may hold.
 pub(super) fn limits(payload_bytes_max: u32) -> Limits {

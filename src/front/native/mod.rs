@@ -14,7 +14,7 @@ mod requests;
 mod subscriptions;
 
 #[cfg(test)]
-mod client;
+pub(crate) mod client;
 #[cfg(test)]
 mod evolution_test;
 #[cfg(test)]

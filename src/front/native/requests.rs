@@ -62,7 +62,7 @@ macro_rules! whole {
     };
 }
 
-fn api_of(frame: &[u8]) -> Option<Api> {
+pub(super) fn api_of(frame: &[u8]) -> Option<Api> {
     let number = frame.get(API_AT..)?.first_chunk()?;
     Api::from_number(u16::from_le_bytes(*number))
 }

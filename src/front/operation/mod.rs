@@ -7,6 +7,7 @@ mod admin;
 mod batch;
 mod error;
 mod fault;
+mod labels;
 mod read;
 mod turn;
 
@@ -15,5 +16,6 @@ pub(crate) use admin::{admin, create_missing, done};
 pub(crate) use batch::{Refusal, Rules, TopicRef, Zstd};
 pub(crate) use error::{code, coordinator_code, source_number};
 pub(crate) use fault::Fault;
+pub use labels::{api_name, error_name};
 pub(crate) use read::{Memory, Patience, Read};
 pub(crate) use turn::Turn;

@@ -60,6 +60,7 @@ impl Read {
         };
         let is_final = self.parts.is_empty() || found.iter().any(has_failed);
         if is_enough || is_final || self.wait_max.is_zero() {
+            self.count_delivered(memory, &found);
             return (found, allowance.credit);
         }
         drop((found, allowance));
@@ -77,6 +78,7 @@ impl Read {
             let allowance = Allowance::own(self.bytes_max);
             let found = self.read(memory, wait_max, &allowance).await;
             if bytes_of(&found) <= OWN_BYTES && !is_cut(&found) {
+                self.count_delivered(memory, &found);
                 return (found, None);
             }
         } else {
@@ -85,7 +87,16 @@ impl Read {
             memory.broker.wait_for_bytes(request).await;
         }
         let (found, allowance) = self.read_now(memory).await;
+        self.count_delivered(memory, &found);
         (found, allowance.credit)
+    }
+
+    fn count_delivered<R: Runtime>(&self, memory: &Memory<'_, R>, found: &Outcomes<Fetched>) {
+        for (part, fetched) in self.parts.iter().zip(found) {
+            if let (Ok(part), Ok(fetched)) = (part, fetched) {
+                memory.broker.count_delivered(part.key, &fetched.batches);
+            }
+        }
     }
 
     async fn read_now<R: Runtime>(&self, memory: &Memory<'_, R>) -> (Outcomes<Fetched>, Allowance) {

@@ -10,6 +10,7 @@ use corelog_rt::local::Sender;
 
 use super::compaction_queue::CompactionQueue;
 use super::disk_status::{Claims, Disk};
+use super::flush_times::FlushTimes;
 use super::group::{Group, memory_of};
 use crate::journal::state::Journal;
 use crate::segment::buffers::Buffers;
@@ -53,6 +54,7 @@ pub(crate) struct Core<F> {
     pub(super) kept: BTreeSet<TopicId>,
     pub buffers: Buffers,
     pub stats: CoreStats,
+    pub flushes: FlushTimes,
 }
 
 impl<F: Clone> Core<F> {
@@ -81,6 +83,7 @@ impl<F: Clone> Core<F> {
             kept: BTreeSet::new(),
             buffers: Buffers::default(),
             stats: CoreStats::default(),
+            flushes: FlushTimes::default(),
             options,
         }
     }

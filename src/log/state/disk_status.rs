@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     /// Settling stopped for lack of space; the monitor says when to go on.
     pub(super) settle_stalled: bool,
     pub(super) closing: bool,
+    /// At the last look.
+    pub(super) space: Option<Space>,
 }
 
 impl Disk {
@@ -63,6 +65,7 @@ impl Disk {
     }
 
     pub(crate) fn note_space(&mut self, space: Space) {
+        self.space = Some(space);
         self.short = space.free_bytes < space.total_bytes / SHORT_SHARE;
     }
 

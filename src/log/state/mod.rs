@@ -8,6 +8,7 @@ pub(crate) mod bulk;
 pub(crate) mod compaction_queue;
 pub(crate) mod core;
 pub(crate) mod disk_status;
+pub(crate) mod flush_times;
 pub(crate) mod frames;
 pub(crate) mod group;
 pub(crate) mod handle;

@@ -8,7 +8,7 @@ use corelog_rt::Runtime;
 use super::core::Core;
 use crate::codec::{count, count_u32};
 use crate::segment::map::SegmentMap;
-use crate::{CoreStats, Error, Event, Kind, Log};
+use crate::{CoreStats, Error, Event, FlushTimes, Kind, Log};
 
 impl<R: Runtime> Log<R> {
     /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
@@ -76,6 +76,11 @@ impl<R: Runtime> Log<R> {
         self.with(|c| std::mem::take(&mut c.kept).into_iter().collect())
     }
 
+    /// The flushes that have ended since the last call, and the one that runs.
+    pub fn take_flush_times(&self) -> FlushTimes {
+        self.with(|c| c.flushes.take())
+    }
+
     pub fn core_stats(&self) -> CoreStats {
         self.with(|c| CoreStats {
             groups: count(c.groups.len()),
@@ -84,6 +89,9 @@ impl<R: Runtime> Log<R> {
             block_cache_bytes: c.cache.block_bytes(),
             journal_files: count_u32(c.journal.file_count()),
             disk_full: c.disk.is_full(),
+            disk_bytes: c.disk.space.map_or(0, |space| space.total_bytes),
+            disk_free_bytes: c.disk.space.map_or(0, |space| space.free_bytes),
+            disk_reserve_bytes: c.options.disk_reserve_bytes,
             ..c.stats
         })
     }

@@ -36,6 +36,7 @@ pub(crate) async fn write_frames<R: Runtime>(log: Log<R>) {
         }
         match next {
             Next::Frame(frame) => {
+                log.with(|c| c.flushes.running = frame.attached.flush.then_some(now));
                 write(&log, frame).await;
                 if log.with(|c| c.journal.wants_growth()) {
                     log.wake.grow.notify();
@@ -106,6 +107,7 @@ async fn write<R: Runtime>(log: &Log<R>, mut frame: Frame<R::File>) {
             result => break (result, back),
         }
     };
+    log.with(|c| c.flushes.end(log.rt.now()));
     let is_due = log.with(|c| match result {
         Ok(()) => c.frame_done(frame, buf),
         Err(error) => {
@@ -127,6 +129,8 @@ async fn wait_for_disk<R: Runtime>(log: &Log<R>, error: &io::Error) -> bool {
             tracing::error!("{dir}: write journal frame: {error}: appends are refused");
         }
         c.disk.note_full();
+        // A wait for room says nothing of the disk's speed.
+        c.flushes.running = None;
         c.disk.is_closing()
     });
     log.wake.events.notify();

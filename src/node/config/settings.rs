@@ -67,6 +67,8 @@ pub struct Settings {
     pub http_listen: SocketAddr,
     /// How long a connection may go without a response.
     pub http_wait: Duration,
+    /// Where only `/metrics` is served, to anybody.
+    pub metrics_listen: Option<SocketAddr>,
     pub log: corelog_log::Options,
     pub log_level: corelog_logging::Level,
     pub log_format: corelog_logging::Format,
@@ -135,6 +137,7 @@ impl Default for Settings {
             response_wait: Duration::from_secs(30),
             http_listen: SocketAddr::new(loopback, 9644),
             http_wait: Duration::from_secs(60),
+            metrics_listen: None,
             log: corelog_log::Options::default(),
             log_level: corelog_logging::Level::default(),
             log_format: corelog_logging::Format::default(),

@@ -1,6 +1,9 @@
-//! The cores' statistics as Prometheus' text.
+//! The metrics that each core counts itself, as Prometheus' text. Their names and labels are released. All others are
+//! in the table of `corelog_metrics`.
 
 use std::fmt::Write;
+
+use corelog_metrics::prometheus::{Description, Kind, described};
 
 use crate::cores::stages::CoreStats;
 
@@ -95,6 +98,26 @@ fn all() -> impl Iterator<Item = &'static Metric> {
     [METRICS, COMPACTION, SCRUB, NATIVE].into_iter().flatten()
 }
 
+const ALIVE_HELP: &str = "1 while the core makes progress";
+
+/// Every metric of `/metrics`.
+pub fn metrics() -> Vec<Description> {
+    let of_core = |name: &str, kind, help| Description {
+        name: format!("corelog_{name}"),
+        kind,
+        labels: vec!["core"],
+        help,
+    };
+    let kind = |metric: &Metric| match metric.counter {
+        true => Kind::Counter,
+        false => Kind::Gauge,
+    };
+    let mut found = described();
+    found.extend(all().map(|metric| of_core(metric.name, kind(metric), metric.help)));
+    found.push(of_core("core_alive", Kind::Gauge, ALIVE_HELP));
+    found
+}
+
 /// One line a core and figure; a core that has not reported yet has none.
 pub(crate) fn render(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     let mut text = String::new();
@@ -115,7 +138,7 @@ pub(crate) fn render(stats: &[Option<CoreStats>], alive: &[bool]) -> String {
     }
     line(
         &mut text,
-        format_args!("# HELP corelog_core_alive 1 while the core makes progress."),
+        format_args!("# HELP corelog_core_alive {ALIVE_HELP}."),
     );
     line(&mut text, format_args!("# TYPE corelog_core_alive gauge"));
     for (core, alive) in alive.iter().enumerate() {

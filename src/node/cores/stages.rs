@@ -18,6 +18,7 @@ use corelog_rt::{Runtime, Shared};
 use futures_lite::future::zip;
 
 use crate::cores::plan::Plan;
+use crate::figures::{Samples, spawn_samplers};
 use crate::membership::metadata_link::run_on_core;
 use crate::membership::staleness::compare;
 use crate::membership::transport::Transport;
@@ -98,6 +99,7 @@ pub struct CoreStats {
 pub(crate) struct Channels {
     pub(crate) orders: flume::Receiver<Order>,
     pub(crate) reports: flume::Sender<Report>,
+    pub(crate) samples: Samples,
 }
 
 /// How far a core has come.
@@ -307,6 +309,10 @@ async fn serve<R: Runtime>(
     fence_on_split_brain(broker, plan);
     let listeners = Listeners::open(broker, plan).await?;
     publish_stats(broker, &listeners, channels).await;
+    // All of a core's listeners share the meter.
+    if let Some(door) = listeners.kafka.first() {
+        spawn_samplers(broker, door.meter().clone(), &channels.samples);
+    }
     Ok(listeners)
 }
 

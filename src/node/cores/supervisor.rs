@@ -15,12 +15,15 @@ use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::RESTORE;
 use crate::data_dir::placement::{Placement, journals, unshare};
 use crate::data_dir::power_loss::Power;
+use crate::figures::Sample;
 use crate::membership::reclamation;
 
 /// Parcels that wait in one lane of the mesh; each is all that had gathered meanwhile.
 const LANE_PARCELS_MAX: usize = 64;
 /// Orders and reports under way; a core has one of each, and statistics once a second.
 const CHANNEL_MAX: usize = 64;
+/// Samples under way, of each core: those of several seconds.
+const SAMPLES_MAX: usize = 16;
 
 /// Between two tries to write to a full disk.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
@@ -30,6 +33,7 @@ pub(crate) struct Supervisor {
     cores: Option<Cores>,
     order_senders: Vec<flume::Sender<Order>>,
     reports: flume::Receiver<Report>,
+    samples: flume::Receiver<(CoreId, Sample)>,
     plan: Arc<Plan>,
     /// The latest of each core; None before it serves.
     stats: Vec<Option<CoreStats>>,
@@ -51,6 +55,7 @@ impl Supervisor {
         let plan = Arc::new(plan);
         assert_eq!(cpus.len(), usize::from(plan.node.cores));
         let (report, reports) = flume::bounded(CHANNEL_MAX * cpus.len());
+        let (sample, samples) = flume::bounded(SAMPLES_MAX * cpus.len());
         let mut order_senders = Vec::new();
         let mut ends = Vec::new();
         for _ in cpus {
@@ -59,6 +64,7 @@ impl Supervisor {
             ends.push(Channels {
                 orders,
                 reports: report.clone(),
+                samples: sample.clone(),
             });
         }
         let plans = (0u16..).zip(cpus).map(|(core, cpu)| CorePlan {
@@ -78,6 +84,7 @@ impl Supervisor {
             cores: Some(cores),
             order_senders,
             reports,
+            samples,
             plan,
         })
     }
@@ -284,6 +291,17 @@ impl Supervisor {
             format!("repairing: replicas that still have to get their records back from other nodes: {replicas}")
         });
         self.plan.split_brain.get().cloned().or(repairs)
+    }
+
+    /// What the cores measure while they serve.
+    pub(crate) fn samples(&self) -> flume::Receiver<(CoreId, Sample)> {
+        self.samples.clone()
+    }
+
+    /// Of clients, in both protocols.
+    pub(crate) fn connections(&self) -> u64 {
+        let open = |core: &CoreStats| core.kafka.connections_open + core.native.connections_open;
+        self.stats.iter().flatten().map(open).sum()
     }
 
     pub(crate) fn stats(&self) -> &[Option<CoreStats>] {

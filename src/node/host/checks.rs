@@ -133,7 +133,7 @@ pub(crate) async fn hold_ports(
 ) -> Result<Vec<HeldPort>, String> {
     let deadline = Instant::now() + PORT_WAIT_MAX;
     let shared = own_ports(settings, peers, cores)?;
-    own_ports_differ(&shared, settings.http_listen)?;
+    own_ports_differ(&with_metrics(&shared, settings), settings.http_listen)?;
     let mut held = Vec::with_capacity(shared.len());
     for (setting, address) in shared {
         held.push(hold_port(setting, address, deadline).await?);
@@ -151,7 +151,7 @@ pub(crate) fn check_ports(
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<(), String> {
-    let mut ports = own_ports(settings, peers, cores)?;
+    let mut ports = with_metrics(&own_ports(settings, peers, cores)?, settings);
     own_ports_differ(&ports, settings.http_listen)?;
     ports.push(("http.listen", settings.http_listen));
     let is_foreign = |at: &SocketAddr| {
@@ -175,6 +175,20 @@ pub(crate) async fn wait_for_http_port(settings: &Settings) -> Result<(), String
     let deadline = Instant::now() + PORT_WAIT_MAX;
     let held = hold_port("http.listen", settings.http_listen, deadline).await;
     held.map(drop)
+}
+
+/// The same for `metrics.listen`.
+pub(crate) async fn wait_for_metrics_port(address: SocketAddr) -> Result<(), String> {
+    let held = hold_port("metrics.listen", address, Instant::now() + PORT_WAIT_MAX).await;
+    held.map(drop)
+}
+
+fn with_metrics(
+    ports: &[(&'static str, SocketAddr)],
+    settings: &Settings,
+) -> Vec<(&'static str, SocketAddr)> {
+    let metrics = settings.metrics_listen.map(|at| ("metrics.listen", at));
+    ports.iter().copied().chain(metrics).collect()
 }
 
 /// The ports on which the cores listen, each with its setting.
@@ -208,7 +222,7 @@ pub(crate) async fn hold_if_free(
     let ports = core_ports(own.listen, cores).ok()?;
     let mut all = own_ports(settings, None, cores).ok()?;
     all.extend(ports.iter().map(|port| (PEERS, *port)));
-    own_ports_differ(&all, settings.http_listen).ok()?;
+    own_ports_differ(&with_metrics(&all, settings), settings.http_listen).ok()?;
     let mut held = Vec::with_capacity(ports.len());
     for port in ports {
         match hold_port(PEERS, port, deadline).await {

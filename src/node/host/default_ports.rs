@@ -37,6 +37,7 @@ fn single_ports(settings: &Settings) -> Vec<Range> {
     let kafka = settings.listeners().into_iter().flatten().map(|one| one.at);
     kafka
         .chain([settings.http_listen])
+        .chain(settings.metrics_listen)
         .map(|at| (at, 1))
         .collect()
 }

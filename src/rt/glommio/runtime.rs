@@ -43,6 +43,8 @@ pub(super) struct Core {
     /// A waker of every task that lives, to end it at the shutdown. Bounded by whoever spawns.
     tasks: RefCell<Slab<Waker>>,
     closing: Cell<bool>,
+    /// Of a core that spins: the time of its work so far. Glommio tells only what was added since it was last asked.
+    worked: Option<Cell<Duration>>,
     /// Operations whose memory the kernel may touch. They are not cancelled.
     operations: Gate,
     /// Devices of which glommio knows whether they can be polled; see `file`.
@@ -75,6 +77,7 @@ where
                     random: RefCell::new(Random::new(entropy())),
                     tasks: RefCell::new(Slab::new()),
                     closing: Cell::new(false),
+                    worked: options.spin.then(Cell::default),
                     operations: Gate::new(),
                     probed: RefCell::new(HashSet::new()),
                 });
@@ -257,6 +260,14 @@ impl Runtime for GlommioRuntime {
 
     fn wall(&self) -> TimestampMs {
         sys::wall()
+    }
+
+    fn busy(&self) -> Duration {
+        let Some(worked) = &self.0.worked else {
+            return sys::thread_time();
+        };
+        worked.set(worked.get() + ::glommio::executor().executor_stats().total_runtime());
+        worked.get()
     }
 
     fn random(&self) -> u64 {

@@ -49,6 +49,8 @@ pub(super) struct Core {
     /// A waker of every task that lives, to end it at the shutdown. Bounded by whoever spawns.
     tasks: RefCell<Slab<Waker>>,
     closing: Cell<bool>,
+    /// Of a core that spins: since when its turns have had tasks, and for how long they had some before.
+    working: Cell<(Option<Monotonic>, Duration)>,
 }
 
 thread_local! {
@@ -94,6 +96,7 @@ impl Core {
             ready: RefCell::new(VecDeque::new()),
             tasks: RefCell::new(Slab::new()),
             closing: Cell::new(false),
+            working: Cell::default(),
         });
         CURRENT.with(|current| {
             let before = current.replace(Some(Rc::clone(&core)));
@@ -116,6 +119,24 @@ impl Core {
 
     pub(super) fn blocking(&self) -> &Blocking {
         &self.blocking
+    }
+
+    /// A core that parks works whenever it has the CPU. One that spins always has it.
+    pub(super) fn busy(&self) -> Duration {
+        if !self.options.spin {
+            return sys::thread_time();
+        }
+        let (since, before) = self.working.get();
+        before + since.map_or(Duration::ZERO, |since| sys::monotonic().since(since))
+    }
+
+    /// Reads the clock only when work begins or ends.
+    fn note_turn(&self, tasks: usize) {
+        match (self.working.get(), tasks) {
+            ((None, before), 1..) => self.working.set((Some(sys::monotonic()), before)),
+            ((Some(_), _), 0) => self.working.set((None, self.busy())),
+            _ => {}
+        }
     }
 
     pub(super) fn random(&self) -> u64 {
@@ -182,6 +203,9 @@ impl Core {
             self.ready.borrow_mut().push_back(task);
         }
         let count = self.ready.borrow().len().min(TASKS_A_TURN);
+        if self.options.spin {
+            self.note_turn(count);
+        }
         for _ in 0..count {
             let task = self.ready.borrow_mut().pop_front();
             if let Some(task) = task {

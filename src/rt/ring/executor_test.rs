@@ -51,3 +51,35 @@ fn dropped_operations_leave_the_slab_empty() {
         }
     });
 }
+
+/// Other processes may take the CPU at any time, so one of many tries has to show each of the two.
+#[test]
+fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
+    const SPAN: Duration = Duration::from_millis(20);
+    for spin in [false, true] {
+        let plan = CorePlan {
+            core: CoreId(0),
+            cpu: None,
+        };
+        let options = Options {
+            spin,
+            ..Options::default()
+        };
+        let main = |rt: RingRuntime| async move {
+            let (mut least_idle, mut most_working) = (Duration::MAX, Duration::ZERO);
+            for _ in 0..500 {
+                let before = rt.busy();
+                rt.sleep(SPAN).await;
+                let (between, until) = (rt.busy(), rt.now() + SPAN);
+                while rt.now() < until {}
+                least_idle = least_idle.min(between - before);
+                most_working = most_working.max(rt.busy() - between);
+                if least_idle < SPAN / 10 && most_working > SPAN / 4 {
+                    return;
+                }
+            }
+            panic!("idle {least_idle:?}, working {most_working:?}");
+        };
+        start(vec![plan], options, main).unwrap().join();
+    }
+}

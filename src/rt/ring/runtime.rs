@@ -82,6 +82,10 @@ impl Runtime for RingRuntime {
         sys::wall()
     }
 
+    fn busy(&self) -> Duration {
+        self.0.busy()
+    }
+
     fn random(&self) -> u64 {
         self.0.random()
     }

@@ -23,6 +23,7 @@ pub struct Encoder {
     framed: bool,
     /// The API and version of the request that a broker answers.
     answers: Option<(ApiKey, i16)>,
+    first_code: ErrorCode,
     error: Option<Error>,
 }
 
@@ -35,6 +36,7 @@ impl Encoder {
             gathered_bytes: 0,
             framed: false,
             answers: None,
+            first_code: ErrorCode::NONE,
             error: None,
         }
     }
@@ -79,6 +81,11 @@ impl Encoder {
         encoder
     }
 
+    /// The first error that an [`Encoder::answer`] has written; `NONE` if there was none.
+    pub fn first_code(&self) -> ErrorCode {
+        self.first_code
+    }
+
     /// Bytes so far, with the length at the front of a frame.
     pub fn bytes(&self) -> usize {
         self.buffer.len() + self.gathered_bytes
@@ -92,7 +99,13 @@ impl Encoder {
     #[inline]
     pub(crate) fn put_code(&mut self, code: ErrorCode) {
         let code = match self.answers {
-            Some((key, version)) if !code.is_none() => substitute(key, version, code),
+            Some((key, version)) if !code.is_none() => {
+                let code = substitute(key, version, code);
+                if self.first_code.is_none() {
+                    self.first_code = code;
+                }
+                code
+            }
             _ => code,
         };
         self.put(&code.0.to_be_bytes());

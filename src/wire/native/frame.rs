@@ -20,6 +20,11 @@ pub trait Message: Archive {
     const VERSION: u16;
     /// [`super::FLAG_RESPONSE`] or nothing.
     const FLAGS: u8;
+
+    /// The first error that it tells of, as Kafka's number; 0 if there is none.
+    fn first_error(&self) -> i16 {
+        0
+    }
 }
 
 /// A message that can be sent. Every [`Message`] is one.
@@ -29,6 +34,9 @@ pub trait Outbound {
     /// # Errors
     /// As there.
     fn frame(&self, correlation: u64, flags: u8, payload: Vec<Bytes>) -> Result<Vec<Bytes>, Error>;
+
+    /// Its API, and [`Message::first_error`].
+    fn outcome(&self) -> (Api, i16);
 }
 
 impl<M> Outbound for M
@@ -37,6 +45,10 @@ where
 {
     fn frame(&self, correlation: u64, flags: u8, payload: Vec<Bytes>) -> Result<Vec<Bytes>, Error> {
         encode(correlation, flags, self, payload)
+    }
+
+    fn outcome(&self) -> (Api, i16) {
+        (M::API, self.first_error())
     }
 }
 

@@ -10,38 +10,44 @@ use super::frame::Message;
 use super::header::FLAG_RESPONSE;
 
 macro_rules! messages {
-    ($($type:ident: $api:ident $flags:expr;)*) => {$(
+    ($($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
         impl Message for $type {
             const API: Api = Api::$api;
             const VERSION: u16 = 1;
             const FLAGS: u8 = $flags;
+            $(fn first_error(&self) -> i16 {
+                let $message = self;
+                $errors.into_iter().find(|error| *error != 0).unwrap_or(0)
+            })?
         }
     )*};
 }
 
 messages! {
     HelloRequest: Hello 0;
-    HelloResponse: Hello FLAG_RESPONSE;
+    HelloResponse: Hello FLAG_RESPONSE, |m| [m.error];
     MetadataRequest: Metadata 0;
-    MetadataResponse: Metadata FLAG_RESPONSE;
+    MetadataResponse: Metadata FLAG_RESPONSE,
+        |m| [m.error].into_iter().chain(m.topics.iter().map(|topic| topic.error));
     CreateTopicRequest: CreateTopic 0;
-    CreateTopicResponse: CreateTopic FLAG_RESPONSE;
+    CreateTopicResponse: CreateTopic FLAG_RESPONSE, |m| [m.error];
     DeleteTopicRequest: DeleteTopic 0;
-    DeleteTopicResponse: DeleteTopic FLAG_RESPONSE;
+    DeleteTopicResponse: DeleteTopic FLAG_RESPONSE, |m| [m.error];
     InitProducerRequest: InitProducer 0;
-    InitProducerResponse: InitProducer FLAG_RESPONSE;
+    InitProducerResponse: InitProducer FLAG_RESPONSE, |m| [m.error];
     ProduceRequest: Produce 0;
-    ProduceResponse: Produce FLAG_RESPONSE;
+    ProduceResponse: Produce FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     FetchRequest: Fetch 0;
-    FetchResponse: Fetch FLAG_RESPONSE;
+    FetchResponse: Fetch FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     SubscribeRequest: Subscribe 0;
-    SubscribeResponse: Subscribe FLAG_RESPONSE;
+    SubscribeResponse: Subscribe FLAG_RESPONSE,
+        |m| [m.error].into_iter().chain(m.parts.iter().map(|part| part.fetched.error));
     CreditRequest: Credit 0;
     UnsubscribeRequest: Unsubscribe 0;
     ListOffsetsRequest: ListOffsets 0;
-    ListOffsetsResponse: ListOffsets FLAG_RESPONSE;
+    ListOffsetsResponse: ListOffsets FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     DescribeTopicRequest: DescribeTopic 0;
-    DescribeTopicResponse: DescribeTopic FLAG_RESPONSE;
+    DescribeTopicResponse: DescribeTopic FLAG_RESPONSE, |m| [m.error];
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]

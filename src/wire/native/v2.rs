@@ -8,11 +8,15 @@ use super::header::FLAG_RESPONSE;
 use super::v1;
 
 macro_rules! messages {
-    ($($type:ident: $api:ident $flags:expr;)*) => {$(
+    ($($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
         impl Message for $type {
             const API: Api = Api::$api;
             const VERSION: u16 = 2;
             const FLAGS: u8 = $flags;
+            $(fn first_error(&self) -> i16 {
+                let $message = self;
+                $errors.into_iter().find(|error| *error != 0).unwrap_or(0)
+            })?
         }
     )*};
 }
@@ -21,13 +25,14 @@ messages! {
     LoginRequest: Hello 0;
     LoginResponse: Hello FLAG_RESPONSE;
     ProduceRequest: Produce 0;
-    ProduceResponse: Produce FLAG_RESPONSE;
+    ProduceResponse: Produce FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     FetchRequest: Fetch 0;
-    FetchResponse: Fetch FLAG_RESPONSE;
+    FetchResponse: Fetch FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     SubscribeRequest: Subscribe 0;
-    SubscribeResponse: Subscribe FLAG_RESPONSE;
+    SubscribeResponse: Subscribe FLAG_RESPONSE,
+        |m| [m.error].into_iter().chain(m.parts.iter().map(|part| part.fetched.error));
     ListOffsetsRequest: ListOffsets 0;
-    ListOffsetsResponse: ListOffsets FLAG_RESPONSE;
+    ListOffsetsResponse: ListOffsets FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
 }
 
 /// Records of transactions are seen whatever becomes of them.

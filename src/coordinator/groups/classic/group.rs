@@ -92,6 +92,10 @@ impl Classic {
         }
     }
 
+    pub(in super::super) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     pub(in super::super) fn state(&self) -> State {
         self.state
     }

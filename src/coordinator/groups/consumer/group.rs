@@ -43,6 +43,10 @@ impl Consumer {
         }
     }
 
+    pub(in super::super) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     pub(in super::super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

@@ -15,7 +15,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
 use super::produce_transaction::{Batch, verify};
-use crate::connection::{Reply, Started, Task};
+use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd};
 
 /// With acks 0 and 1, which Kafka answers at the append, clients may send any timeout.
@@ -267,6 +267,8 @@ impl<R: Runtime> Pending<R> {
             return match self.failure(outcomes) {
                 None => Reply::Silence,
                 Some(code) => {
+                    let api = ApiId::kafka(self.caller.api.key.number());
+                    self.caller.context.meter.outcome(api, code.0);
                     tracing::debug!(peer = %self.caller.peer, %code, "a Produce with acks=0 failed: closed");
                     Reply::Close
                 }

@@ -9,6 +9,7 @@ use corelog_base::Offset;
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Source};
 use corelog_rt::{Credit, Runtime};
 use corelog_wire::kafka::ErrorCode;
+use corelog_wire::native::Outbound;
 use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequest};
 use corelog_wire::native::{FLAG_MORE, v1, v2};
 use futures_lite::future::or;
@@ -55,7 +56,15 @@ pub(in super::super) fn begin<R: Runtime>(
         // The client would not know which of the two a frame is of.
         Ok(None) => return Err(Malformed::REPEATED),
         Err(code) => {
-            let frame = frame(version, id, 0, code, Vec::new(), Payload::default());
+            let frame = frame(
+                &call.context,
+                version,
+                id,
+                0,
+                code,
+                Vec::new(),
+                Payload::default(),
+            );
             pushes.push(frame?);
             return Ok(Aside::Nothing);
         }
@@ -237,7 +246,15 @@ impl<R: Runtime> Subscription<R> {
 
     fn send(&self, flags: u8, parts: Vec<v2::Sent>, payload: Payload, credit: Option<Credit>) {
         let none = ErrorCode::NONE;
-        match frame(self.version, self.place.id, flags, none, parts, payload) {
+        match frame(
+            &self.context,
+            self.version,
+            self.place.id,
+            flags,
+            none,
+            parts,
+            payload,
+        ) {
             Ok(mut response) => {
                 if let Some(mut credit) = credit {
                     credit.shrink_to(response.bytes());
@@ -267,7 +284,8 @@ fn end_of(outcome: Result<Fetched, Error>) -> (Option<Offset>, Result<Fetched, E
     }
 }
 
-fn frame(
+fn frame<R: Runtime>(
+    context: &Context<R>,
     version: Version,
     id: u64,
     flags: u8,
@@ -286,10 +304,12 @@ fn frame(
                 error,
                 parts: parts.collect(),
             };
+            context.count_outcome(message.outcome());
             response(id, flags, &message, payload.batches)
         }
         Version::V2 => {
             let message = v2::SubscribeResponse { error, parts };
+            context.count_outcome(message.outcome());
             response(id, flags, &message, payload.batches)
         }
     }

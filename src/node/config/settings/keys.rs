@@ -245,6 +245,14 @@ pub const KEYS: &[Key] = &[
         |s, v| v.parse().map(|format| s.log_format = format)
     ),
     key!(
+        "metrics.listen",
+        "a further address that serves only /metrics, without TLS or a login, or `off` (off)",
+        |s, v| {
+            s.metrics_listen = (v != "off").then(|| HostPort::one(v)).transpose()?;
+            Ok(())
+        }
+    ),
+    key!(
         "log.journal_file_bytes",
         "a journal file (256 MiB)",
         |s, v| {

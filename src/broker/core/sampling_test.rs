@@ -1,0 +1,154 @@
+//! What a core's samples say, and how long they hold it.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use corelog_base::{GroupId, NodeId, PartitionIndex, TimestampMs};
+use corelog_cluster::{Partition, Record, TopicCreated};
+use corelog_consensus::{Consensus, ElectionReason, In, Restored};
+use corelog_record::{BatchBuilder, BatchHeader, Codec};
+use corelog_rt::Runtime;
+
+use super::testing::{Bench, NODE, TOPIC, check, member};
+use crate::Broker;
+use crate::api::{Acks, PartitionKey, ProducePart, ProduceRequest, Verified};
+use crate::metadata::Fresh;
+use crate::sample::{Degraded, SLICE_STEPS};
+
+const STEP: Duration = Duration::from_millis(1);
+
+/// Node 2 answers for so many milliseconds.
+async fn run(bench: &Bench, peer: &mut Consensus, millis: u32) {
+    for _ in 0..millis {
+        bench.here.rt.sleep(STEP).await;
+        bench.answer_as(peer);
+    }
+}
+
+/// Gives the size of the batch, which has two records.
+async fn submit(bench: &Bench, key: PartitionKey) -> u64 {
+    let mut builder = BatchBuilder::new(Codec::None);
+    for _ in 0..2 {
+        let value = Some(&[7; 500][..]);
+        builder.push(TimestampMs(1), None, value, &[]).unwrap();
+    }
+    let batch = builder.finish();
+    let bytes = batch.len() as u64;
+    let request = ProduceRequest {
+        acks: Acks::Commit,
+        timeout: Duration::from_secs(1),
+        parts: vec![ProducePart {
+            key,
+            verified: Verified::No,
+            header: BatchHeader::parse(&batch).unwrap(),
+            batch,
+        }],
+    };
+    drop(Broker(bench.here.clone()).submit_produce(request).await);
+    bytes
+}
+
+#[test]
+fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.create_replicated("t");
+        let (broker, rt) = (Broker(bench.here.clone()), bench.here.rt.clone());
+        let voters = Record::Voters((1..=3).map(member).collect());
+        let _ = bench.here.shard.with(|s| s.image_mut().apply(&voters));
+        let (mut peer, restored) = (Consensus::new(2, NodeId(2)), Restored::default());
+        peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
+        while broker.leadership(key).leader != Some(NODE) {
+            run(&bench, &mut peer, 1).await;
+        }
+        run(&bench, &mut peer, 50).await;
+        let elections = broker.sample().await.elections;
+        assert_eq!(elections, [(ElectionReason::Start, 1)].into());
+
+        let mut bytes = 0;
+        for _ in 0..100 {
+            bytes += submit(&bench, key).await;
+            // The follower answers well after the leader's flush.
+            rt.sleep(20 * STEP).await;
+            run(&bench, &mut peer, 3).await;
+        }
+        let sample = broker.sample().await;
+        let traffic = sample.replicas[0].traffic;
+        assert_eq!((traffic.in_bytes, traffic.written_bytes), (bytes, bytes));
+        assert_eq!((traffic.in_batches, traffic.in_records), (100, 200));
+        assert_eq!(sample.commits.len(), 100);
+        for commit in &sample.commits {
+            let whole = commit.flush + commit.replication;
+            assert!(!commit.flush.is_zero() && commit.replication > commit.flush);
+            assert!((20 * STEP..25 * STEP).contains(&whole), "{commit:?}");
+        }
+        assert!(sample.flushes.ended.len() >= 100);
+        assert_eq!(sample.lags.keys().collect::<Vec<_>>(), [&NodeId(3)]);
+        let lag = sample.lags[&NodeId(3)];
+        assert!(
+            (bytes * 9 / 10..bytes * 12 / 10).contains(&lag.bytes),
+            "{lag:?}"
+        );
+        assert!((2300 * STEP..2500 * STEP).contains(&lag.time), "{lag:?}");
+
+        broker.peer_changed(NodeId(3), false);
+        let sample = broker.sample().await;
+        assert_eq!(sample.replicas[0].traffic.in_bytes, 0);
+        let cluster = sample.cluster.unwrap();
+        // The topic asks for all replicas.
+        let mut degraded = Degraded {
+            offline: 0,
+            under_replicated: 1,
+            below_min_isr: 1,
+        };
+        assert_eq!((cluster.has_quorum, cluster.led), (true, 1));
+        assert_eq!(cluster.degraded[&TOPIC], degraded);
+
+        broker.peer_changed(NodeId(2), false);
+        rt.sleep(100 * STEP).await;
+        let cluster = broker.sample().await.cluster.unwrap();
+        degraded.offline = 1;
+        assert_eq!((cluster.has_quorum, cluster.controller), (false, None));
+        assert_eq!((cluster.degraded[&TOPIC], cluster.led), (degraded, 0));
+        assert_eq!(cluster.unreachable[&NodeId(2)], 100 * STEP);
+        assert_eq!(cluster.out_of_sync, [(NodeId(2), 1), (NodeId(3), 1)].into());
+    });
+}
+
+/// Work is counted by lookups, of which each replica and each partition needs at least one.
+#[test]
+fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
+    const PARTITIONS: i32 = 10_000;
+    check(1, |bench| async move {
+        let partitions = (0..PARTITIONS).map(|index| Partition {
+            index: PartitionIndex(index),
+            // All on this core.
+            group: GroupId(100 + 2 * u64::from(index.unsigned_abs())),
+            replicas: vec![member(1)],
+            moving: None,
+        });
+        let created = Record::TopicCreated(TopicCreated {
+            id: TOPIC,
+            name: "t".into(),
+            partitions: partitions.collect(),
+            configs: Default::default(),
+        });
+        bench.hear([Fresh::Complete, Fresh::Records(vec![created])]);
+        let broker = Broker(bench.here.clone());
+        let (mut sampling, mut all) = (pin!(broker.sample()), 0);
+        let sample = loop {
+            let before = corelog_base::lookups();
+            let polled = sampling
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()));
+            let lookups = corelog_base::lookups() - before;
+            assert!(lookups <= 3 * SLICE_STEPS as u64, "{lookups} in one slice");
+            all += lookups;
+            if let Poll::Ready(sample) = polled {
+                break sample;
+            }
+        };
+        assert_eq!(sample.replicas.len(), PARTITIONS as usize);
+        assert!(all >= 2 * PARTITIONS as u64, "{all}");
+    });
+}

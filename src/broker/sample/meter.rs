@@ -1,0 +1,148 @@
+//! What a shard counts beside its replicas: elections, delivered bytes, and the times of some produced batches.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use corelog_base::{Entry, GroupId, IdMap, LogIndex, Monotonic};
+use corelog_consensus::ElectionReason;
+
+use super::data::{CommitTime, CoreSample};
+use super::sampler::Sampler;
+use crate::api::PartitionKey;
+
+/// So many batches are timed at once. Each append, flush and commit looks through them, so they are few.
+const PROBES_MAX: usize = 16;
+/// More times than the sampler chooses in an interval, unless nobody takes them.
+const COMMITS_MAX: usize = 16_384;
+
+#[derive(Default)]
+pub(crate) struct Meter {
+    sampler: Sampler,
+    /// The oldest first.
+    probes: VecDeque<Probe>,
+    /// The weight of chosen batches that found no free probe. The next probe stands for them too.
+    unprobed: u64,
+    commits: Vec<CommitTime>,
+    elections: BTreeMap<ElectionReason, u64>,
+    delivered: IdMap<PartitionKey, u64>,
+}
+
+/// A batch that is timed.
+struct Probe {
+    group: GroupId,
+    weight: u64,
+    /// The last entry of its append, and when that was. None while it is only proposed.
+    appended: Option<(LogIndex, Monotonic)>,
+    flushed: Option<Monotonic>,
+}
+
+impl Meter {
+    /// A produce request has come, with its first batch for this group.
+    pub(crate) fn produced(&mut self, group: GroupId) {
+        let Some(weight) = self.sampler.choose() else {
+            return;
+        };
+        self.unprobed += weight;
+        // A partition that commits nothing must not take all probes.
+        let of_group = self.probes.iter().filter(|probe| probe.group == group);
+        if self.probes.len() < PROBES_MAX && of_group.count() < PROBES_MAX / 4 {
+            self.probes.push_back(Probe {
+                group,
+                weight: std::mem::take(&mut self.unprobed),
+                appended: None,
+                flushed: None,
+            });
+        }
+    }
+
+    pub(crate) fn appended(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        now: impl Fn() -> Monotonic,
+    ) {
+        for probe in &mut self.probes {
+            if probe.group == group && probe.appended.is_none() {
+                probe.appended = entries.last().map(|last| (last.index, now()));
+            }
+        }
+    }
+
+    /// All proposals of a turn have been appended. A batch that was not is refused or held.
+    pub(crate) fn end_turn(&mut self) {
+        self.probes.retain(|probe| probe.appended.is_some());
+    }
+
+    pub(crate) fn persisted(
+        &mut self,
+        group: GroupId,
+        upto: LogIndex,
+        now: impl Fn() -> Monotonic,
+    ) {
+        for probe in &mut self.probes {
+            if probe.flushed.is_none() && probe.began_within(group, upto).is_some() {
+                probe.flushed = Some(now());
+            }
+        }
+    }
+
+    pub(crate) fn committed(
+        &mut self,
+        group: GroupId,
+        entries: &[Entry],
+        now: impl Fn() -> Monotonic,
+    ) {
+        let (Some(last), commits) = (entries.last(), &mut self.commits) else {
+            return;
+        };
+        self.probes.retain(|probe| {
+            let Some(began) = probe.began_within(group, last.index) else {
+                return true;
+            };
+            if commits.len() < COMMITS_MAX {
+                let now = now();
+                let flushed = probe.flushed.unwrap_or(now);
+                commits.push(CommitTime {
+                    weight: probe.weight,
+                    flush: flushed.since(began),
+                    replication: now.since(flushed),
+                });
+            }
+            false
+        });
+    }
+
+    /// Gives up the batches of groups that this core no longer leads.
+    pub(crate) fn keep_probes(&mut self, leads: impl Fn(GroupId) -> bool) {
+        self.probes.retain(|probe| leads(probe.group));
+    }
+
+    pub(crate) fn elected(&mut self, reason: ElectionReason) {
+        *self.elections.entry(reason).or_default() += 1;
+    }
+
+    pub(crate) fn delivered(&mut self, key: PartitionKey, bytes: u64) {
+        *self.delivered.entry(key).or_default() += bytes;
+    }
+
+    /// Hands over what was counted, and makes room for as much again.
+    pub(crate) fn take(&mut self) -> CoreSample {
+        self.sampler.restart();
+        let commits = Vec::with_capacity(self.commits.len());
+        let mut delivered = IdMap::default();
+        delivered.reserve(self.delivered.len());
+        CoreSample {
+            commits: std::mem::replace(&mut self.commits, commits),
+            delivered: std::mem::replace(&mut self.delivered, delivered),
+            elections: std::mem::take(&mut self.elections),
+            ..CoreSample::default()
+        }
+    }
+}
+
+impl Probe {
+    /// When its batch was appended, if that is among these entries of a group.
+    fn began_within(&self, group: GroupId, upto: LogIndex) -> Option<Monotonic> {
+        let (index, began) = self.appended?;
+        (self.group == group && index <= upto).then_some(began)
+    }
+}

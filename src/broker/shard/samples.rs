@@ -1,0 +1,60 @@
+//! The steps of a sample that read or reset the shard's state.
+
+use corelog_base::GroupId;
+use corelog_coordinator::{Bookmark, ProgressPage};
+use corelog_rt::Runtime;
+
+use super::shard::Shard;
+use crate::coordinators::ImageTopics;
+use crate::sample::{CoreSample, Meter, ReplicaSample, survey};
+
+/// Summing up the sizes of so many segments is one step of a slice.
+const STEP_SEGMENTS: u32 = 256;
+
+impl<R: Runtime> Shard<R> {
+    pub(crate) fn meter_mut(&mut self) -> &mut Meter {
+        &mut self.meter
+    }
+
+    /// A sample without replicas, and the groups of those that it should get. Copying 10,000 ids takes about 20 µs.
+    pub(crate) fn begin_sample(&mut self) -> (CoreSample, Vec<GroupId>) {
+        let (leaders, node) = (&self.leaders, Some(self.site.node));
+        self.meter
+            .keep_probes(|group| leaders.of(group).leader == node);
+        (self.meter.take(), self.replicas.keys().copied().collect())
+    }
+
+    /// Adds a replica, and gives how many steps that took.
+    pub(crate) fn sample(&mut self, group: GroupId, sample: &mut CoreSample) -> usize {
+        let Some(replica) = self.replicas.get_mut(&group) else {
+            return 1;
+        };
+        let log = self.site.log.stats(group).unwrap_or_default();
+        let leads = replica.partition().leading().is_some();
+        let behind = self.status.behind(group);
+        sample.replicas.push(ReplicaSample {
+            key: replica.assigned.key,
+            leads,
+            is_in_sync: leads || behind.iter().all(|one| one.node != self.site.node),
+            log_start: replica.partition().log_start(),
+            high_watermark: replica.partition().high_watermark(),
+            records_end: replica.records_end,
+            size_bytes: log.bytes,
+            traffic: std::mem::take(&mut replica.traffic),
+        });
+        if leads && !replica.assigned.is_lone() {
+            let consensus = (&self.raft.consensus, self.site.rt.now());
+            survey::followers(consensus, group, log.bytes, &mut sample.lags);
+        }
+        1 + (log.segments / STEP_SEGMENTS) as usize
+    }
+
+    /// A page of the coordinator that lives in a partition. Empty if there is none, or it doesn't know its state yet.
+    pub(crate) fn progress(&mut self, host: GroupId, from: &Bookmark) -> ProgressPage {
+        let (hosted, topics) = (self.coordinators.get_mut(host), ImageTopics(&self.image));
+        let hosted = hosted.filter(|hosted| !hosted.is_loading());
+        hosted.map_or_else(ProgressPage::default, |hosted| {
+            hosted.progress(from, &topics)
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! A dashboard for Grafana.
+
+use serde_json::{Value, json};
+
+/// Grafana's grid is so wide.
+const COLUMNS: usize = 24;
+
+/// Title, Grafana's unit, the legend, and the query. In a query, `{}` selects the cluster and `[]` is the time of a rate.
+type Panel = (&'static str, &'static str, &'static str, &'static str);
+
+/// Each is red unless it is 0.
+const TROUBLES: [(&str, &str); 6] = [
+    ("Unreachable nodes", "max(corelog_unreachable_nodes{})"),
+    (
+        "Nodes without the controller quorum",
+        "sum(1 - corelog_controller_quorum_reachable{})",
+    ),
+    ("Offline partitions", "max(corelog_offline_partitions{})"),
+    (
+        "Below min.insync.replicas",
+        "max(corelog_under_min_isr_partitions{})",
+    ),
+    (
+        "Under-replicated partitions",
+        "max(corelog_under_replicated_partitions{})",
+    ),
+    (
+        "Failed cores",
+        "sum(1 - corelog_core_alive{}) + sum(corelog_log_fenced{})",
+    ),
+];
+
+#[rustfmt::skip]
+const ROWS: &[(&str, &[Panel])] = &[
+    ("Nodes", &[
+        ("Reached by the others", "bool", "node {{peer}}", "min by (peer) (corelog_peer_reachable{})"),
+        ("Replication lag", "s", "node {{peer}}", "max by (peer) (corelog_peer_lag_seconds{})"),
+        ("Replication lag in bytes", "bytes", "node {{peer}}", "sum by (peer) (corelog_peer_lag_bytes{})"),
+        ("Partitions led", "short", "node {{node}}", "corelog_leader_partitions{}"),
+        ("Elections", "ops", "{{reason}}", "sum by (reason) (rate(corelog_leader_elections_total{}[]))"),
+        ("Moving partitions", "short", "{{reason}}", "max by (reason) (corelog_moving_partitions{})"),
+    ]),
+    ("Requests", &[
+        ("Requests", "reqps", "{{api}}", "sum by (api) (rate(corelog_api_requests_total{}[]))"),
+        ("Errors", "reqps", "{{api}} {{error}}", "sum by (api, error) (rate(corelog_api_errors_total{}[]))"),
+        ("Busy cores", "percentunit", "node {{node}} core {{core}}", "rate(corelog_core_busy_seconds_total{}[])"),
+        ("Produce p99 by phase", "s", "{{phase}}",
+            "histogram_quantile(0.99, sum by (phase, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",api=\"Produce\"}[])))"),
+        ("Produce p99 by node", "s", "node {{node}}",
+            "histogram_quantile(0.99, sum by (node, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",api=\"Produce\",phase=\"total\"}[])))"),
+        ("p99 by API, with waits", "s", "{{api}}",
+            "histogram_quantile(0.99, sum by (api, le) (rate(corelog_request_duration_seconds_bucket{job=\"$job\",phase=\"total\"}[])))"),
+    ]),
+    ("Disks", &[
+        ("Flush p99", "s", "node {{node}}", "histogram_quantile(0.99, rate(corelog_flush_duration_seconds_bucket{}[]))"),
+        ("Used", "percentunit", "node {{node}}", "1 - corelog_disk_free_bytes{} / corelog_disk_size_bytes{}"),
+        ("Full in", "s", "node {{node}}", "corelog_disk_full_in_seconds{} < 30 * 86400"),
+    ]),
+    ("Topics", &[
+        ("Bytes in", "Bps", "{{topic}}", "topk(10, sum by (topic) (rate(corelog_topic_in_bytes_total{}[])))"),
+        ("Bytes out", "Bps", "{{topic}}", "topk(10, sum by (topic) (rate(corelog_topic_out_bytes_total{}[])))"),
+        ("Size of all replicas", "bytes", "{{topic}}", "topk(10, sum by (topic) (corelog_topic_size_bytes{}))"),
+        ("Hot partitions", "Bps", "{{topic}}-{{partition}} on node {{node}}", "topk(10, rate(corelog_hot_partition_in_bytes_total{}[]))"),
+        ("Lag of groups", "s", "{{group}}", "topk(10, max by (group) (corelog_group_lag_seconds{}))"),
+        ("Lag of groups in records", "short", "{{group}}", "topk(10, sum by (group) (corelog_group_lag_records{}))"),
+    ]),
+    ("Clients", &[
+        ("Cores kept busy", "short", "{{client_id}} of {{principal}}",
+            "topk(10, sum by (principal, client_id) (rate(corelog_client_busy_seconds_total{}[])))"),
+        ("Requests", "reqps", "{{client_id}} of {{principal}}",
+            "topk(10, sum by (principal, client_id) (rate(corelog_client_requests_total{}[])))"),
+        ("Smallest produce requests", "bytes", "{{client_id}} on node {{node}}",
+            "bottomk(10, rate(corelog_client_produce_bytes_total{}[]) / (rate(corelog_client_produce_requests_total{}[]) > 10))"),
+    ]),
+    ("Security", &[
+        ("Failed logins", "ops", "{{mechanism}}", "sum by (mechanism) (rate(corelog_logins_failed_total{}[]))"),
+        ("Denied by ACLs", "ops", "{{operation}}", "sum by (operation) (rate(corelog_requests_denied_total{}[]))"),
+        ("Throttled clients", "short", "{{quota}}", "sum by (quota) (rate(corelog_throttled_seconds_total{}[]))"),
+    ]),
+];
+
+/// For Grafana's import, or its folder of dashboards.
+pub fn dashboard() -> Value {
+    let (mut panels, mut top) = (Vec::new(), 4);
+    for (place, (title, query)) in TROUBLES.into_iter().enumerate() {
+        let width = COLUMNS / TROUBLES.len();
+        let mut stat = panel(
+            "stat",
+            (title, "short", "", query),
+            [place * width, 0, width, 4],
+        );
+        let steps = json!([{"color": "green", "value": null}, {"color": "red", "value": 1}]);
+        stat["fieldConfig"]["defaults"]["thresholds"] = json!({"mode": "absolute", "steps": steps});
+        stat["options"] = json!({"reduceOptions": {"calcs": ["lastNotNull"]}, "graphMode": "none"});
+        panels.push(stat);
+    }
+    for (title, row) in ROWS {
+        let at = json!({"x": 0, "y": top, "w": COLUMNS, "h": 1});
+        panels.push(json!({"type": "row", "title": title, "gridPos": at}));
+        for (place, graph) in row.iter().enumerate() {
+            let at = [place % 3 * 8, top + 1 + place / 3 * 8, 8, 8];
+            panels.push(panel("timeseries", *graph, at));
+        }
+        top += 1 + row.len().div_ceil(3) * 8;
+    }
+    for (id, panel) in (1..).zip(&mut panels) {
+        panel["id"] = json!(id);
+    }
+    let source = json!({"name": "source", "label": "Data source", "type": "datasource", "query": "prometheus"});
+    let job = json!({
+        "name": "job", "label": "Cluster", "type": "query", "datasource": data_source(), "refresh": 2,
+        "query": "label_values(corelog_ready, job)",
+    });
+    json!({
+        "uid": "corelog", "title": "corelog", "schemaVersion": 39, "refresh": "30s", "graphTooltip": 1,
+        "time": {"from": "now-1h", "to": "now"}, "templating": {"list": [source, job]}, "panels": panels,
+    })
+}
+
+fn data_source() -> Value {
+    json!({"type": "prometheus", "uid": "${source}"})
+}
+
+fn panel(kind: &str, (title, unit, legend, query): Panel, [x, y, w, h]: [usize; 4]) -> Value {
+    let query = query.replace("{}", "{job=\"$job\"}");
+    let query = query.replace("[]", "[$__rate_interval]");
+    json!({
+        "type": kind, "title": title, "datasource": data_source(),
+        "gridPos": {"x": x, "y": y, "w": w, "h": h},
+        "fieldConfig": {"defaults": {"unit": unit, "min": 0}, "overrides": []},
+        "targets": [{"refId": "A", "expr": query, "legendFormat": legend}],
+    })
+}

@@ -1,0 +1,121 @@
+//! The text of `/metrics`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Exposition, Kind, described};
+use crate::{ClientFigures, Figures, Latencies, NAMED_MAX, Phase, RequestFigures, tallies};
+
+fn clients(ids: impl IntoIterator<Item = impl ToString>) -> Arc<Figures> {
+    let clients = ids.into_iter().map(|id| ClientFigures {
+        principal: "User:a".into(),
+        client_id: id.to_string(),
+        requests: 5,
+        ..ClientFigures::default()
+    });
+    Arc::new(Figures {
+        node: 2,
+        clients: clients.collect(),
+        ..Figures::default()
+    })
+}
+
+/// The lines that begin so, without that.
+fn lines(exposition: &Exposition, start: &str) -> Vec<String> {
+    let text = exposition.text(true);
+    let found = text.lines().filter_map(|line| line.strip_prefix(start));
+    found.map(str::to_owned).collect()
+}
+
+const REQUESTS: &str = "corelog_client_requests_total{node=\"2\",principal=\"User:a\",client_id=";
+
+#[test]
+fn names_follow_the_conventions() {
+    let all = described();
+    let names: BTreeSet<&str> = all.iter().map(|metric| &*metric.name).collect();
+    assert_eq!(names.len(), all.len());
+    for metric in &all {
+        let is_counter = metric.kind == Kind::Counter;
+        assert_eq!(is_counter, metric.name.ends_with("_total"), "{metric:?}");
+    }
+}
+
+#[test]
+fn a_node_that_starts_says_only_that() {
+    let text = Exposition::default().text(false);
+    assert!(text.ends_with("gauge\ncorelog_ready 0\n") && text.lines().count() == 3);
+}
+
+#[test]
+fn a_counter_goes_on_where_it_was_when_it_is_named_again() {
+    let mut exposition = Exposition::default();
+    exposition.add(clients(["a", "b"]));
+    exposition.add(clients(["b"]));
+    assert_eq!(lines(&exposition, REQUESTS), ["\"b\"} 10"]);
+    exposition.add(clients(["a"]));
+    assert_eq!(lines(&exposition, REQUESTS), ["\"a\"} 10"]);
+}
+
+#[test]
+fn clients_that_come_and_go_take_bounded_memory() {
+    let mut exposition = Exposition::default();
+    for round in 0..10 {
+        let ids = (0..NAMED_MAX).map(|id| if id == 0 { 0 } else { round * NAMED_MAX + id });
+        exposition.add(clients(ids));
+        assert!(exposition.series_most() <= 4 * NAMED_MAX);
+    }
+    let shown = lines(&exposition, REQUESTS);
+    assert_eq!((shown.len(), &*shown[0]), (NAMED_MAX, "\"0\"} 50"));
+}
+
+#[test]
+fn a_name_cannot_leave_its_label_nor_repeat_a_series() {
+    let mut exposition = Exposition::default();
+    exposition.add(clients(["a\"} 1\nup{b=\"\\", "\r", "\x1b"]));
+    let expected = [r#""a\"} 1\nup{b=\"\\"} 5"#, "\"\u{fffd}\"} 10"];
+    assert_eq!(lines(&exposition, REQUESTS), expected);
+}
+
+#[test]
+fn a_histogram_sums_up_its_intervals_and_stays_while_nothing_happens() {
+    let mut exposition = Exposition::default();
+    for millis in [2, 40_000] {
+        let took = Latencies::of(Duration::from_millis(millis), 3);
+        let requests = vec![RequestFigures {
+            api: "Produce".into(),
+            phases: vec![(Phase::Flush, took)],
+            ..RequestFigures::default()
+        }];
+        exposition.add(Arc::new(Figures {
+            requests,
+            ..Figures::default()
+        }));
+    }
+    exposition.add(Arc::default());
+    let of = |part: &str| {
+        let labels = "node=\"0\",api=\"Produce\",phase=\"flush\"";
+        let start = format!("corelog_request_duration_seconds_{part}{{{labels}");
+        lines(&exposition, &start)
+    };
+    let buckets = of("bucket");
+    assert_eq!(buckets[3..5], [",le=\"0.001\"} 0", ",le=\"0.0025\"} 3"]);
+    assert_eq!(buckets[16..], [",le=\"30\"} 3", ",le=\"+Inf\"} 6"]);
+    assert_eq!([of("sum"), of("count")], [["} 120.006"], ["} 6"]]);
+    let never = lines(&exposition, "corelog_disk_full_in_seconds");
+    assert_eq!(never, ["{node=\"0\"} +Inf"]);
+}
+
+#[test]
+fn tallies_are_shown_as_they_are() {
+    let mut exposition = Exposition::default();
+    tallies::LOGINS_FAILED.add("PLAIN", 2.0);
+    tallies::AUDIT_LINES_DROPPED.add("", 1.0);
+    for _ in 0..2 {
+        exposition.add(Arc::default());
+        let failed = lines(&exposition, "corelog_logins_failed_total");
+        assert_eq!(failed, ["{node=\"0\",mechanism=\"PLAIN\"} 2"]);
+        let dropped = lines(&exposition, "corelog_audit_lines_dropped_total");
+        assert_eq!(dropped, ["{node=\"0\"} 1"]);
+    }
+}

@@ -1,0 +1,166 @@
+//! Gathers a sample of each core, and makes the figures of that interval.
+
+use std::time::Duration;
+
+use corelog_base::{CoreId, NodeId};
+use corelog_broker::sample::{ClusterSample, CoreSample};
+use corelog_metrics::{CoreFigures, DiskFigures, Figures, Recorder, Trend};
+
+use super::clients::Clients;
+use super::groups::Groups;
+use super::sampling::{Interval, Sample};
+use super::topics::Topics;
+use super::{cluster, requests};
+
+/// Without a sample of any core for so long, figures are made all the same: they say that the cores are stuck.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) struct Observer {
+    node: NodeId,
+    /// The last sample of each core. Its counts are gone once figures were made of it, and its state stays.
+    cores: Vec<Interval>,
+    /// Which of them have not been used yet.
+    fresh: Vec<bool>,
+    alive: Vec<bool>,
+    connections: u64,
+    cluster: ClusterSample,
+    /// When the last figures were made, since the observer began.
+    made: Duration,
+    disk: Trend,
+    topics: Topics,
+    groups: Groups,
+    clients: Clients,
+}
+
+impl Observer {
+    pub(crate) fn new(node: NodeId, cores: u16) -> Self {
+        let count = usize::from(cores);
+        Self {
+            node,
+            cores: (0..count).map(|_| Interval::default()).collect(),
+            fresh: vec![false; count],
+            alive: vec![true; count],
+            connections: 0,
+            cluster: ClusterSample::default(),
+            made: Duration::ZERO,
+            disk: Trend::default(),
+            topics: Topics::new(),
+            groups: Groups::new(count),
+            clients: Clients::new(),
+        }
+    }
+
+    /// Gives figures once each core has sent a sample, or one sends its second while another one is stuck. `now` counts
+    /// from when the observer began.
+    pub(crate) fn take(&mut self, now: Duration, core: CoreId, sample: Sample) -> Option<Figures> {
+        let core = usize::from(core.0);
+        let mut interval = match sample {
+            Sample::Interval(interval) => *interval,
+            Sample::Groups(sample) => {
+                self.groups.take(now.as_secs_f64(), core, sample);
+                return None;
+            }
+        };
+        let overdue = self.fresh[core].then(|| self.figures(now)).flatten();
+        if let Some(cluster) = interval.broker.cluster.take() {
+            self.cluster = cluster;
+        }
+        (self.cores[core], self.fresh[core]) = (interval, true);
+        match self.fresh.iter().all(|is_fresh| *is_fresh) {
+            true => self.figures(now),
+            false => overdue,
+        }
+    }
+
+    /// Takes what the watchdog and the listeners say. Gives figures if the cores have long been silent.
+    pub(crate) fn look(
+        &mut self,
+        now: Duration,
+        alive: &[bool],
+        connections: u64,
+    ) -> Option<Figures> {
+        alive.clone_into(&mut self.alive);
+        self.connections = connections;
+        let is_due = now.saturating_sub(self.made) >= SILENCE_MAX;
+        is_due.then(|| self.figures(now)).flatten()
+    }
+
+    /// None before the metadata's core has told of the cluster: a figure of 0 would look like a lost quorum.
+    fn figures(&mut self, now: Duration) -> Option<Figures> {
+        self.cluster.image.node(self.node)?;
+        let waited = now.saturating_sub(std::mem::replace(&mut self.made, now));
+        // A core that was stuck tells of several intervals at once.
+        let lengths = self.cores.iter().map(|core| core.length);
+        let length = lengths.filter(|length| !length.is_zero()).min();
+        let (now, seconds) = (now.as_secs_f64(), length.unwrap_or(waited).as_secs_f64());
+        let traffic = self.topics.figures(seconds, &self.cores, &self.cluster);
+        let cores = (0..).zip(&self.cores).zip(traffic.shares);
+        let cores = cores.map(|((core, interval), topics)| CoreFigures {
+            core,
+            is_alive: self.alive[usize::from(core)],
+            busy: (interval.busy.as_secs_f64() / interval.length.as_secs_f64().max(0.001)).min(1.0),
+            topics,
+        });
+        let cores = cores.collect();
+        let figures = Figures {
+            node: self.node.0,
+            at_ms: wall_ms(),
+            seconds,
+            cluster: cluster::figures(&self.cluster, &self.cores),
+            peers: cluster::peers(self.node, &self.cluster, &self.cores),
+            cores,
+            connections: self.connections,
+            requests: requests::figures(&self.cores),
+            disk: self.disk_figures(now),
+            topics: traffic.topics,
+            hot_partitions: traffic.hot,
+            groups: self
+                .groups
+                .figures((now, seconds), &self.cores, &self.cluster.image),
+            clients: self.clients.figures(seconds, &self.cores),
+        };
+        self.fresh.fill(false);
+        self.cores.iter_mut().for_each(forget_counts);
+        Some(figures)
+    }
+
+    fn disk_figures(&mut self, now: f64) -> DiskFigures {
+        let (mut disk, mut flushes) = (DiskFigures::default(), Recorder::default());
+        for core in &self.cores {
+            let times = &core.broker.flushes;
+            times.ended.iter().for_each(|took| flushes.record(*took, 1));
+            let running = times.running.map(|began| core.at.since(began));
+            let running = running.unwrap_or_default().as_secs_f64();
+            disk.flush_running_seconds = disk.flush_running_seconds.max(running);
+            disk.is_full |= core.log.disk_full;
+        }
+        disk.flushes = flushes.finish();
+        let known = self.cores.iter().filter(|core| core.log.disk_bytes > 0);
+        if let Some(log) = known.max_by_key(|core| core.at).map(|core| &core.log) {
+            (disk.size_bytes, disk.free_bytes) = (log.disk_bytes, log.disk_free_bytes);
+            disk.reserve_bytes = log.disk_reserve_bytes;
+            let left = disk.free_bytes.saturating_sub(disk.reserve_bytes);
+            disk.full_in_seconds = self.disk.look(now, left);
+        }
+        disk
+    }
+}
+
+/// Keeps the sizes, ends and lags, which are the best that is known if the core sends no further sample.
+fn forget_counts(interval: &mut Interval) {
+    let mut used = std::mem::take(interval);
+    for replica in &mut used.broker.replicas {
+        replica.traffic = Default::default();
+    }
+    (interval.at, interval.log) = (used.at, used.log);
+    interval.broker = CoreSample {
+        replicas: used.broker.replicas,
+        lags: used.broker.lags,
+        ..CoreSample::default()
+    };
+}
+
+fn wall_ms() -> i64 {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,206 @@
+//! From samples to figures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::{CoreId, GroupId, Member, NodeId, Offset, PartitionIndex, Principal, TopicId};
+use corelog_broker::sample::{ClusterSample, GroupsSample, Progress, ReplicaSample};
+use corelog_broker::{PartitionKey, ReplicaTraffic};
+use corelog_cluster::{Image, Node, Partition, Record, TopicCreated};
+use corelog_front::{ClientCost, ClientName};
+use corelog_metrics::{Figures, NAMED_MAX, REST};
+
+use super::sampling::Interval;
+use super::{Observer, Sample};
+
+const NODE: NodeId = NodeId(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Topic `t7` has the number 7, and one partition.
+fn key(topic: u32) -> PartitionKey {
+    PartitionKey {
+        topic: TopicId(u128::from(topic + 1).to_be_bytes()),
+        partition: PartitionIndex(0),
+    }
+}
+
+fn image(topics: u32) -> Arc<Image> {
+    let mut image = Image::default();
+    let _ = image.apply(&Record::Node(Node {
+        id: NODE,
+        cores: 1,
+        ..Node::default()
+    }));
+    for topic in 0..topics {
+        let id = u64::from(topic) + 1;
+        let _ = image.apply(&Record::TopicCreated(TopicCreated {
+            id: key(topic).topic,
+            name: format!("t{topic}"),
+            partitions: vec![Partition {
+                index: PartitionIndex(0),
+                group: GroupId(id),
+                replicas: vec![Member { node: NODE, id }],
+                moving: None,
+            }],
+            configs: Default::default(),
+        }));
+    }
+    Arc::new(image)
+}
+
+/// Ends at this offset, and has taken one batch of as many bytes.
+fn replica(topic: u32, end: u32) -> ReplicaSample {
+    ReplicaSample {
+        key: key(topic),
+        leads: true,
+        is_in_sync: true,
+        log_start: Offset(0),
+        high_watermark: Offset(end.into()),
+        records_end: Some(Offset(end.into())),
+        size_bytes: end.into(),
+        traffic: ReplicaTraffic {
+            in_bytes: end.into(),
+            in_batches: 1,
+            ..ReplicaTraffic::default()
+        },
+    }
+}
+
+fn interval(image: &Arc<Image>, replicas: impl IntoIterator<Item = ReplicaSample>) -> Interval {
+    let mut interval = Interval {
+        length: SECOND,
+        busy: SECOND / 4,
+        ..Interval::default()
+    };
+    interval.broker.replicas.extend(replicas);
+    interval.broker.cluster = Some(ClusterSample {
+        image: Arc::clone(image),
+        ..ClusterSample::default()
+    });
+    interval
+}
+
+fn take(observer: &mut Observer, second: u32, core: u16, interval: Interval) -> Option<Figures> {
+    observer.take(
+        second * SECOND,
+        CoreId(core),
+        Sample::Interval(Box::new(interval)),
+    )
+}
+
+fn progress(group: &str, topic: u32, offset: i64) -> Progress {
+    Progress {
+        group: group.into(),
+        members: Some(2),
+        topic: key(topic).topic,
+        partition: PartitionIndex(0),
+        offset: Offset(offset),
+        done: 0,
+    }
+}
+
+#[test]
+fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
+    const MANY: u32 = 3_000;
+    let (image, mut observer) = (image(MANY), Observer::new(NODE, 1));
+    let groups = (0..MANY).map(|topic| progress(&format!("g{topic}"), topic, 0));
+    let sample = GroupsSample {
+        pages: vec![groups.collect()],
+        ..GroupsSample::default()
+    };
+    observer.take(SECOND, CoreId(0), Sample::Groups(sample));
+    let mut sample = interval(&image, (0..MANY).map(|topic| replica(topic, topic)));
+    sample.requests.clients.extend((0..MANY).map(|client| {
+        let (principal, id) = (Principal::anonymous(), format!("c{client}"));
+        let cost = ClientCost {
+            requests: 1,
+            busy: client * Duration::from_micros(1),
+            ..ClientCost::default()
+        };
+        (Some(Arc::new(ClientName { principal, id })), cost)
+    }));
+    let figures = take(&mut observer, 1, 0, sample).unwrap();
+    let (topics, groups, clients) = (&figures.topics, &figures.groups, &figures.clients);
+    assert_eq!(
+        [topics.len(), groups.len(), clients.len()],
+        [NAMED_MAX + 1; 3]
+    );
+    let names = |at: usize| [&*topics[at].name, &groups[at].name, &clients[at].client_id];
+    assert_eq!(names(0), ["t2999", "g2999", "c2999"]);
+    assert_eq!(names(NAMED_MAX - 1), ["t2000", "g2000", "c2000"]);
+    assert_eq!(names(NAMED_MAX), [REST; 3]);
+    let all = u64::from((0..MANY).sum::<u32>());
+    assert_eq!(figures.traffic().in_bytes, all);
+    assert_eq!(groups.iter().map(|g| g.lag_records).sum::<u64>(), all);
+    assert_eq!(
+        clients.iter().map(|c| c.requests).sum::<u64>(),
+        u64::from(MANY)
+    );
+    assert_eq!(figures.hot_partitions[0].topic, "t2999");
+}
+
+#[test]
+fn a_stuck_core_holds_nothing_up_and_is_counted_once() {
+    let (image, mut observer) = (image(2), Observer::new(NODE, 2));
+    let sample = |topic| interval(&image, [replica(topic, 100)]);
+    let told = |figures: Figures| {
+        let size: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
+        (figures.traffic().in_bytes, size, figures.cores[1].busy)
+    };
+    assert_eq!(take(&mut observer, 1, 0, sample(0)), None);
+    assert_eq!(
+        take(&mut observer, 1, 1, sample(1)).map(told),
+        Some((200, 200, 0.25))
+    );
+    assert_eq!(take(&mut observer, 2, 0, sample(0)), None);
+    assert_eq!(
+        take(&mut observer, 3, 0, sample(0)).map(told),
+        Some((100, 200, 0.0))
+    );
+    assert_eq!(observer.look(4 * SECOND, &[true, true], 0), None);
+    let figures = observer.look(9 * SECOND, &[false, false], 0).unwrap();
+    assert!(figures.cores.iter().all(|core| !core.is_alive));
+    assert_eq!(told(figures), (100, 200, 0.0));
+}
+
+#[test]
+fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
+    let (image, mut observer) = (image(3), Observer::new(NODE, 1));
+    let mut last = None;
+    for second in 1..=100 {
+        // Topic 2 is on another node.
+        let sample = GroupsSample {
+            pages: vec![vec![
+                progress("stopped", 0, 399),
+                progress("elsewhere", 2, 79),
+                progress("after a transaction", 1, 9),
+                progress("ahead", 0, 5_000),
+            ]],
+            ends: [(key(2), Offset(second.into()))].into(),
+        };
+        observer.take(second * SECOND, CoreId(0), Sample::Groups(sample));
+        let ended = ReplicaSample {
+            records_end: Some(Offset(9)),
+            ..replica(1, 10)
+        };
+        let replicas = [replica(0, 10 * second), ended];
+        last = take(&mut observer, second, 0, interval(&image, replicas));
+    }
+    let groups = last.unwrap().groups;
+    let lags = groups.iter().map(|group| {
+        let seconds = group.lag_seconds.round() as u32;
+        (
+            &*group.name,
+            group.lag_records,
+            seconds,
+            &*group.worst_topic,
+        )
+    });
+    let expected = [
+        ("stopped", 601, 60, "t0"),
+        ("elsewhere", 21, 20, "t2"),
+        ("after a transaction", 1, 0, "t1"),
+        ("ahead", 0, 0, ""),
+    ];
+    assert_eq!(lags.collect::<Vec<_>>(), expected);
+}
