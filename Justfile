@@ -48,6 +48,10 @@ compat *ARGUMENTS: _release
 differential *ARGUMENTS: _release
     BINARY={{release}} tests/compat/differential/run {{ARGUMENTS}}
 
+# A real Prometheus scrapes three nodes, and the generated alerts fire. Needs root
+prometheus: _release
+    BINARY={{release}} tests/compat/prometheus/run
+
 # Kills under kcat on one runtime
 kills ROUNDS="50" RUNTIME="ring" SEED="1": _release
     BINARY={{release}} tests/compat/run --only kills_lose_nothing \

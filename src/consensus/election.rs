@@ -229,6 +229,12 @@ impl Engine {
         }
     }
 
+    /// The leader asks this replica to campaign at once.
+    pub(crate) fn take_over(&mut self, asked: Message) {
+        self.elected_for = ElectionReason::Transfer;
+        self.see(asked);
+    }
+
     pub(crate) fn give_up(&mut self, now: Monotonic, out: &mut Vec<Out>) {
         self.unquiesce(now, out);
         self.election = Election {

@@ -293,10 +293,7 @@ impl Engine {
                     self.trust();
                 }
             }
-            MsgTimeoutNow if is_present => {
-                self.elected_for = ElectionReason::Transfer;
-                self.see(message.raft);
-            }
+            MsgTimeoutNow if is_present => self.take_over(message.raft),
             MsgSnapshot => self.receive_snapshot(&message.raft, out),
             MsgRequestVoteResponse | MsgRequestPreVoteResponse if !message.raft.reject => {
                 for vote in self.count(message) {
@@ -344,7 +341,7 @@ impl Engine {
         true
     }
 
-    fn see(&mut self, message: Message) {
+    pub(crate) fn see(&mut self, message: Message) {
         // A message that makes no sense now is the network's doing: Raft sends again.
         drop(self.node.step(message));
     }

@@ -71,10 +71,7 @@ pub(crate) fn print_banner(
         settings.http_listen
     )?;
     if let Some(address) = settings.metrics_listen {
-        writeln!(
-            out,
-            "  metrics     {address} (only /metrics, without a login)"
-        )?;
+        writeln!(out, "  metrics     {address} (/metrics, no login)")?;
     }
     writeln!(out, "  durability  {}", durability(settings))?;
     if let Some(first) = plan.listeners.first() {

@@ -49,8 +49,8 @@ use crate::membership::monitor::{Introductions, monitor};
 use crate::membership::reclamation::Reclaim;
 use crate::membership::rendezvous::Rendezvous;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
-use crate::security::start::{self as security, Security};
 use crate::metrics_listener::open_metrics;
+use crate::security::start::{self as security, Security};
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 

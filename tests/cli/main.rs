@@ -16,6 +16,7 @@ mod logging;
 mod lost;
 mod lost_state;
 mod members;
+mod metrics;
 mod moving;
 mod nearest;
 mod preflight;

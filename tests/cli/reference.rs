@@ -1,10 +1,6 @@
 //! The pages under `docs/reference` are made from the code's tables, and must be current. To write them again:
 //! `CORELOG_REWRITE=1 cargo test --test cli reference::`.
 
-use std::collections::BTreeSet;
-use std::io::Read;
-use std::net::TcpStream;
-
 use corelog_base::NodeId;
 use corelog_client::{Client, Options};
 use corelog_cluster::{
@@ -14,7 +10,6 @@ use corelog_cluster::{
 use corelog_node::KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
-use super::until::WAIT_MAX;
 use super::*;
 
 const REWRITE: &str = "CORELOG_REWRITE=1 cargo test --test cli reference::";
@@ -282,44 +277,17 @@ version 0, because older librdkafka chooses its codecs by that; versions 0 to 2 
     check("kafka-apis.md", &page);
 }
 
-/// Once a core has reported its figures.
-fn scrape(address: &str) -> String {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        let (mut http, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
-        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        http.write_all(request).unwrap();
-        http.read_to_string(&mut answer).unwrap();
-        if answer.contains("\ncorelog_replicas{") {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "{answer}");
-    }
-}
-
 #[test]
 fn metrics() {
-    let http = free_address();
-    let _broker = Broker::start_with(&["-s", &format!("http.listen={http}")]);
-    let text = scrape(&http);
-    let after = |prefix: String| {
-        text.lines()
-            .filter_map(move |line| line.strip_prefix(&prefix))
-    };
-    let rows = after("# HELP ".into()).map(|line| {
-        let (name, help) = line.split_once(' ').unwrap();
-        let kind = after(format!("# TYPE {name} ")).next().unwrap();
-        let pairs = after(format!("{name}{{")).flat_map(|sample| sample.split(','));
-        let labels: BTreeSet<&str> = pairs
-            .filter_map(|pair| Some(pair.split_once('=')?.0))
-            .collect();
-        vec![code(name), kind.to_owned(), codes(labels), help.to_owned()]
+    let rows = corelog_node::metrics().into_iter().map(|metric| {
+        let (kind, help) = (metric.kind.name().to_owned(), format!("{}.", metric.help));
+        vec![code(&metric.name), kind, codes(metric.labels), help]
     });
     let page = format!(
         "# Metrics
 
-Each node serves these at `/metrics` on `http.listen`, in Prometheus' text format. A metric with the label `core` has one
-series per core: sum them for the node.
+Each node serves these at `/metrics`, in Prometheus' text format. [Monitor](../monitor.md#metrics) says how to read them. A
+metric with the label `core` has one series per core: sum them for the node.
 
 {}",
         table(&["metric", "type", "labels", "meaning"], rows)

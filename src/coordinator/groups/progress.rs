@@ -62,8 +62,7 @@ fn members(group: &Group) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::super::Request;
-    use super::super::clients::{commit, outside};
-    use super::super::testing::Bench;
+    use super::super::testing::{Bench, commit, outside};
     use super::*;
 
     #[test]

@@ -12,8 +12,8 @@ use super::door::Listener;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
-use crate::status::Desk;
 use crate::connection::Meter;
+use crate::status::Desk;
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {

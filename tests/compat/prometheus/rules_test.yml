@@ -1,0 +1,75 @@
+# For `promtool test rules`: the troubles that alerts.py can't provoke within seconds. The rules have their default times.
+rule_files: [default_rules.yml]
+evaluation_interval: 15s
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'corelog_node_info{job="j",instance="c",node="3"}', values: 1x10 }
+      - { series: 'corelog_core_alive{job="j",instance="c",core="0"}', values: 1x4 0x5 }
+      - { series: 'corelog_log_fenced{job="j",instance="c",core="1"}', values: 0x4 1x5 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CorelogCoreFailed }
+      - eval_time: 6m
+        alertname: CorelogCoreFailed
+        exp_alerts:
+          - exp_labels: { job: j, instance: c, node: "3", core: "0", severity: critical, cause: makes no progress }
+            exp_annotations:
+              summary: Core 0 of node 3 makes no progress.
+              runbook_url: docs/disks.md#a-write-or-a-flush-fails
+          - exp_labels:
+              { job: j, instance: c, node: "3", core: "1", severity: critical, cause: "takes no appends, because a write or a flush has failed" }
+            exp_annotations:
+              summary: Core 1 of node 3 takes no appends, because a write or a flush has failed.
+              runbook_url: docs/disks.md#a-write-or-a-flush-fails
+
+  # It expires 14 days and 5 minutes after the start of the test.
+  - interval: 1m
+    input_series:
+      - { series: 'corelog_certificate_expiry_timestamp_seconds{job="j",node="3",certificate="SSL"}', values: 1209900x10 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CorelogCertificateExpiring }
+      - eval_time: 7m
+        alertname: CorelogCertificateExpiring
+        exp_alerts:
+          - exp_labels: { job: j, node: "3", certificate: SSL, severity: warning }
+            exp_annotations:
+              summary: The certificate SSL of node 3 expires in 13d 23h 58m 0s.
+              runbook_url: docs/monitor.md#certificates
+
+  # A topic's only partition keeps a core busy.
+  - interval: 15s
+    input_series:
+      - { series: 'corelog_hot_partition_in_bytes_total{job="j",node="3",topic="clicks",partition="0"}', values: 0+15728640x40 }
+      - { series: 'corelog_hot_partition_busy_seconds_total{job="j",node="3",topic="clicks",partition="0"}', values: 0+3x19 60+14x20 }
+      - { series: 'corelog_topic_in_bytes_total{job="j",node="3",topic="clicks"}', values: 0+15728640x40 }
+      - { series: 'corelog_topic_partitions{job="j",node="3",topic="clicks"}', values: 1x40 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CorelogHotPartition }
+      - eval_time: 7m
+        alertname: CorelogHotPartition
+        exp_alerts:
+          - exp_labels: { job: j, node: "3", topic: clicks, partition: "0", severity: warning }
+            exp_annotations:
+              summary: "Partition clicks-0 on node 3 is hot: it takes 1MiB/s, and has most of its topic's records or most of a core's time."
+              runbook_url: docs/troubleshoot.md#a-core-is-hot
+
+  # A disk with room fills fast.
+  - interval: 15s
+    input_series:
+      - { series: 'corelog_disk_size_bytes{job="j",node="3"}', values: 107374182400x40 }
+      - { series: 'corelog_disk_free_bytes{job="j",node="3"}', values: 42949672960x40 }
+      - { series: 'corelog_disk_reserve_bytes{job="j",node="3"}', values: 268435456x40 }
+      - { series: 'corelog_disk_full_in_seconds{job="j",node="3"}', values: 900000x19 10800x20 }
+      - { series: 'corelog_topic_size_bytes{job="j",node="3",topic="orders"}', values: 9000x40 }
+      - { series: 'corelog_topic_size_bytes{job="j",node="3",topic="audit"}', values: 0+100x40 }
+      - { series: 'corelog_topic_written_bytes_total{job="j",node="3",topic="orders"}', values: 0+1x40 }
+      - { series: 'corelog_topic_written_bytes_total{job="j",node="3",topic="audit"}', values: 0+100x40 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CorelogDiskNearlyFull }
+      - eval_time: 7m
+        alertname: CorelogDiskNearlyFull
+        exp_alerts:
+          - exp_labels: { job: j, node: "3", severity: critical }
+            exp_annotations:
+              summary: "The disk of node 3 is nearly full: 40GiB are free. At this pace it is full in 3h 0m 0s. Topic orders is the largest. Topic audit grows fastest."
+              runbook_url: docs/troubleshoot.md#a-disk-fills-up
