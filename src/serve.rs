@@ -72,6 +72,9 @@ pub(crate) struct Flags {
     /// Address for /live, /ready and /metrics.
     #[arg(long, value_name = "ADDR")]
     listen_http: Option<String>,
+    /// Security of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
+    #[arg(long)]
+    protocol: Option<String>,
     /// CPU numbers such as 0,2-3, or how many cores.
     #[arg(long, value_name = "LIST|N")]
     cores: Option<String>,
@@ -181,6 +184,7 @@ impl Flags {
                 &self.advertise_native,
             ),
             ("--listen-http", "http.listen", &self.listen_http),
+            ("--protocol", "protocol", &self.protocol),
             ("--cores", "cores", &self.cores),
             ("--runtime", "runtime", &self.runtime),
             ("--node-id", "node_id", &self.node_id),

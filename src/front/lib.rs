@@ -21,6 +21,7 @@ mod operation;
 mod recovering;
 mod socket;
 mod status;
+mod tls;
 
 pub use access::Access;
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
@@ -29,3 +30,4 @@ pub use housekeeping::Housekeeping;
 pub use operation::{api_name, error_name};
 pub use socket::{Socket, SocketListener, connect, listen};
 pub use status::Desk;
+pub use tls::{ClientNames, ListenerTls};

@@ -8,11 +8,15 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_rt::{Listener, Stream};
+use corelog_tls_stream::MaybeTls;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::socket::SocketListener;
+use crate::audit::Audit;
+use crate::housekeeping::Housekeeping;
+use crate::socket::{Socket, SocketListener};
+use crate::tls::ListenerTls;
 
 /// Connections at a time, and what each may send at once: the node has not yet set aside memory.
 const CONNECTIONS_MAX: usize = 64;
@@ -35,6 +39,7 @@ pub(crate) trait Answers: Send + Sync + 'static {
 pub(crate) fn answer<A: Answers>(
     answers: A,
     listener: SocketListener,
+    tls: Option<ListenerTls>,
     wait: Duration,
 ) -> impl Future<Output = ()> + Send {
     let answers = Arc::new(answers);
@@ -50,14 +55,31 @@ pub(crate) fn answer<A: Answers>(
                 continue;
             };
             while connections.try_join_next().is_some() {}
-            let answers = Arc::clone(&answers);
+            let (answers, tls) = (Arc::clone(&answers), tls.clone());
             connections.spawn(async move {
-                // A client that goes is no news.
-                let _ = serve(&*answers, stream, wait).await;
+                if let Some(stream) = secure(stream, tls, wait).await {
+                    // A client that goes is no news.
+                    let _ = serve(&*answers, stream, wait).await;
+                }
                 drop(permit);
             });
         }
     }
+}
+
+/// Nothing is served yet, so there is no login to audit.
+async fn secure(
+    socket: Socket,
+    tls: Option<ListenerTls>,
+    wait: Duration,
+) -> Option<MaybeTls<Socket>> {
+    let Some(tls) = tls else {
+        return Some(MaybeTls::Plain(socket));
+    };
+    let accepted = tls
+        .accept(&Housekeeping, socket, wait, &Audit::default())
+        .await;
+    accepted.map(|accepted| accepted.stream)
 }
 
 async fn serve<A: Answers>(answers: &A, stream: impl Stream, wait: Duration) -> io::Result<()> {

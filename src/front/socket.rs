@@ -65,7 +65,7 @@ impl Listener for SocketListener {
 }
 
 impl Socket {
-    fn new(stream: TcpStream, peer: SocketAddr) -> Self {
+    pub(crate) fn new(stream: TcpStream, peer: SocketAddr) -> Self {
         // It only fails for a connection that has ended, and the first read says so.
         drop(stream.set_nodelay(true));
         let stream = Arc::new(stream);

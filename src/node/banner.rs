@@ -4,11 +4,13 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use corelog_rt::RuntimeKind;
+use corelog_tls::Protocol;
 use corelog_tls::authority::Directory;
 
 use crate::config::Settings;
 use crate::config::broker_configs::creates_topics;
 use crate::config::listeners::HostPort;
+use crate::config::protocols::{HTTP, ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::host::peer_address::PeerAddress;
 
@@ -36,25 +38,7 @@ pub(crate) fn print_banner(
         }
     )?;
     writeln!(out, "  data        {}", settings.data.display())?;
-    for listener in &plan.listeners {
-        let name = match plan.listeners.len() {
-            1 => String::new(),
-            _ => format!("{}: ", listener.name),
-        };
-        writeln!(
-            out,
-            "  kafka       {name}{} (clients are told {}:{})",
-            listener.at, listener.host, listener.port
-        )?;
-    }
-    if let Ok(Some(listen)) = settings.native_listen() {
-        let last = listen.port().saturating_add(cores - 1);
-        let told = settings.native_host(listen);
-        writeln!(
-            out,
-            "  native      {listen} to {last}, one port per core (clients are told {told})"
-        )?;
-    }
+    print_listeners(&mut out, settings, plan)?;
     if let Some(PeerAddress { name, listen }) = own {
         let last = listen.port().saturating_add(cores - 1);
         writeln!(
@@ -67,8 +51,9 @@ pub(crate) fn print_banner(
     }
     writeln!(
         out,
-        "  http        {} (/live /ready /metrics)",
-        settings.http_listen
+        "  http        {} (/live /ready /metrics){}",
+        settings.http_listen,
+        protocol(settings, ListenerKind::Http, HTTP)
     )?;
     if let Some(address) = settings.metrics_listen {
         writeln!(out, "  metrics     {address} (/metrics, no login)")?;
@@ -79,6 +64,35 @@ pub(crate) fn print_banner(
         writeln!(out, "Try: {}", first_command(settings, &told))?;
     }
     out.flush()
+}
+
+/// Those of the two protocols for records.
+fn print_listeners(out: &mut impl Write, settings: &Settings, plan: &Plan) -> io::Result<()> {
+    let cores = plan.node.cores;
+    for listener in &plan.listeners {
+        let name = match plan.listeners.len() {
+            1 => String::new(),
+            _ => format!("{}: ", listener.name),
+        };
+        writeln!(
+            out,
+            "  kafka       {name}{} (clients are told {}:{}){}",
+            listener.at,
+            listener.host,
+            listener.port,
+            protocol(settings, ListenerKind::Kafka, &listener.name)
+        )?;
+    }
+    if let Ok(Some(listen)) = settings.native_listen() {
+        let last = listen.port().saturating_add(cores - 1);
+        let told = settings.native_host(listen);
+        writeln!(
+            out,
+            "  native      {listen} to {last}, one port per core (clients are told {told}){}",
+            protocol(settings, ListenerKind::Native, NATIVE)
+        )?;
+    }
+    Ok(())
 }
 
 /// It works in another terminal of this machine.
@@ -104,6 +118,14 @@ fn security(settings: &Settings) -> Option<String> {
     };
     let dir = settings.security_dir()?;
     Some(format!("{} ({between})", dir.path().display()))
+}
+
+/// The end of a listener's line.
+fn protocol(settings: &Settings, kind: ListenerKind, name: &str) -> String {
+    match settings.protocol_of(kind, name) {
+        Protocol::Plaintext => String::new(),
+        protocol => format!(", {protocol}"),
+    }
 }
 
 /// Whether `produce` finds its topic without help.

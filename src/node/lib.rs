@@ -5,12 +5,13 @@
 //! HTTP, it leaves all work on files to other threads.
 //!
 //! Start reading at `server.rs`. A folder uses only those before it in this order: `data_dir`, `config`, `host`,
-//! `membership`, `security`, `figures`, `cores`, `offline`.
+//! `membership`, `security`, `figures`, `cores`, `certificates`, `offline`.
 
 // They panic where nobody listens any more, and that ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod banner;
+mod certificates;
 mod config;
 mod cores;
 mod data_dir;

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use crate::certificates::Certificates;
 use crate::config::Settings;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::check_id;
@@ -22,6 +23,7 @@ pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
         check_folder(data),
         check_owner(data),
         check_id(data, settings.node_id),
+        Certificates::load(&mut settings.clone()).map(drop),
     ];
     let security_dir = settings.security_dir();
     checked.extend(security_dir.map(|dir| source(settings, &dir).map(drop)));

@@ -18,8 +18,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::banner::print_banner;
+use crate::certificates::Certificates;
 use crate::config::Settings;
 use crate::config::broker_configs::local;
+use crate::config::protocols::{HTTP, ListenerKind};
 use crate::cores::findings::Reporter;
 use crate::cores::metrics::render;
 use crate::cores::plan::Plan;
@@ -111,6 +113,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let security = security::start(&mut settings, &mut past);
     let security = signals.unless(security).await??;
     let names = bootstrap::names(&settings, &past)?;
+    let certificates = Certificates::load(&mut settings)?;
     let board = Arc::new(Board::new());
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
     let early = match discovery::seeks(&past, &names) {
@@ -130,15 +133,13 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
         Some(door) => door,
         None => open_http(settings, &board).await?,
     };
-    // Before a cluster is formed with this node. The others' cores are a guess so far.
-    let limits = Limits::of_host(descriptors);
-    let guessed = vec![cores; bootstrap::others(settings, &past)];
-    limits.connections_max(settings, cores, &guessed)?;
+    let limits = limits(settings, &past, descriptors, cores)?;
     let copy = settings.clone();
     let looked = on_disk(move || look_at_disk(&copy, cores));
     let options = signals.unless(looked).await??;
     let joined = join(settings, past, own.as_ref(), cores, &board, security);
     let (mut plan, link, identity, member) = signals.unless(joined).await??;
+    certificates.watch(settings, plan.findings.clone()).await?;
     let others = cores_of_others(settings, identity, &member, cores);
     let others = signals.unless(others).await??;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
@@ -168,6 +169,19 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let drained = drain(&mut signals, &mut supervisor, &board).await;
     door.abort();
     ended.and(drained.map_err(End::Failed))
+}
+
+/// Refuses a host that is too small before a cluster is formed with this node. The others' cores are a guess so far.
+fn limits(
+    settings: &Settings,
+    past: &DirState,
+    descriptors: u64,
+    cores: u16,
+) -> Result<Limits, String> {
+    let limits = Limits::of_host(descriptors);
+    let guessed = vec![cores; bootstrap::others(settings, past)];
+    limits.connections_max(settings, cores, &guessed)?;
+    Ok(limits)
 }
 
 /// Tells the terminal, the log and systemd that clients are served.
@@ -278,8 +292,9 @@ async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle
     let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
     open_metrics(settings, board).await?;
     let (board, wait) = (Arc::clone(board), settings.http_wait);
+    let tls = settings.tls_listeners()?.of(ListenerKind::Http, HTTP);
     Ok(tokio::spawn(async move {
-        http::serve(listener, board, wait).await;
+        http::serve(http::Port { listener, tls }, board, wait).await;
     }))
 }
 
@@ -420,6 +435,7 @@ fn plan(
         frame_wait: settings.request_wait,
         send_wait: settings.response_wait,
         desk: None,
+        tls: None,
     };
     let native = native(settings, cores)?;
     Ok(Plan {
@@ -454,6 +470,7 @@ fn plan(
         local,
         log,
         door,
+        tls: settings.tls_listeners()?,
         listeners,
         native,
         recovered_bytes: AtomicU64::new(0),

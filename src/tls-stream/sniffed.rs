@@ -1,6 +1,7 @@
 //! A port that serves clients with and without TLS tells them apart by their first byte.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::BytesMut;
@@ -33,7 +34,11 @@ pub async fn sniff<S: Stream>(socket: S) -> io::Result<Sniffed<S>> {
     })
 }
 
-impl<S> Sniffed<S> {
+impl<S: Stream> Sniffed<S> {
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.socket.peer_addr()
+    }
+
     pub fn is_tls(&self) -> bool {
         self.is_tls
     }

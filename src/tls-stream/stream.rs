@@ -62,7 +62,7 @@ impl<S: Stream> TlsStream<S> {
         Self { socket, session }
     }
 
-    /// The chain that the other side has shown and that was verified, its own certificate first. Empty without one.
+    /// The chain that the other side has shown and that the configuration has accepted, its own certificate first. Empty without one.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         &self.session.peer_certificates
     }

@@ -4,10 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::ServerConfig;
-use rustls::server::danger::ClientCertVerifier;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
+use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
 use crate::error::{Error, ErrorKind};
 use crate::identity::Identity;
@@ -22,6 +24,9 @@ pub enum ClientAuth {
     /// A client may come without a certificate, but not with one that isn't trusted.
     Requested,
     Required,
+    /// Asks for a certificate, and lets any pass whose key the client has. The caller checks the chain. No setting
+    /// gives this.
+    Unchecked,
 }
 
 #[derive(Clone, Debug)]
@@ -76,7 +81,56 @@ impl ServerOptions {
             _ => builder,
         };
         let built = builder.build();
-        built.map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))
+        let full = built.map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))?;
+        Ok(match self.client_auth {
+            ClientAuth::Unchecked => Arc::new(AnyChain(full)),
+            _ => full,
+        })
+    }
+}
+
+/// Names the trusted authorities to the client, and checks only its signature of the handshake.
+#[derive(Debug)]
+struct AnyChain(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for AnyChain {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        _leaf: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
     }
 }
 

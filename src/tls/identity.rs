@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use corelog_base::TimestampMs;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SigningKey};
 use secrecy::SecretString;
 
@@ -65,6 +66,17 @@ impl Identity {
 
     pub fn certified_key(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.key)
+    }
+
+    /// Whether a client that connects to this host accepts the certificate's names.
+    pub fn names(&self, host: &str) -> bool {
+        match (
+            ParsedCertificate::try_from(&self.key.cert[0]),
+            ServerName::try_from(host),
+        ) {
+            (Ok(leaf), Ok(name)) => rustls::client::verify_server_name(&leaf, &name).is_ok(),
+            _ => false,
+        }
     }
 
     /// Looks only at the certificate of the key: the other side may know a newer one of an authority.

@@ -12,19 +12,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::Monotonic;
 use corelog_rt::{Credit, Runtime, Shared, Stream, timeout};
+use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
 
 use super::door::Counters;
 use super::frames::{Ended, Frames};
 use super::lane::{End, Lane, Outgoing};
-use super::options::{DRAIN_MAX, SEND_BYTES_MAX};
+use super::options::{CLOSE_WAIT_MAX, DRAIN_MAX, SEND_BYTES_MAX};
 use super::pushes::Pushes;
 use super::service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
 use super::stopwatch::Stopwatch;
+use crate::tls::note_unexpected_tls;
 
 pub(crate) struct Connection<R: Runtime> {
     pub(crate) rt: R,
-    pub(crate) stream: R::Stream,
+    pub(crate) stream: MaybeTls<R::Stream>,
     pub(crate) lane: Lane,
     pub(crate) service: Box<dyn Service>,
     pub(crate) counters: Shared<Counters>,
@@ -33,7 +35,7 @@ pub(crate) struct Connection<R: Runtime> {
 
 impl<R: Runtime> Connection<R> {
     /// Serves until the peer goes, misbehaves, or the lane is ended; closes the socket.
-    pub(crate) async fn serve(self, frames: Frames<R::Stream>) {
+    pub(crate) async fn serve(self, frames: Frames<MaybeTls<R::Stream>>) {
         let answers = async {
             zip(zip(self.lane.finish_running(), self.stream()), self.write()).await;
         };
@@ -47,6 +49,7 @@ impl<R: Runtime> Connection<R> {
         if timeout(&self.rt, DRAIN_MAX, flush).await.is_err() {
             tracing::warn!(peer = %self.stream.peer_addr(), "a connection was not drained in time");
         }
+        self.announce_end().await;
         self.stream.close();
         if timeout(&self.rt, DRAIN_MAX, self.service.end())
             .await
@@ -56,7 +59,7 @@ impl<R: Runtime> Connection<R> {
         }
     }
 
-    async fn read(&self, mut frames: Frames<R::Stream>) {
+    async fn read(&self, mut frames: Frames<MaybeTls<R::Stream>>) {
         or(
             async {
                 let ended = self.read_frames(&mut frames).await;
@@ -70,7 +73,7 @@ impl<R: Runtime> Connection<R> {
         .await;
     }
 
-    async fn read_frames(&self, frames: &mut Frames<R::Stream>) -> Ended {
+    async fn read_frames(&self, frames: &mut Frames<MaybeTls<R::Stream>>) -> Ended {
         loop {
             self.lane.may_read().await;
             self.unmuted().await;
@@ -122,6 +125,7 @@ impl<R: Runtime> Connection<R> {
             Ended::Closed => {}
             Ended::Truncated => tracing::debug!(%peer, "a peer closed within a request"),
             Ended::Refused(why) => tracing::warn!(%peer, why, "no frame of a request: closed"),
+            Ended::Tls => note_unexpected_tls(peer, self.rt.wall()),
             Ended::Io(error) => tracing::debug!(%peer, %error, "a connection failed"),
         }
     }
@@ -196,12 +200,20 @@ impl<R: Runtime> Connection<R> {
                 }
             }
             if !goes_on || !self.send(gathered).await {
+                self.announce_end().await;
                 self.lane.end(End::Gone);
                 self.stream.close();
                 return std::future::pending().await;
             }
             self.stopwatch.send_ends();
             self.lane.sent();
+        }
+    }
+
+    /// Tells a client with TLS that the close which follows is no attack.
+    async fn announce_end(&self) {
+        if let MaybeTls::Tls(stream) = &self.stream {
+            let _ = Box::pin(timeout(&self.rt, CLOSE_WAIT_MAX, stream.notify_close())).await;
         }
     }
 

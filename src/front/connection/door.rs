@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream};
+use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
 use super::budget::Budget;
@@ -21,6 +22,7 @@ use super::places::{Admission, Place};
 use super::service::Service;
 use super::session::Session;
 use super::stopwatch::Stopwatch;
+use crate::tls::{Accepted, Handshakes};
 
 /// Clients connect again at once, so the log says only this often that the limit is reached.
 const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
@@ -88,6 +90,8 @@ struct Inner<R: Runtime> {
     budget: Budget,
     framing: Framing,
     services: Services,
+    /// None without TLS.
+    handshakes: Option<Handshakes>,
     /// Bounded by `connections_max`.
     open: Shared<BTreeMap<u64, (Lane, R::Stream)>>,
     counters: Shared<Counters>,
@@ -119,6 +123,7 @@ impl<R: Runtime> Door<R> {
         let listener = rt.listen(address).await?;
         let door = Self(Rc::new(Inner {
             address: listener.local_addr()?,
+            handshakes: options.tls.clone().map(Handshakes::new),
             rt,
             options,
             budget,
@@ -226,6 +231,53 @@ impl<R: Runtime> Inner<R> {
             counters.connections_accepted += 1;
             counters.connections_accepted
         });
+        self.open
+            .with(|open| open.insert(id, (lane.clone(), stream.clone())));
+        let inner = Rc::clone(self);
+        self.rt.spawn(async move {
+            let session = Session::new(stream.peer_addr());
+            if let Some(stream) = inner.secure(stream, &lane, &session).await {
+                inner.serve(stream, lane, session).await;
+            }
+            inner.open.with(|open| open.remove(&id));
+            inner
+                .counters
+                .with(|counters| counters.connections_open -= 1);
+            drop((place, pass));
+        });
+    }
+
+    /// Shakes hands if the listener has TLS. None if that fails, or the connection is ended first.
+    async fn secure(
+        &self,
+        socket: R::Stream,
+        lane: &Lane,
+        session: &Session,
+    ) -> Option<MaybeTls<R::Stream>> {
+        let Some(handshakes) = &self.handshakes else {
+            return Some(MaybeTls::Plain(socket));
+        };
+        let (wait, audit) = (self.options.frame_wait, self.options.access.audit());
+        let shaken = Box::pin(handshakes.accept(&self.rt, socket.clone(), wait, audit));
+        let ended = async {
+            lane.ended().await;
+            socket.close();
+            None
+        };
+        let Accepted { stream, principal } = or(ended, shaken).await?;
+        session.has_shown(stream.peer_certificates());
+        if let Some(principal) = principal {
+            session.authenticated_as(principal);
+        }
+        Some(stream)
+    }
+
+    fn serve(
+        &self,
+        stream: MaybeTls<R::Stream>,
+        lane: Lane,
+        session: Session,
+    ) -> impl Future<Output = ()> {
         let frames = Frames::new(
             stream.clone(),
             lane.clone(),
@@ -233,26 +285,16 @@ impl<R: Runtime> Inner<R> {
             self.framing,
             self.options.request_bytes_max,
         );
-        let session = Session::new(stream.peer_addr());
         let (meter, labels) = (self.budget.meter.clone(), self.framing.labels);
         let connection = Connection {
             stopwatch: Stopwatch::new(self.rt.clone(), meter, labels, session.clone()),
             rt: self.rt.clone(),
-            stream: stream.clone(),
-            lane: lane.clone(),
+            stream,
+            lane,
             service: (self.services)(session),
             counters: self.counters.clone(),
         };
-        self.open.with(|open| open.insert(id, (lane, stream)));
-        let inner = Rc::clone(self);
-        self.rt.spawn(async move {
-            connection.serve(frames).await;
-            inner.open.with(|open| open.remove(&id));
-            inner
-                .counters
-                .with(|counters| counters.connections_open -= 1);
-            drop((place, pass));
-        });
+        connection.serve(frames)
     }
 
     /// None if the connection is refused. A client can't be told why, so the log says it.

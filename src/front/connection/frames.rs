@@ -51,6 +51,8 @@ pub(crate) enum Ended {
     Truncated,
     /// Not a prefix that a request has.
     Refused(String),
+    /// The start of a TLS handshake.
+    Tls,
     Io(io::Error),
 }
 
@@ -136,7 +138,10 @@ impl<S: Stream> Frames<S> {
             let prefix_bytes = self.framing.prefix_bytes;
             if let Some(prefix) = self.unread().get(..prefix_bytes) {
                 let length = (self.framing.measure)(prefix, self.bytes_max);
-                let length = length.map_err(Ended::Refused)?;
+                let length = length.map_err(|why| match corelog_tls::starts_handshake(prefix) {
+                    true => Ended::Tls,
+                    false => Ended::Refused(why),
+                })?;
                 if self.framing.prefix == Prefix::Dropped {
                     self.position += prefix_bytes;
                 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::access::Access;
 use crate::status::Desk;
+use crate::tls::ListenerTls;
 
 /// One connection's own memory for what it reads: half is the chunk into which small requests are
 /// received, half holds small frames, so that these need nothing from the pool.
@@ -43,6 +44,9 @@ pub(crate) const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// How long a connection may take to finish what it has started when the broker stops.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
 
+/// How long a connection with TLS waits for its socket to take the announcement of its end.
+pub(crate) const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Pauses of the accept loop while it fails (no descriptors left).
 pub(crate) const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +55,8 @@ pub(crate) const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 ///
 /// Memory is a sum: 256 KiB a connection at most (64 KiB for what it sends, 64 KiB for a poll that
 /// waits, 128 KiB for answers that need no pool), `memory_bytes` for all else that the listener holds, and
-/// `request_bytes_max` once, while a batch is decompressed to be checked or recompressed.
+/// `request_bytes_max` once, while a batch is decompressed to be checked or recompressed. TLS adds about 50 KiB to
+/// an idle connection, and 300 KiB to one that receives and sends large frames.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Whether ACLs are enforced, and the audit log.
@@ -72,6 +77,8 @@ pub struct Options {
     /// A socket that does not take a piece of a response (1 MiB at most) within this is closed:
     /// responses pin memory.
     pub send_wait: Duration,
+    /// None for a listener without TLS.
+    pub tls: Option<ListenerTls>,
 }
 
 impl Default for Options {
@@ -85,6 +92,7 @@ impl Default for Options {
             connections_max: 16_384,
             frame_wait: Duration::from_secs(30),
             send_wait: Duration::from_secs(30),
+            tls: None,
         }
     }
 }

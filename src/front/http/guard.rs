@@ -1,12 +1,13 @@
 //! Connections that end: at a deadline, or when there are too many.
 
 use std::collections::VecDeque;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_lite::future::or;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -34,23 +35,23 @@ impl Guard {
         }
     }
 
-    fn admit(&mut self, stream: TcpStream) -> Guarded {
+    fn admit(&mut self, stream: TcpStream) -> Guarded<TcpStream> {
         self.open.retain(|connection| !connection.is_closed());
         while self.open.len() >= CONNECTIONS_MAX {
             self.open.pop_front();
         }
         let (keep, ended) = oneshot::channel();
         self.open.push_back(keep);
-        Guarded {
-            stream,
+        let limits = Limits {
             wait: self.wait,
             due: Box::pin(sleep(self.wait)),
             ended,
-        }
+        };
+        Guarded { stream, limits }
     }
 
     /// Waits for the next connection.
-    pub(super) async fn accept(&mut self) -> Guarded {
+    pub(super) async fn accept(&mut self) -> Guarded<TcpStream> {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return self.admit(stream),
@@ -65,19 +66,36 @@ impl Guard {
 
 /// A connection that is closed unless it sends something within each `wait`. What it receives does
 /// not count: a request may come byte by byte for ever.
-pub(super) struct Guarded {
-    stream: TcpStream,
+pub(super) struct Guarded<S> {
+    stream: S,
+    limits: Limits,
+}
+
+struct Limits {
     wait: Duration,
     due: Pin<Box<Sleep>>,
     ended: oneshot::Receiver<()>,
 }
 
-impl Guarded {
-    /// An error if the peer has gone already.
-    pub(super) fn peer(&self) -> io::Result<std::net::SocketAddr> {
-        self.stream.peer_addr()
+impl Guarded<TcpStream> {
+    /// Puts another stream on top of the socket. The deadline runs meanwhile.
+    pub(super) async fn open<S, T, F: Future<Output = io::Result<(S, T)>>>(
+        self,
+        open: impl FnOnce(TcpStream) -> F,
+    ) -> io::Result<(Guarded<S>, T)> {
+        let Self { stream, mut limits } = self;
+        let ended = poll_fn(|cx| {
+            limits
+                .check(cx)
+                .err()
+                .map_or(Poll::Pending, |why| Poll::Ready(Err(why)))
+        });
+        let (stream, beside) = or(ended, open(stream)).await?;
+        Ok((Guarded { stream, limits }, beside))
     }
+}
 
+impl Limits {
     /// Whether it may go on; asked at every poll, so that the task is woken when it may not.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if Pin::new(&mut self.ended).poll(cx).is_ready() {
@@ -97,34 +115,36 @@ impl Guarded {
     }
 }
 
-impl AsyncRead for Guarded {
+impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check(cx)?;
+        self.limits.check(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for Guarded {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check(cx)?;
+        self.limits.check(cx)?;
         let sent = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.goes_on(&sent);
+        self.limits.goes_on(&sent);
         sent
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.limits.check(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.limits.check(cx)?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

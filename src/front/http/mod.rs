@@ -9,9 +9,12 @@
 mod board;
 mod guard;
 mod page;
+mod pipe;
+mod port;
 mod scrape;
 mod server;
 
 pub use board::Board;
+pub use port::{Peer, Port};
 pub use scrape::serve_metrics;
 pub use server::{listen, serve};

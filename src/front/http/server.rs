@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use super::board::Board;
 use super::guard::Guard;
 use super::page::{self, Visit};
+use super::port::{Port, forbidden, open};
 
 /// Listens; [`serve`] answers.
 ///
@@ -32,16 +33,26 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// and 503 with the reason otherwise, `/metrics` the figures, `/` the status page.
 /// A connection that goes without a
 /// response for `wait` is closed.
-pub async fn serve(listener: TcpListener, board: Arc<Board>, wait: Duration) -> ! {
+pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> ! {
+    let Port { listener, tls } = port.into();
     let mut guard = Guard::new(listener, wait);
     loop {
-        let stream = guard.accept().await;
-        let Ok(peer) = stream.peer() else { continue };
-        let (stream, board) = (TokioIo::new(stream), Arc::clone(&board));
+        let guarded = guard.accept().await;
+        let (board, tls) = (Arc::clone(&board), tls.clone());
         tokio::spawn(async move {
-            let service = service_fn(|asked| route(&board, asked, peer));
+            let Ok((stream, peer)) = guarded.open(|stream| open(stream, tls, wait)).await else {
+                return;
+            };
+            let (board, peer) = (&board, &peer);
+            let service = service_fn(|mut asked: Request<Incoming>| async move {
+                if let Some(why) = peer.refusal(asked.uri().path()) {
+                    return Ok(forbidden(why));
+                }
+                asked.extensions_mut().insert(peer.clone());
+                route(board, asked, peer.address).await
+            });
             let served = http1::Builder::new()
-                .serve_connection(stream, service)
+                .serve_connection(TokioIo::new(stream), service)
                 .await;
             if let Err(error) = served {
                 tracing::debug!(%error, "a connection to the HTTP port ended");

@@ -21,6 +21,7 @@ use super::handlers::api_versions;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 use crate::socket::SocketListener;
+use crate::tls::ListenerTls;
 
 /// Who answers.
 pub struct Recovering {
@@ -28,6 +29,7 @@ pub struct Recovering {
     pub node: Node,
     /// How long a client may take for the next frame, and to receive its answer.
     pub wait: Duration,
+    pub tls: Option<ListenerTls>,
 }
 
 impl Answers for Recovering {
@@ -46,8 +48,8 @@ impl Answers for Recovering {
 impl Recovering {
     /// Answers until it is dropped; every connection ends with it.
     pub async fn answer(self, listener: SocketListener) {
-        let wait = self.wait;
-        answer(self, listener, wait).await;
+        let (tls, wait) = (self.tls.clone(), self.wait);
+        answer(self, listener, tls, wait).await;
     }
 
     /// None if the connection is to be closed.

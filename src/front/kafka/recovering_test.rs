@@ -36,6 +36,7 @@ fn with_door<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
                 ..Node::default()
             },
             wait: WAIT,
+            tls: None,
         };
         let door = tokio::spawn(recovering.answer(listener));
         check(address).await;

@@ -15,6 +15,7 @@ use super::door::limits;
 use super::handlers::hello::ranges;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
 use crate::socket::SocketListener;
+use crate::tls::ListenerTls;
 
 /// Who answers.
 #[derive(Clone)]
@@ -26,13 +27,14 @@ pub struct Recovering {
     pub address: Address,
     /// How long a client may take for the next frame, and to receive its answer.
     pub wait: Duration,
+    pub tls: Option<ListenerTls>,
 }
 
 impl Recovering {
     /// Answers at the port of one core until it is dropped; every connection ends with it.
     pub async fn answer(self, core: u16, listener: SocketListener) {
-        let wait = self.wait;
-        answer(AtCore { of: self, core }, listener, wait).await;
+        let (tls, wait) = (self.tls.clone(), self.wait);
+        answer(AtCore { of: self, core }, listener, tls, wait).await;
     }
 }
 
@@ -93,6 +95,7 @@ mod tests {
                 port: 9192,
             },
             wait: Duration::from_secs(30),
+            tls: None,
         }
     }
 

@@ -7,7 +7,8 @@ use corelog_cluster::Local;
 use corelog_front::kafka::Listener;
 
 use crate::config::Settings;
-use crate::config::listeners::{PLAINTEXT, told};
+use crate::config::listeners::told;
+use crate::config::protocols::ListenerKind;
 
 /// Whether topics come by themselves if nothing is said: only while nobody else can ask for them.
 pub(crate) fn creates_topics(settings: &Settings) -> bool {
@@ -68,14 +69,16 @@ fn tell(local: &mut Local, settings: &Settings, node: NodeId, cores: u16) -> Res
         local.tell("broker.rack", rack);
     }
     let listeners = settings.listeners()?;
-    let all = |text: fn(&Listener) -> String| {
+    let all = |text: &dyn Fn(&Listener) -> String| {
         let texts = listeners.iter().map(text);
         texts.collect::<Vec<_>>().join(",")
     };
-    let at = all(|listener| format!("{}://{}", listener.name, listener.at));
+    let at = all(&|listener| format!("{}://{}", listener.name, listener.at));
     local.tell("listeners", &at);
-    local.tell("advertised.listeners", &all(told));
-    let protocols = all(|listener| format!("{}:{PLAINTEXT}", listener.name));
+    local.tell("advertised.listeners", &all(&told));
+    let protocols = all(&|Listener { name, .. }| {
+        format!("{name}:{}", settings.protocol_of(ListenerKind::Kafka, name))
+    });
     local.tell("listener.security.protocol.map", &protocols);
     Ok(())
 }

@@ -9,6 +9,7 @@ use super::sources::{BROKER, Sources};
 use crate::config::broker_configs::creates_topics;
 use crate::config::listeners::HostPort;
 use crate::config::settings::SECRET;
+use crate::config::tls::tls_key;
 use crate::config::{KEYS, Key, Settings};
 use crate::data_dir::member::Member;
 
@@ -70,6 +71,11 @@ pub fn explain(sources: &mut Sources) -> Vec<Explained> {
         from: idle.from.clone(),
         idle: Some(idle.why.clone()),
     });
+    let of_listeners = sources
+        .values
+        .keys()
+        .filter(|name| name.starts_with("listener.name."));
+    let own = own.chain(of_listeners.map(|name| row(name.clone(), None, None)));
     own.chain(kafkas).chain(idle).collect()
 }
 
@@ -89,6 +95,10 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
         "security.dir" => settings
             .security_dir()
             .map(|dir| dir.path().display().to_string()),
+        "protocol" | "kafka.protocol" | "native.protocol" | "http.protocol" => {
+            settings.shown_protocol(key.name)
+        }
+        name if tls_key(name).is_some() => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),
         "kafka.listen" | "kafka.advertise" => is_placed.then(|| list(settings.kafka_places())),
         "native.listen" => native.map(|at| at.to_string()),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use corelog_cluster::{broker_definitions, nearest};
 
 use super::kafka_keys::{RULES, Treatment, rule};
-use crate::config::listeners::{HostPort, PLAINTEXT, is_protected, unprotected};
+use crate::config::listeners::HostPort;
+use crate::config::tls::{behind_listener, tls_key};
 
 /// What one of Kafka's settings means here.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -14,6 +15,8 @@ pub(super) enum Meaning {
     Applied,
     /// A setting of corelog's own, and its value.
     Own(&'static str, String),
+    /// A setting of TLS, which has the same name here.
+    Tls,
     /// It asks for what is so anyway.
     Silent,
     /// No effect here, and why.
@@ -29,7 +32,7 @@ pub(super) enum Meaning {
 pub(super) const ROLES: &str = "process.roles";
 pub(super) const LISTEN: &str = "listeners";
 pub(super) const ADVERTISE: &str = "advertised.listeners";
-const PROTOCOLS: &str = "listener.security.protocol.map";
+pub(super) const PROTOCOLS: &str = "listener.security.protocol.map";
 const CONTROLLERS: &str = "controller.listener.names";
 const LISTENERS: [&str; 4] = [LISTEN, ADVERTISE, PROTOCOLS, CONTROLLERS];
 
@@ -44,8 +47,11 @@ pub(super) fn meaning(name: &str, value: &str) -> Meaning {
         "broker.rack" => return Meaning::Own("rack", value.to_owned()),
         "log.dir" | "log.dirs" => return folder(value),
         ROLES => return roles(value),
+        _ if tls_key(name).is_some() && value.is_empty() => return Meaning::Silent,
+        _ if tls_key(name).is_some() => return Meaning::Tls,
         _ => {}
     }
+    let name = behind_listener(name).map_or(name, |(_, rest)| rest);
     let definition = broker_definitions().iter().find(|d| d.name == name);
     if let Some(definition) = definition
         && definition.parse(value).ok().as_deref() == definition.default
@@ -119,6 +125,8 @@ pub(super) struct ClientListeners {
     pub(super) implied: Option<String>,
     /// `kafka.advertise`.
     pub(super) advertise: Option<String>,
+    /// `kafka.protocol`.
+    pub(super) protocols: Option<String>,
     /// Listeners of controllers: no client connects there.
     pub(super) dropped: Vec<String>,
 }
@@ -161,13 +169,13 @@ pub(super) fn client_listeners(
             ..place.clone()
         };
         let implied: Vec<HostPort> = advertise.iter().map(everywhere).collect();
-        protect(ADVERTISE, &implied, text(PROTOCOLS))?;
         client_listeners.implied = join(&implied);
     } else {
-        protect(LISTEN, &listen, text(PROTOCOLS))?;
         client_listeners.listen = join(&listen);
     }
     client_listeners.advertise = join(&advertise);
+    let protocols = text(PROTOCOLS);
+    client_listeners.protocols = (!protocols.is_empty()).then(|| protocols.to_owned());
     Ok(client_listeners)
 }
 
@@ -192,42 +200,6 @@ pub(super) fn controller_listener(
 fn join(places: &[HostPort]) -> Option<String> {
     let text = places.iter().map(HostPort::to_string).collect::<Vec<_>>();
     (!text.is_empty()).then(|| text.join(","))
-}
-
-/// `given` is the setting that names the listeners.
-///
-/// # Errors
-/// A listener that clients are to reach with TLS or SASL.
-fn protect(
-    sources: &'static str,
-    listen: &[HostPort],
-    protocols: &str,
-) -> Result<(), (&'static str, String)> {
-    let pairs: Vec<(String, String)> = protocols
-        .split(',')
-        .filter_map(|pair| pair.split_once(':'))
-        .map(|(name, protocol)| (name.trim().to_uppercase(), protocol.trim().to_uppercase()))
-        .collect();
-    let refuse = |setting, name: &str, protocol: &str| Err((setting, unprotected(name, protocol)));
-    for place in listen {
-        let name = place.name.as_deref().unwrap_or(PLAINTEXT);
-        let mapped = pairs.iter().find(|(of, _)| of == name);
-        let (setting, protocol) = match mapped {
-            Some((_, protocol)) => (PROTOCOLS, protocol.as_str()),
-            None => (sources, name),
-        };
-        if is_protected(protocol) {
-            return refuse(setting, name, protocol);
-        }
-    }
-    // Kafka's own example names each protocol once, used or not. Any other name is somebody's listener.
-    let wanted = pairs
-        .iter()
-        .find(|(name, protocol)| is_protected(protocol) && name != protocol);
-    match wanted {
-        Some((name, protocol)) if listen.is_empty() => refuse(PROTOCOLS, name, protocol),
-        _ => Ok(()),
-    }
 }
 
 /// Out of the name of a variable, as the images of Kafka read it: `KAFKA_LOG_DIRS` and

@@ -60,8 +60,8 @@ const FORMATS: &str = "formats follow corelog's version";
 const COMPACTION: &str = "use log.compaction_bytes";
 const LEVEL: &str = "corelog chooses the compression level itself";
 const ONE_FOLDER: &str = "there is one data directory";
-const NO_TLS: &str =
-    "there is no TLS yet: keep the broker in a private network, or behind a proxy that has it";
+const TLS_KEYS: &str = "there is no such setting of TLS here: docs/tls.md lists them";
+const SAFE_TLS: &str = "TLS uses only safe algorithms";
 const NO_SASL: &str = "there is no SASL yet: keep the broker in a private network";
 const NO_ACLS: &str = "there are no ACLs yet: keep the broker in a private network";
 const NO_CLASSES: &str = "corelog runs no Java classes: leave it out if you can do without";
@@ -83,7 +83,7 @@ pub(super) static RULES: &[Rule] = &[
     idle("broker.heartbeat.interval.ms", BY_ITSELF),
     idle("broker.id.generation.enable", "use --node-id"),
     idle("broker.session.timeout.ms", BY_ITSELF),
-    refused("certificate.", NO_TLS),
+    refused("certificate.", TLS_KEYS),
     refused("client.passwords", NO_SASL),
     refused("client.quota.callback.class", NO_CLASSES),
     refused("client.users", NO_SASL),
@@ -209,7 +209,10 @@ pub(super) static RULES: &[Rule] = &[
     refused("security.", NO_SASL),
     unless(
         "PLAINTEXT",
-        refused("security.inter.broker.protocol", NO_TLS),
+        idle(
+            "security.inter.broker.protocol",
+            "use corelog security init for TLS between nodes",
+        ),
     ),
     idle("server.max.startup.time.ms", BY_ITSELF),
     idle("share.coordinator.", BY_ITSELF),
@@ -218,11 +221,26 @@ pub(super) static RULES: &[Rule] = &[
     idle("socket.listen.backlog.size", KERNEL),
     idle("socket.receive.buffer.bytes", KERNEL),
     idle("socket.send.buffer.bytes", KERNEL),
-    refused("ssl.", NO_TLS),
-    unless("none", refused("ssl.client.auth", NO_TLS)),
+    refused("ssl.", TLS_KEYS),
+    idle("ssl.allow.dn.changes", "any valid certificate is reloaded"),
+    idle("ssl.allow.san.changes", "any valid certificate is reloaded"),
+    idle("ssl.cipher.suites", SAFE_TLS),
+    unless(
+        "https",
+        idle(
+            "ssl.endpoint.identification.algorithm",
+            "nodes know each other by their ids",
+        ),
+    ),
+    refused("ssl.engine.factory.class", NO_CLASSES),
+    unless("SunX509", idle("ssl.keymanager.algorithm", SAFE_TLS)),
+    unless("TLSv1.3", idle("ssl.protocol", "use ssl.enabled.protocols")),
+    idle("ssl.provider", SAFE_TLS),
+    idle("ssl.secure.random.implementation", SAFE_TLS),
+    unless("PKIX", idle("ssl.trustmanager.algorithm", SAFE_TLS)),
     refused("super.users", NO_ACLS),
     idle("telemetry.max.bytes", METRICS),
-    refused("tls.", NO_TLS),
+    refused("tls.", TLS_KEYS),
     idle("transaction.abort.timed.out.", BY_ITSELF),
     unless(
         "true",

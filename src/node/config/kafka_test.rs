@@ -50,7 +50,7 @@ fn settings_that_people_bring() {
         Meaning::Refused(found) => assert!(found.contains(why), "{name}: {found}"),
         other => panic!("{name}: {other:?}"),
     };
-    refused("ssl.keystore.location", "/a.jks", "no TLS");
+    assert_eq!(meaning("ssl.keystore.location", "/a.jks"), Meaning::Tls);
     refused("sasl.enabled.mechanisms", "PLAIN", "no SASL");
     refused("super.users", "User:admin", "no ACLs");
     refused(
@@ -123,24 +123,9 @@ fn controllers_listen_nowhere() {
 }
 
 #[test]
-fn nobody_who_wants_protection_is_left_without() {
-    let refused = |pairs: &[(&str, &str)], setting: &str, what: &str| {
-        let (name, why) = of(pairs).unwrap_err();
-        assert!(name == setting && why.contains(what), "{name}: {why}");
-    };
-    let map = "listener.security.protocol.map";
-    refused(&[("listeners", "SSL://:9093")], "listeners", "SSL");
-    refused(
-        &[
-            ("listeners", "EXTERNAL://:9093"),
-            (map, "EXTERNAL:SASL_SSL"),
-        ],
-        map,
-        "SASL_SSL",
-    );
-    refused(&[(map, "EXTERNAL:SASL_PLAINTEXT")], map, "SASL_PLAINTEXT");
-    refused(&[("listeners", "nonsense")], "listeners", "HOST:PORT");
-    assert!(of(&[(map, "SSL:SSL,PLAINTEXT:PLAINTEXT")]).is_ok());
+fn a_listener_that_is_no_address_is_refused() {
+    let (name, why) = of(&[("listeners", "nonsense")]).unwrap_err();
+    assert!(name == "listeners" && why.contains("HOST:PORT"), "{why}");
 }
 
 #[test]

@@ -54,24 +54,11 @@ impl HostPort {
         Self::parse(text.trim())?.for_clients()
     }
 
-    /// Where to listen. As [`HostPort::all`], but no listener is named after a protocol that protects clients.
-    ///
-    /// # Errors
-    /// As [`HostPort::all`]; a name that promises TLS or SASL.
-    pub(crate) fn listeners(text: &str) -> Result<Vec<Self>, String> {
-        let places = Self::all(text)?;
-        let mut names = places.iter().filter_map(|place| place.name.as_deref());
-        match names.find(|name| is_protected(name)) {
-            Some(name) => Err(unprotected(name, name)),
-            None => Ok(places),
-        }
-    }
-
     /// What clients are told. An IPv6 address may stand without brackets: there is always a port behind it.
     /// `0.0.0.0` leads each client to its own machine, which is enough for those beside the broker.
     ///
     /// # Errors
-    /// As [`HostPort::listeners`]; a host or a port is missing.
+    /// As [`HostPort::all`]; a host or a port is missing.
     pub(crate) fn advertised(text: &str) -> Result<Vec<Self>, String> {
         let parts = text.split(',').map(str::trim).map(|part| {
             let (name, address) = part.split_at(part.find("://").map_or(0, |at| at + 3));
@@ -82,7 +69,7 @@ impl HostPort {
                 _ => part.to_owned(),
             }
         });
-        let places = Self::listeners(&parts.collect::<Vec<_>>().join(","))?;
+        let places = Self::all(&parts.collect::<Vec<_>>().join(","))?;
         let of_clients = |place: Self| match place.is_anywhere() && place.port > 0 {
             true => Ok(place),
             false => place.for_clients(),
@@ -106,7 +93,7 @@ impl HostPort {
         address.is_ok_and(|address| address.is_unspecified())
     }
 
-    fn name_or_default(&self) -> &str {
+    pub(crate) fn name_or_default(&self) -> &str {
         self.name.as_deref().unwrap_or(PLAINTEXT)
     }
 
@@ -207,19 +194,6 @@ impl HostPort {
     pub(crate) fn one(text: &str) -> Result<SocketAddr, String> {
         Self::parse(text.trim())?.resolve()
     }
-}
-
-/// Whether clients of a protocol of Kafka's are safe from others.
-pub(crate) fn is_protected(protocol: &str) -> bool {
-    protocol == "SSL" || protocol.starts_with("SASL_")
-}
-
-/// Why a listener is refused.
-pub(crate) fn unprotected(listener: &str, protocol: &str) -> String {
-    format!(
-        "{listener} asks for {protocol}, and there is no TLS or SASL yet: make it PLAINTEXT in a private \
-         network"
-    )
 }
 
 /// What clients are told, as Kafka writes it.
@@ -364,10 +338,9 @@ mod tests {
         check("2001:db8::1:9092", "[2001:db8::1]:9092");
         check("A://::1:1, B://b:2", "A://[::1]:1,B://b:2");
         check("0.0.0.0:9092", "0.0.0.0:9092");
-        for wrong in ["2001:db8::1", "0.0.0.0:0", "*:9092", "SSL://b:9092"] {
+        for wrong in ["2001:db8::1", "0.0.0.0:0", "*:9092"] {
             assert!(HostPort::advertised(wrong).is_err(), "{wrong}");
         }
-        assert!(HostPort::listeners("SASL_SSL://b:9092").is_err());
     }
 
     fn check(listen: &str, advertise: &str) -> Result<String, String> {

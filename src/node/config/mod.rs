@@ -10,10 +10,12 @@ mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;
 pub(crate) mod peer_name;
+pub(crate) mod protocols;
 mod quorum;
 mod security_dir;
 pub(crate) mod settings;
 mod sources;
+pub(crate) mod tls;
 mod values;
 
 pub use explanation::{Explained, explain};

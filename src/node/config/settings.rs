@@ -19,7 +19,9 @@ use corelog_rt::RuntimeKind;
 use crate::config::broker_configs::configured;
 use crate::config::listeners::{HostPort, listeners};
 use crate::config::peer_name::{PeerName, list, names};
+use crate::config::protocols::Protocols;
 use crate::config::security_dir::SecuritySettings;
+use crate::config::tls::{TlsSettings, tls_key};
 use crate::config::values::{bytes, core_choice, flag, folder, host, number, seconds};
 use crate::data_dir::member::Member;
 
@@ -52,6 +54,8 @@ pub struct Settings {
     pub(crate) kafka_listen: Vec<HostPort>,
     /// What clients are told; the listen address where there is none.
     pub(crate) kafka_advertise: Vec<HostPort>,
+    pub(crate) protocols: Protocols,
+    pub(crate) tls: TlsSettings,
     /// Where core 0 listens for corelog's own protocol; core i listens at the port + i.
     pub native: Native,
     /// Host that clients of it are told; the listen address if none.
@@ -129,6 +133,8 @@ impl Default for Settings {
             security: SecuritySettings::default(),
             kafka_listen: Vec::new(),
             kafka_advertise: Vec::new(),
+            protocols: Protocols::default(),
+            tls: TlsSettings::default(),
             native: Native::Beside,
             native_advertise: None,
             connections_max: 16_384,
@@ -158,7 +164,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
 impl Settings {
     /// Whether this is a setting of corelog's own.
     pub(crate) fn has(name: &str) -> bool {
-        KEYS.iter().any(|key| key.name == name)
+        KEYS.iter().any(|key| key.name == name) || tls_key(name).is_some()
     }
 
     /// Sets one key.
@@ -171,6 +177,10 @@ impl Settings {
             check.set(kafka, value).map_err(|e| e.to_string())?;
             self.broker.insert(kafka.to_owned(), value.to_owned());
             return Ok(());
+        }
+        if let Some((listener, key)) = tls_key(name) {
+            let set = self.tls.set(listener, key, value);
+            return set.map_err(|why| format!("{name} {why}"));
         }
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
             let near = nearest(name, KEYS.iter().map(|key| key.name));
@@ -201,7 +211,7 @@ impl Settings {
         &self,
         resolves: impl Fn(&str) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut wrong = Vec::new();
+        let mut wrong = [self.check_protocols(), self.check_tls()].concat();
         if let Err(why) = self.listeners() {
             wrong.push(why);
         }

@@ -15,6 +15,23 @@ fn token() -> String {
     token.text().expose_secret().to_owned()
 }
 
+fn tls_values() -> Vec<(&'static str, &'static str)> {
+    let names = KEYS.iter().map(|key| key.name);
+    let values = names.filter_map(|name| {
+        let value = match name {
+            "protocol" | "kafka.protocol" | "native.protocol" | "http.protocol" => "SSL",
+            "ssl.keystore.type" | "ssl.truststore.type" => "PEM",
+            "ssl.client.auth" => "required",
+            "ssl.principal.mapping.rules" => "RULE:a/b/",
+            "ssl.enabled.protocols" => "TLSv1.3",
+            _ if name.starts_with("ssl.") => "x",
+            _ => return None,
+        };
+        Some((name, value))
+    });
+    values.collect()
+}
+
 #[test]
 fn every_key_flips_something() {
     let token = token();
@@ -54,7 +71,10 @@ fn every_key_flips_something() {
         ("log.compaction_bytes", "1MiB"),
         ("log.scrub_bytes_per_second", "0"),
         ("log.disk_reserve_bytes", "1GiB"),
+        ("log.level", "debug"),
+        ("log.format", "json"),
     ];
+    let values = [&values[..], &tls_values()].concat();
     assert_eq!(values.len(), KEYS.len(), "one value for each key");
     for (name, value) in values {
         flip(name, value);

@@ -7,12 +7,13 @@ use corelog_base::{SavedText, Unit};
 use corelog_cluster::broker_definitions;
 
 use super::file_format::{File, read};
-use super::kafka::{self, Meaning, client_listeners, is_kafkas, setting_of};
+use super::kafka::{self, Meaning, PROTOCOLS, client_listeners, is_kafkas, setting_of};
 use super::kafka_keys::rule;
 use super::quorum::{self, Directory};
 use crate::config::Settings;
 use crate::config::peer_name::first_address;
 use crate::config::settings::{CoreChoice, is_secret};
+use crate::config::tls::is_tls_secret;
 
 /// The section of Kafka's settings in TOML, in variables and behind `--set`.
 pub(super) const BROKER: &str = "broker.";
@@ -204,7 +205,7 @@ impl Sources {
             Ok(()) => {
                 self.listens_as_told &= name != LISTEN;
                 let value = Value {
-                    text: match is_secret(name) {
+                    text: match is_secret(name) || is_tls_secret(name, &pair.value) {
                         true => HIDDEN.to_owned(),
                         false => pair.value.clone(),
                     },
@@ -231,6 +232,7 @@ impl Sources {
                 }
                 Meaning::Applied => self.set(&format!("{BROKER}{}", pair.name), &pair),
                 Meaning::Own(name, value) => self.set(name, &Pair { value, ..pair }),
+                Meaning::Tls => self.set(&pair.name, &pair),
                 Meaning::Silent => {}
                 Meaning::Idle(why) => self.note(pair, why),
                 Meaning::Refused(why) => {
@@ -296,6 +298,7 @@ impl Sources {
         }
         let all = [
             ("listeners", LISTEN, client_listeners.listen),
+            (PROTOCOLS, "kafka.protocol", client_listeners.protocols),
             (
                 "advertised.listeners",
                 "kafka.advertise",

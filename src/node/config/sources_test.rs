@@ -98,7 +98,7 @@ fn all_that_is_refused_is_told_at_once() {
     let lines = refused(sources(text, &[], &["nonsense"]));
     assert_eq!(lines.len(), 5, "{lines:?}");
     assert!(
-        lines[1].contains("line 2: sasl.enabled.mechanisms: there is no SASL"),
+        lines[0].contains("line 2: sasl.enabled.mechanisms: there is no SASL"),
         "{lines:?}"
     );
 }
@@ -224,7 +224,7 @@ fn a_broker_listens_where_clients_are_told_to_go() {
     assert_eq!(listeners(&later, &[own]), ["INSIDE 127.0.0.1:7 b:5"]);
     let lines = refused(sources("advertised.listeners=SSL://b:9093\n", &[], &[]));
     assert!(
-        lines[0].contains("advertised.listeners: SSL asks for SSL"),
+        lines[0].contains("no certificate for the TLS of SSL"),
         "{lines:?}"
     );
 }

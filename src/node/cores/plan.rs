@@ -11,6 +11,7 @@ use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_peers::Quorum;
 
+use crate::config::tls::TlsListeners;
 use crate::cores::findings::Reporter;
 use crate::membership::metadata_link::CoreEnd;
 use crate::membership::monitor::Context;
@@ -41,6 +42,7 @@ pub(crate) struct Plan {
     pub(crate) local: Arc<Local>,
     pub(crate) log: corelog_log::Options,
     pub(crate) door: corelog_front::Options,
+    pub(crate) tls: TlsListeners,
     /// For Kafka's protocol; at least one.
     pub(crate) listeners: Vec<Listener>,
     /// Where each core listens for the native protocol, and what its clients are told; none if it

@@ -17,6 +17,7 @@ use corelog_log::{JournalId, Scan, Share};
 use corelog_rt::{Runtime, Shared};
 use futures_lite::future::zip;
 
+use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::figures::{Samples, spawn_samplers};
 use crate::membership::metadata_link::run_on_core;
@@ -119,21 +120,26 @@ struct Listeners<R: Runtime> {
 
 impl<R: Runtime> Listeners<R> {
     async fn open(broker: &Broker<R>, plan: &Plan) -> Result<Self, String> {
-        let options = || plan.door.clone();
+        let options = |kind, name: &str| corelog_front::Options {
+            tls: plan.tls.of(kind, name),
+            ..plan.door.clone()
+        };
         let budget = Budget::new(&plan.door);
         let mut listeners = Self {
             kafka: Vec::new(),
             native: None,
         };
         for listener in &plan.listeners {
-            let door = kafka::open(broker.clone(), listener.clone(), options(), budget.clone());
+            let options = options(ListenerKind::Kafka, &listener.name);
+            let door = kafka::open(broker.clone(), listener.clone(), options, budget.clone());
             let door = door.await;
             let door = door.map_err(|e| format!("listen on {}: {e}", listener.at))?;
             listeners.kafka.push(door);
         }
         if let Some((listen, told)) = &plan.native {
             let listen = listen[usize::from(broker.core().0)];
-            let door = native::open(broker.clone(), listen, told.clone(), options(), budget);
+            let options = options(ListenerKind::Native, NATIVE);
+            let door = native::open(broker.clone(), listen, told.clone(), options, budget);
             let door = door.await.map_err(|e| format!("listen on {listen}: {e}"))?;
             listeners.native = Some(door);
         }

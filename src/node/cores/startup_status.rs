@@ -11,6 +11,7 @@ use corelog_front::{kafka, listen, native};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::data_dir::blocking::on_disk;
 
@@ -91,6 +92,7 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
                 ..plan.node.clone()
             },
             wait,
+            tls: plan.tls.of(ListenerKind::Kafka, &door.name),
         };
         match listen(door.at) {
             Ok(listener) => drop(doors.spawn(recovering.answer(listener))),
@@ -105,6 +107,7 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
             cores: plan.node.cores,
             address: address.clone(),
             wait,
+            tls: plan.tls.of(ListenerKind::Native, NATIVE),
         };
         for (core, at) in (0u16..).zip(listens) {
             match listen(*at) {

@@ -6,6 +6,7 @@ pub(crate) mod empty_folders;
 pub(crate) mod foreign;
 pub(crate) mod identity;
 pub(crate) mod member;
+pub(crate) mod permissions;
 pub(crate) mod placement;
 pub(crate) mod power_loss;
 pub(crate) mod removal;

@@ -1,6 +1,5 @@
 //! Looks at the host before anything is started, and says in plain words what is missing.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -9,6 +8,7 @@ use corelog_rt::{HeldPort, probe, probe_direct_io, raise_descriptor_limit};
 
 use crate::config::Settings;
 use crate::config::settings::CoreChoice;
+use crate::data_dir::permissions::{make_private, openness};
 use crate::host::peer_address::PeerAddress;
 
 /// Descriptors that a small broker needs; more are asked for, and the host may give fewer.
@@ -37,7 +37,10 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
         ));
     }
     let dir = &settings.data;
-    fs::create_dir_all(dir).map_err(|e| format!("make the folder {}: {e}", dir.display()))?;
+    make_private(dir).map_err(|e| format!("make the folder {}: {e}", dir.display()))?;
+    if let Some(why) = openness(dir) {
+        tracing::warn!("{why}");
+    }
     probe_direct_io(dir).map_err(|missing| missing.to_string())?;
     if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
         tracing::warn!(

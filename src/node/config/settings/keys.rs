@@ -36,6 +36,13 @@ macro_rules! key {
     };
 }
 
+/// A setting of TLS. It may also stand behind `listener.name.NAME.`.
+macro_rules! ssl {
+    ($name:literal, $help:literal) => {
+        key!($name, $help, |s, v| s.tls.set(None, $name, v))
+    };
+}
+
 /// Every key but those of the section `broker`, which are Kafka's.
 pub const KEYS: &[Key] = &[
     key!("data", "data directory (corelog-data)", |s, v| {
@@ -148,14 +155,14 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "security.certificate_seconds",
-        "lifetime of this node's certificate; it is renewed after half of it (90 days)",
+        "lifetime of this node's certificate; it is renewed after half of it (90d)",
         |s, v| s.security.set_lifetime(v)
     ),
     key!(
         "kafka.listen",
         "address, or several as NAME://HOST:PORT,… (127.0.0.1:9092; with join, this node's address there)",
         |s, v| {
-            s.kafka_listen = HostPort::listeners(v)?;
+            s.kafka_listen = HostPort::all(v)?;
             Ok(())
         }
     ),
@@ -251,6 +258,89 @@ pub const KEYS: &[Key] = &[
             s.metrics_listen = (v != "off").then(|| HostPort::one(v)).transpose()?;
             Ok(())
         }
+    ),
+    key!(
+        "protocol",
+        "of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL (PLAINTEXT)",
+        |s, v| v.parse().map(|protocol| s.protocols.all = Some(protocol))
+    ),
+    key!(
+        "kafka.protocol",
+        "of Kafka's listeners; or NAME:PROTOCOL,… for each (a listener's name if that is a protocol, else as protocol)",
+        |s, v| s.protocols.set_kafka(v)
+    ),
+    key!(
+        "native.protocol",
+        "of the native listener (as protocol)",
+        |s, v| v
+            .parse()
+            .map(|protocol| s.protocols.native = Some(protocol))
+    ),
+    key!(
+        "http.protocol",
+        "of the HTTP listener; /live and /ready also answer without TLS (as protocol)",
+        |s, v| v.parse().map(|protocol| s.protocols.http = Some(protocol))
+    ),
+    ssl!(
+        "ssl.keystore.location",
+        "file with the key and its certificates: PEM, PKCS12 or JKS (the node's own)"
+    ),
+    ssl!("ssl.keystore.password", "of that file (none)"),
+    ssl!(
+        "ssl.keystore.type",
+        "PEM, PKCS12 or JKS; the content decides (any)"
+    ),
+    ssl!(
+        "ssl.key.location",
+        "file with the key in PEM, if the key store has only certificates (none)"
+    ),
+    ssl!("ssl.key.password", "of the key (that of the key store)"),
+    ssl!("ssl.keystore.key", "the key itself, in PEM (none)"),
+    ssl!(
+        "ssl.keystore.certificate.chain",
+        "its certificates, in PEM (none)"
+    ),
+    ssl!(
+        "ssl.client.auth",
+        "client certificates: none, requested or required (none)"
+    ),
+    ssl!(
+        "ssl.truststore.location",
+        "file with the authorities of clients: PEM, PKCS12 or JKS (the cluster's)"
+    ),
+    ssl!("ssl.truststore.password", "of that file (none)"),
+    ssl!(
+        "ssl.truststore.type",
+        "PEM, PKCS12 or JKS; the content decides (any)"
+    ),
+    ssl!(
+        "ssl.truststore.certificates",
+        "the authorities themselves, in PEM (none)"
+    ),
+    ssl!(
+        "ssl.principal.mapping.rules",
+        "from a certificate's subject to a user: RULE:pattern/replacement/,… (DEFAULT, the whole subject)"
+    ),
+    ssl!("ssl.enabled.protocols", "versions of TLS (TLSv1.2,TLSv1.3)"),
+    ssl!(
+        "ssl.keystore.filename",
+        "the key store, within /etc/kafka/secrets as in Kafka's images (none)"
+    ),
+    ssl!(
+        "ssl.truststore.filename",
+        "the trust store, likewise (none)"
+    ),
+    ssl!(
+        "ssl.keystore.credentials",
+        "file with ssl.keystore.password: a whole path, or within /etc/kafka/secrets (none)"
+    ),
+    ssl!(
+        "ssl.key.credentials",
+        "file with ssl.key.password, likewise (none)"
+    ),
+    ssl!(
+        "ssl.truststore.credentials",
+        "file with ssl.truststore.password, likewise (none)"
     ),
     key!(
         "log.journal_file_bytes",

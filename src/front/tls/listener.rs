@@ -1,0 +1,196 @@
+//! The TLS of one listener, on all cores.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::{Principal, TimestampMs};
+use corelog_metrics::tallies::HANDSHAKES_FAILED;
+use corelog_rt::Stream;
+use corelog_tls::rustls::{self, InvalidMessage};
+use corelog_tls::{Acceptor, Certificate, PrincipalRules, explain, is_tls_error};
+use corelog_tls_stream::{Host, MaybeTls, Sniffed, sniff};
+use futures_lite::future::or;
+
+use super::complaints::Complaints;
+use crate::audit::{Audit, Login};
+
+/// From the connection to the end of its handshake, unless the listener's limit for a request is shorter.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Clones share it.
+#[derive(Clone, Debug)]
+pub struct ListenerTls(Arc<Inner>);
+
+/// How client certificates name principals.
+#[derive(Clone, Debug)]
+pub struct ClientNames {
+    pub rules: PrincipalRules,
+    /// A client without a certificate gets nothing. HTTP lets it shake hands all the same, because probes have none.
+    pub is_required: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    name: String,
+    acceptor: Acceptor,
+    names: Option<ClientNames>,
+    /// One per kind, so that a client with a wrong port doesn't hide one with a wrong certificate.
+    plain_clients: Complaints,
+    refusals: Complaints,
+    floods: Complaints,
+}
+
+/// A connection after its handshake.
+pub(crate) struct Accepted<S: Stream> {
+    pub(crate) stream: MaybeTls<S>,
+    /// The name of its certificate.
+    pub(crate) principal: Option<Principal>,
+}
+
+impl ListenerTls {
+    /// `names` is None where no certificate names the principal. It is given only if `acceptor` verifies certificates.
+    pub fn new(name: &str, acceptor: Acceptor, names: Option<ClientNames>) -> Self {
+        Self(Arc::new(Inner {
+            name: name.to_owned(),
+            acceptor,
+            names,
+            plain_clients: Complaints::new(),
+            refusals: Complaints::new(),
+            floods: Complaints::new(),
+        }))
+    }
+
+    pub(crate) fn requires_certificate(&self) -> bool {
+        self.0.names.as_ref().is_some_and(|names| names.is_required)
+    }
+
+    /// Shakes hands. None if that fails: then the socket is closed, and the log says why.
+    pub(crate) async fn accept<S: Stream>(
+        &self,
+        host: &impl Host,
+        socket: S,
+        wait: Duration,
+        audit: &Audit,
+    ) -> Option<Accepted<S>> {
+        let wait = wait.min(HANDSHAKE_WAIT_MAX);
+        // A connection that ends or waits before its first byte is a check of the port, and no failed handshake.
+        let silent = async {
+            host.pause(wait).await;
+            None
+        };
+        let Some(sniffed) = or(async { sniff(socket.clone()).await.ok() }, silent).await else {
+            socket.close();
+            return None;
+        };
+        self.accept_sniffed(host, sniffed, wait, audit).await
+    }
+
+    /// As [`ListenerTls::accept`], after the first byte.
+    pub(crate) async fn accept_sniffed<S: Stream>(
+        &self,
+        host: &impl Host,
+        sniffed: Sniffed<S>,
+        wait: Duration,
+        audit: &Audit,
+    ) -> Option<Accepted<S>> {
+        let (peer, wait) = (sniffed.peer_addr(), wait.min(HANDSHAKE_WAIT_MAX));
+        let shaken = sniffed.accept(host, &self.0.acceptor, wait).await;
+        let accepted = shaken.and_then(|stream| {
+            let principal = self.principal(&stream).inspect_err(|_| stream.close())?;
+            Ok(Accepted { stream, principal })
+        });
+        let login = |principal, refusal| Login {
+            time: host.wall_clock(),
+            address: peer,
+            listener: &self.0.name,
+            mechanism: "certificate",
+            principal,
+            refusal,
+        };
+        match &accepted {
+            Ok(Accepted {
+                principal: None, ..
+            }) => {}
+            Ok(Accepted { principal, .. }) => audit.login(login(principal.as_ref(), None)),
+            Err(error) if is_about_the_certificate(error) => {
+                let why = explain(error);
+                audit.login(Login {
+                    refusal: Some(&why),
+                    ..login(None, None)
+                });
+            }
+            Err(_) => {}
+        }
+        let failed = |error: &io::Error| self.note_failure(peer, error, host.wall_clock());
+        accepted.inspect_err(failed).ok()
+    }
+
+    /// The address has too many handshakes under way.
+    pub(super) fn note_flood(&self, peer: SocketAddr, count_max: usize, now: TimestampMs) {
+        HANDSHAKES_FAILED.add(&self.0.name, 1.0);
+        if let Some(skipped) = self.0.floods.admit(now) {
+            tracing::warn!(
+                %peer,
+                listener = self.0.name,
+                skipped,
+                "closed a connection: its address has {count_max} unfinished TLS handshakes on this core"
+            );
+        }
+    }
+
+    fn principal<S: Stream>(&self, stream: &MaybeTls<S>) -> io::Result<Option<Principal>> {
+        let (Some(names), Some(leaf)) = (&self.0.names, stream.peer_certificates().first()) else {
+            return Ok(None);
+        };
+        let principal =
+            Certificate::parse(leaf).and_then(|leaf| names.rules.principal(&leaf.subject));
+        principal
+            .map(Some)
+            .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))
+    }
+
+    fn note_failure(&self, peer: SocketAddr, error: &io::Error, now: TimestampMs) {
+        let listener = &self.0.name;
+        HANDSHAKES_FAILED.add(listener, 1.0);
+        if let Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) =
+            cause(error)
+        {
+            if let Some(skipped) = self.0.plain_clients.admit(now) {
+                tracing::warn!(
+                    %peer,
+                    listener,
+                    skipped,
+                    "a client without TLS has connected to a TLS listener: set its security.protocol to SSL or SASL_SSL"
+                );
+            }
+            return;
+        }
+        let complaints = match error.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Some(&self.0.floods),
+            io::ErrorKind::PermissionDenied => Some(&self.0.refusals),
+            _ => is_tls_error(error).then_some(&self.0.refusals),
+        };
+        match complaints.and_then(|complaints| complaints.admit(now)) {
+            Some(skipped) => {
+                tracing::warn!(%peer, listener, skipped, "a TLS handshake failed: {}", explain(error))
+            }
+            None => tracing::debug!(%peer, listener, "a TLS handshake failed: {}", explain(error)),
+        }
+    }
+}
+
+fn cause(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Whether this side has refused the client's certificate, or the lack of one.
+fn is_about_the_certificate(error: &io::Error) -> bool {
+    use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    error.kind() == io::ErrorKind::PermissionDenied
+        || matches!(
+            cause(error),
+            Some(InvalidCertificate(_) | NoCertificatesPresented)
+        )
+}

@@ -1,0 +1,180 @@
+//! The files behind one listener's TLS.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use corelog_base::TimestampMs;
+use corelog_front::{ClientNames, ListenerTls};
+use corelog_tls::{Acceptor, Certificate, ClientAuth, Identity, ServerOptions, Stores};
+
+use crate::config::protocols::{Endpoint, ListenerKind};
+use crate::config::tls::TlsConfig;
+
+/// Of each file: its inode, its length and the time of its last change. None if it is missing. Links are followed,
+/// because Kubernetes renews a secret by turning one.
+type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+
+pub(super) struct Source {
+    /// The listener's; None for the node's own files, which are only watched for expiry.
+    pub(super) listener: Option<String>,
+    config: TlsConfig,
+    /// The node issues the certificate itself. It is replaced by one rename, and renewed if it has expired.
+    is_own: bool,
+    acceptor: Acceptor,
+    /// At the last look.
+    seen: Stamps,
+    /// When the files were last read, with or without success.
+    tried: Option<Stamps>,
+    pub(super) identity: Option<Identity>,
+    pub(super) trusted: Vec<Certificate>,
+    /// Why the files are not the ones in use.
+    pub(super) failure: Option<corelog_tls::Error>,
+}
+
+impl Source {
+    /// `node` has the node's own files, if there are any.
+    pub(super) fn of_listener(
+        endpoint: &Endpoint,
+        mut config: TlsConfig,
+        node: Option<&Stores>,
+    ) -> (Self, ListenerTls) {
+        let asked = config.client_auth;
+        let names =
+            (asked != ClientAuth::None && !endpoint.protocol.has_sasl()).then(|| ClientNames {
+                rules: config.rules.clone(),
+                is_required: asked == ClientAuth::Required,
+            });
+        let is_own = !config.stores.names_identity();
+        if let Some(node) = node {
+            if is_own {
+                config.stores.keystore.clone_from(&node.keystore);
+            }
+            if !config.stores.names_trust() || asked == ClientAuth::None {
+                config.stores.truststore.clone_from(&node.truststore);
+                config.stores.trusted = None;
+            }
+        }
+        config.client_auth = match (asked, endpoint.kind) {
+            // Probes have no certificate. Other requests without one are refused later.
+            (ClientAuth::Required, ListenerKind::Http) if names.is_some() => ClientAuth::Requested,
+            (_, ListenerKind::Http) => asked,
+            // A node's key stands for a login. The login checks whose key it is.
+            (ClientAuth::None, _) if endpoint.protocol.has_sasl() && node.is_some() => {
+                ClientAuth::Unchecked
+            }
+            _ => asked,
+        };
+        let source = Self::new(Some(endpoint.name.clone()), config, is_own);
+        let tls = ListenerTls::new(&endpoint.name, source.acceptor.clone(), names);
+        (source, tls)
+    }
+
+    pub(super) fn of_node(stores: Stores) -> Self {
+        let config = TlsConfig {
+            stores,
+            // So the authority is read too.
+            client_auth: ClientAuth::Required,
+            ..TlsConfig::default()
+        };
+        Self::new(None, config, true)
+    }
+
+    fn new(listener: Option<String>, config: TlsConfig, is_own: bool) -> Self {
+        Self {
+            listener,
+            config,
+            is_own,
+            acceptor: Acceptor::pending(),
+            seen: Vec::new(),
+            tried: None,
+            identity: None,
+            trusted: Vec::new(),
+            failure: None,
+        }
+    }
+
+    pub(super) fn is_own(&self) -> bool {
+        self.is_own
+    }
+
+    /// The files that hold a key or a password.
+    pub(super) fn secret_files(&self) -> impl Iterator<Item = &Path> {
+        let stores = &self.config.stores;
+        let key = stores.key_file.as_deref();
+        let key = key.or(stores.keystore.as_deref().filter(|_| stores.key.is_none()));
+        key.into_iter()
+            .chain(self.config.password_files.values().map(AsRef::as_ref))
+    }
+
+    /// Reads the files if they have changed, and then stayed as they are since the last look: a chain or a bundle that
+    /// is half written may be a valid file. Returns whether it has read them.
+    pub(super) fn look(&mut self, now: TimestampMs) -> bool {
+        let stamps = self.stamps();
+        let is_settled = std::mem::replace(&mut self.seen, stamps) == self.seen || self.is_own;
+        // A certificate from a host whose clock is ahead becomes valid without a change.
+        let waits = self
+            .failure
+            .as_ref()
+            .is_some_and(|why| why.kind() == corelog_tls::ErrorKind::Expired);
+        let is_due = is_settled && (waits || self.tried.as_ref() != Some(&self.seen));
+        if is_due {
+            self.load(now);
+        }
+        is_due
+    }
+
+    /// Reads the files. After a failure, the listener keeps what it has.
+    pub(super) fn load(&mut self, now: TimestampMs) {
+        self.tried = Some(self.stamps());
+        self.failure = self.replace(now).err();
+    }
+
+    fn replace(&mut self, now: TimestampMs) -> Result<(), corelog_tls::Error> {
+        use corelog_tls::{Error, ErrorKind};
+        let mut stores = self.config.stores.clone();
+        for (key, path) in &self.config.password_files {
+            let unreadable = |why| {
+                Error::new(
+                    ErrorKind::Unreadable,
+                    format!("read {}: {why}", path.display()),
+                )
+            };
+            let text = fs::read_to_string(path).map_err(unreadable)?;
+            stores.set(key, text.trim_end_matches(['\n', '\r']))?;
+        }
+        let missing = || {
+            Error::new(
+                ErrorKind::Setting,
+                "there is no certificate: set ssl.keystore.location",
+            )
+        };
+        let identity = stores.identity()?.ok_or_else(missing)?;
+        if !self.is_own {
+            identity.check_valid(now)?;
+        }
+        let options = ServerOptions {
+            identity,
+            client_auth: self.config.client_auth,
+            trust: stores
+                .trust()?
+                .filter(|_| self.config.client_auth != ClientAuth::None),
+            versions: self.config.versions,
+        };
+        self.acceptor.replace(&options)?;
+        self.trusted = options
+            .trust
+            .map_or(Vec::new(), |trust| trust.certificates().to_vec());
+        self.identity = Some(options.identity);
+        Ok(())
+    }
+
+    fn stamps(&self) -> Stamps {
+        let files = self.config.stores.files().into_iter();
+        let files = files.chain(self.config.password_files.values().map(AsRef::as_ref));
+        let stamp = |file: fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+        files
+            .map(|path| fs::metadata(path).ok().map(stamp))
+            .collect()
+    }
+}

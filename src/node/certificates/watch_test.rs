@@ -1,0 +1,143 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use corelog_base::TimestampMs;
+use corelog_tls::now;
+use corelog_tls::testing::TestAuthority;
+
+use super::Certificates;
+use super::expiry::warning;
+use crate::config::Settings;
+
+const DAY_MS: i64 = 24 * 3600 * 1000;
+
+fn in_days(days: i64) -> TimestampMs {
+    TimestampMs(now().0 + days * DAY_MS)
+}
+
+fn key_store(name: &str, days: i64) -> String {
+    TestAuthority::new("root")
+        .issue_until(name, &["127.0.0.1"], in_days(days))
+        .pem()
+}
+
+fn settings(dir: &Path, text: &str) -> (Settings, PathBuf) {
+    let (mut settings, path) = (Settings::default(), dir.join("broker.pem"));
+    fs::write(&path, text).unwrap();
+    settings.set("protocol", "SSL").unwrap();
+    settings
+        .set("ssl.keystore.location", path.to_str().unwrap())
+        .unwrap();
+    (settings, path)
+}
+
+/// What the health is told after a look, as `kind: why`, or the kind alone if it has ended.
+fn look(certificates: &mut Certificates, now: TimestampMs) -> String {
+    certificates.look(now);
+    let news = certificates.news(now).into_iter();
+    let lines = news.map(|(kind, why)| {
+        format!(
+            "{}{}",
+            kind.name(),
+            why.map_or(String::new(), |why| format!(": {why}"))
+        )
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_bad_file_keeps_the_old_certificate_and_a_good_one_ends_the_warnings() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut settings, path) = settings(dir.path(), &key_store("old", 40));
+    let certificates = &mut Certificates::load(&mut settings).unwrap();
+    assert_eq!(look(certificates, now()), "");
+    let late = in_days(11);
+    assert!(
+        look(certificates, late)
+            .starts_with("certificate_expires: the certificate of CN=old expires on 20")
+    );
+    let new = key_store("new", 400);
+    for (bad, why) in [
+        (&new[..new.len() - 40], "cut short"),
+        (&key_store("older", -1), "CN=older expired"),
+    ] {
+        fs::write(&path, bad).unwrap();
+        // The writer may not be done.
+        assert_eq!(look(certificates, late), "");
+        let told = look(certificates, late);
+        assert!(
+            told.starts_with("certificate_not_reloaded: ") && told.contains(why),
+            "{told}"
+        );
+        assert_eq!(look(certificates, late), "");
+    }
+    fs::write(&path, &new).unwrap();
+    look(certificates, late);
+    assert_eq!(
+        look(certificates, late),
+        "certificate_expires\ncertificate_not_reloaded"
+    );
+}
+
+#[test]
+fn a_file_that_cannot_be_used_stops_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    for (text, why) in [
+        (key_store("old", -1), "expired on"),
+        (String::new(), "broker.pem: it is empty"),
+    ] {
+        let (mut settings, _) = settings(dir.path(), &text);
+        let wrong = Certificates::load(&mut settings).err().unwrap();
+        assert!(wrong.contains(why) && wrong.lines().count() == 1, "{wrong}");
+        assert!(settings.tls_listeners().is_err());
+    }
+}
+
+#[test]
+fn a_password_is_read_from_its_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut settings, path) = settings(dir.path(), "");
+    fs::write(path, include_bytes!("../../tls/fixtures/legacy.p12")).unwrap();
+    let credentials = dir.path().join("credentials");
+    settings
+        .set("ssl.keystore.credentials", credentials.to_str().unwrap())
+        .unwrap();
+    assert!(
+        Certificates::load(&mut settings)
+            .err()
+            .unwrap()
+            .contains("credentials")
+    );
+    fs::write(credentials, "store-secret\n").unwrap();
+    assert!(Certificates::load(&mut settings).is_ok());
+}
+
+#[test]
+fn a_readable_key_and_a_host_that_is_not_named_are_told() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut settings, path) = settings(dir.path(), &key_store("broker", 400));
+    let certificates = Certificates::load(&mut settings).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    assert_eq!(certificates.doubts(&settings), [""; 0]);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+    settings.set("kafka.advertise", "other:1").unwrap();
+    let doubts = certificates.doubts(&settings);
+    assert!(
+        doubts.len() == 2 && doubts[0].contains("told other") && doubts[1].contains("chmod 600"),
+        "{doubts:?}"
+    );
+}
+
+#[test]
+fn a_certificate_of_short_life_is_named_in_its_last_quarter() {
+    let issued = TestAuthority::new("root").issue_until("short", &[], TimestampMs(4 * DAY_MS));
+    let identity = issued.identity();
+    let at = |ms| warning(identity.certificates().iter(), TimestampMs(ms));
+    assert_eq!(at(3 * DAY_MS), None);
+    assert_eq!(
+        at(3 * DAY_MS + 1).unwrap(),
+        "the certificate of CN=short expires on 1970-01-05 00:00:00 UTC"
+    );
+    assert!(at(5 * DAY_MS).unwrap().contains("expired"));
+}

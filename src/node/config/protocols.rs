@@ -1,0 +1,306 @@
+//! The security protocol of each listener.
+//!
+//! The first that is given counts:
+//!
+//! | Kafka's listeners | the native one | HTTP |
+//! |---|---|---|
+//! | the entry of the listener's name in `kafka.protocol` | | |
+//! | the name, if it is a protocol: `SSL://…` | | |
+//! | `kafka.protocol`, if it has no names | `native.protocol` | `http.protocol` |
+//! | `protocol` | `protocol` | `protocol` |
+//! | the default | the default | the default |
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use corelog_tls::Protocol;
+
+use crate::config::Settings;
+use crate::config::listeners::{HostPort, PLAINTEXT};
+
+/// The names of the two listeners that have no other, as in `listener.name.native.ssl.client.auth`.
+pub(crate) const NATIVE: &str = "NATIVE";
+pub(crate) const HTTP: &str = "HTTP";
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum ListenerKind {
+    Kafka,
+    Native,
+    Http,
+}
+
+/// A listener for clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) kind: ListenerKind,
+    /// In capitals.
+    pub(crate) name: String,
+    /// None if its host doesn't resolve.
+    pub(crate) at: Option<SocketAddr>,
+    pub(crate) protocol: Protocol,
+}
+
+/// What the settings say.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Protocols {
+    pub(super) all: Option<Protocol>,
+    pub(super) native: Option<Protocol>,
+    pub(super) http: Option<Protocol>,
+    kafka: Option<Protocol>,
+    /// By the names of Kafka's listeners, also of those that only Kafka has, such as the controllers'.
+    by_name: BTreeMap<String, Protocol>,
+}
+
+impl Protocols {
+    /// `kafka.protocol`, which is also Kafka's `listener.security.protocol.map`.
+    pub(super) fn set_kafka(&mut self, value: &str) -> Result<(), String> {
+        let (mut kafka, mut by_name) = (None, BTreeMap::new());
+        for part in value.split(',').filter(|part| !part.trim().is_empty()) {
+            let Some((name, protocol)) = part.split_once(':') else {
+                if kafka.replace(part.parse()?).is_some() {
+                    return Err("has two protocols without a name: write NAME:PROTOCOL,…".into());
+                }
+                continue;
+            };
+            let name = name.trim().to_uppercase();
+            let protocol: Protocol = protocol
+                .parse()
+                .map_err(|why| format!("is wrong: {name} {why}"))?;
+            if by_name
+                .insert(name.clone(), protocol)
+                .is_some_and(|old| old != protocol)
+            {
+                return Err(format!("has two protocols for {name}"));
+            }
+        }
+        (self.kafka, self.by_name) = (kafka, by_name);
+        Ok(())
+    }
+
+    pub(super) fn knows(&self, listener: &str) -> bool {
+        self.by_name.contains_key(listener)
+    }
+
+    fn of_name(&self, name: &str) -> Option<Protocol> {
+        self.by_name.get(name).copied().or(name.parse().ok())
+    }
+}
+
+/// The protocol of a listener that no setting gives one.
+fn default_protocol(
+    _settings: &Settings,
+    _kind: ListenerKind,
+    _at: Option<SocketAddr>,
+) -> Protocol {
+    Protocol::Plaintext
+}
+
+impl Settings {
+    /// Kafka's listeners in their order, the native one unless it is off, and HTTP.
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        let endpoint = |kind, name: &str, at, given: Option<Protocol>| Endpoint {
+            kind,
+            name: name.to_owned(),
+            at,
+            protocol: given
+                .or(self.protocols.all)
+                .unwrap_or_else(|| default_protocol(self, kind, at)),
+        };
+        let kafka = self.kafka_places().into_iter().map(|place| {
+            let (at, given) = (place.resolve().ok(), self.given_protocol(&place));
+            endpoint(ListenerKind::Kafka, place.name_or_default(), at, given)
+        });
+        let native = self.native_listen().ok().flatten();
+        let native = native.map(|at| {
+            endpoint(
+                ListenerKind::Native,
+                NATIVE,
+                Some(at),
+                self.protocols.native,
+            )
+        });
+        let http = endpoint(
+            ListenerKind::Http,
+            HTTP,
+            Some(self.http_listen),
+            self.protocols.http,
+        );
+        kafka.chain(native).chain([http]).collect()
+    }
+
+    /// PLAINTEXT for a listener that there is not.
+    pub(crate) fn protocol_of(&self, kind: ListenerKind, name: &str) -> Protocol {
+        let mut endpoints = self.endpoints().into_iter();
+        let found = endpoints.find(|one| one.kind == kind && one.name == name);
+        found.map(|one| one.protocol).unwrap_or_default()
+    }
+
+    /// The value that holds for one of the four settings, if it is the same for all its listeners.
+    pub(super) fn shown_protocol(&self, setting: &str) -> Option<String> {
+        let kind = match setting {
+            "kafka.protocol" => Some(ListenerKind::Kafka),
+            "native.protocol" => Some(ListenerKind::Native),
+            "http.protocol" => Some(ListenerKind::Http),
+            _ => None,
+        };
+        let endpoints = self.endpoints().into_iter();
+        let mut all = endpoints.filter(|one| kind.is_none_or(|kind| kind == one.kind));
+        let first = all.next()?.protocol;
+        all.all(|one| one.protocol == first)
+            .then(|| first.to_string())
+    }
+
+    /// A line for each listener that would be less protected than its settings suggest.
+    pub(super) fn check_protocols(&self) -> Vec<String> {
+        let mut wrong = Vec::new();
+        let (endpoints, places) = (self.endpoints(), self.kafka_places());
+        if let Some(one) = endpoints.iter().find(|one| one.protocol.has_sasl()) {
+            let Endpoint { name, protocol, .. } = one;
+            wrong.push(format!(
+                "{name} asks for {protocol}, and there is no SASL yet"
+            ));
+        }
+        if let (Some(told), Some(first)) = (self.only_advertised_name(), endpoints.first())
+            && let Some(promised) = self.protocols.of_name(told)
+            && ![Protocol::Plaintext, first.protocol].contains(&promised)
+        {
+            wrong.push(format!(
+                "clients are told an address of {told}, which is {promised}, and the listener {} is {}: give both the \
+                 same name",
+                first.name, first.protocol
+            ));
+        }
+        // Kafka's own example names each protocol once, used or not. Any other name is somebody's listener.
+        let is_stray = |(name, protocol): &(&String, &Protocol)| {
+            let is_used = |place: &HostPort| self.written_name(place).unwrap_or(PLAINTEXT) == *name;
+            **protocol != Protocol::Plaintext
+                && *name != protocol.name()
+                && !places.iter().any(is_used)
+        };
+        let left = places
+            .iter()
+            .find(|place| self.given_protocol(place).or(self.protocols.all).is_none());
+        if let (Some((name, protocol)), Some(left)) =
+            (self.protocols.by_name.iter().find(is_stray), left)
+        {
+            wrong.push(format!(
+                "{name} is to be {protocol}, but no listener has this name, and the listener {left} has no protocol: \
+                 correct kafka.protocol (listener.security.protocol.map)"
+            ));
+        }
+        wrong
+    }
+
+    /// Of one of Kafka's listeners, without the setting for all.
+    fn given_protocol(&self, place: &HostPort) -> Option<Protocol> {
+        let named = match self.written_name(place) {
+            Some(name) => self.protocols.of_name(name),
+            // It is shown as PLAINTEXT, but nobody has asked for that.
+            None => self
+                .protocols
+                .of_name(PLAINTEXT)
+                .filter(|p| *p != Protocol::Plaintext),
+        };
+        named.or(self.protocols.kafka)
+    }
+
+    fn written_name<'a>(&'a self, place: &'a HostPort) -> Option<&'a str> {
+        place.name.as_deref().or(self.only_advertised_name())
+    }
+
+    /// One listener and one advertised address belong together, whatever they are called.
+    fn only_advertised_name(&self) -> Option<&str> {
+        match self.kafka_advertise.as_slice() {
+            [only] if self.kafka_listen.len() <= 1 => only.name.as_deref(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(pairs: &[(&str, &str)]) -> Settings {
+        let mut settings = Settings::default();
+        for (name, value) in pairs {
+            settings.set(name, value).unwrap();
+        }
+        settings
+    }
+
+    fn check(pairs: &[(&str, &str)], expected: &str) {
+        let settings = settings(pairs);
+        let found: Vec<&str> = settings
+            .endpoints()
+            .iter()
+            .map(|e| e.protocol.name())
+            .collect();
+        assert_eq!(found.join(" "), expected, "{pairs:?}");
+        assert_eq!(settings.check_protocols(), [""; 0]);
+    }
+
+    #[test]
+    fn the_nearest_setting_counts() {
+        let (all, map) = (("protocol", "ssl"), "kafka.protocol");
+        let three = (
+            "kafka.listen",
+            "A://127.0.0.1:1,PLAINTEXT://127.0.0.1:2,SSL://127.0.0.1:3",
+        );
+        check(&[], "PLAINTEXT PLAINTEXT PLAINTEXT");
+        check(&[all], "SSL SSL SSL");
+        check(
+            &[
+                all,
+                (map, "PLAINTEXT:PLAINTEXT"),
+                ("http.protocol", "plaintext"),
+            ],
+            "SSL SSL PLAINTEXT",
+        );
+        check(
+            &[three, all, ("native.listen", "off")],
+            "SSL PLAINTEXT SSL SSL",
+        );
+        check(
+            &[three, (map, "a:ssl, plaintext:ssl,CONTROLLER:SSL,")],
+            "SSL SSL SSL PLAINTEXT PLAINTEXT",
+        );
+        check(
+            &[(map, "SSL"), ("native.protocol", "SSL")],
+            "SSL SSL PLAINTEXT",
+        );
+        check(
+            &[("kafka.advertise", "SSL://b:1")],
+            "SSL PLAINTEXT PLAINTEXT",
+        );
+        check(
+            &[(map, "SSL:SSL,PLAINTEXT:PLAINTEXT")],
+            "PLAINTEXT PLAINTEXT PLAINTEXT",
+        );
+    }
+
+    #[test]
+    fn a_slip_never_leaves_a_listener_without_protection() {
+        let refused = |pairs: &[(&str, &str)], why: &str| {
+            let wrong = settings(pairs).check_protocols();
+            assert!(wrong.iter().any(|line| line.contains(why)), "{wrong:?}");
+        };
+        let stray = ("kafka.protocol", "EXTRNAL:SSL");
+        refused(&[stray], "no listener has this name");
+        refused(
+            &[stray, ("kafka.listen", "EXTERNAL://127.0.0.1:1")],
+            "no listener has this name",
+        );
+        let pair = [
+            ("kafka.listen", "PLAINTEXT://127.0.0.1:1"),
+            ("kafka.advertise", "SSL://b:1"),
+        ];
+        refused(&pair, "give both the same name");
+        for wrong in ["TLS", "A:SLL", "A:SSL,A:PLAINTEXT", "SSL,PLAINTEXT"] {
+            assert!(
+                Settings::default().set("kafka.protocol", wrong).is_err(),
+                "{wrong}"
+            );
+        }
+    }
+}
