@@ -18,6 +18,7 @@ pub mod native;
 #[cfg(test)]
 mod node;
 mod operation;
+mod quota;
 mod recovering;
 mod socket;
 mod status;
@@ -28,6 +29,7 @@ pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, Requests
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;
 pub use operation::{api_name, error_name};
+pub use quota::Ledger;
 pub use socket::{Socket, SocketListener, connect, listen};
 pub use status::Desk;
 pub use tls::{ClientNames, ListenerTls};

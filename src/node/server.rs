@@ -434,8 +434,7 @@ fn plan(
         connections_max: settings.connections_max,
         frame_wait: settings.request_wait,
         send_wait: settings.response_wait,
-        desk: None,
-        tls: None,
+        ..corelog_front::Options::default()
     };
     let native = native(settings, cores)?;
     Ok(Plan {

@@ -22,6 +22,7 @@ use super::options::{CLOSE_WAIT_MAX, DRAIN_MAX, SEND_BYTES_MAX};
 use super::pushes::Pushes;
 use super::service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
 use super::stopwatch::Stopwatch;
+use crate::quota::Admission;
 use crate::tls::note_unexpected_tls;
 
 pub(crate) struct Connection<R: Runtime> {
@@ -84,6 +85,9 @@ impl<R: Runtime> Connection<R> {
                     self.counters.with(|c| c.received(bytes));
                     // A throttle that began while this frame arrived holds for it too.
                     self.unmuted().await;
+                    if self.service.charge(&frame.bytes) == Admission::Refused {
+                        return Ended::Closed;
+                    }
                     match self.service.order(&frame.bytes) {
                         Order::Aside => self.aside(frame),
                         _ => self.lane.push(frame),
@@ -108,10 +112,10 @@ impl<R: Runtime> Connection<R> {
     async fn unmuted(&self) {
         loop {
             let until = self.lane.muted_until();
-            if until == Monotonic::default() {
-                return;
+            let mut left = self.service.throttled_for();
+            if until != Monotonic::default() {
+                left = left.max(until.since(self.rt.now()));
             }
-            let left = until.since(self.rt.now());
             if left.is_zero() {
                 return;
             }

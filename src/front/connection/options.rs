@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::access::Access;
+use crate::quota::Ledger;
 use crate::status::Desk;
 use crate::tls::ListenerTls;
 
@@ -79,6 +80,8 @@ pub struct Options {
     pub send_wait: Duration,
     /// None for a listener without TLS.
     pub tls: Option<ListenerTls>,
+    /// What clients have used of their quotas. The listeners of all cores of a node get clones of one.
+    pub ledger: Ledger,
 }
 
 impl Default for Options {
@@ -93,6 +96,7 @@ impl Default for Options {
             frame_wait: Duration::from_secs(30),
             send_wait: Duration::from_secs(30),
             tls: None,
+            ledger: Ledger::default(),
         }
     }
 }

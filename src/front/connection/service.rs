@@ -10,6 +10,7 @@ use corelog_rt::Credit;
 
 use super::meter::ApiId;
 use super::pushes::Pushes;
+use crate::quota::Admission;
 
 /// A future of this core.
 pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -108,6 +109,16 @@ impl Response {
 pub(crate) trait Service: 'static {
     /// From a frame's first bytes.
     fn order(&self, frame: &[u8]) -> Order;
+
+    /// Charges a request that has been read to its client's quotas. A refusal closes the connection.
+    fn charge(&self, _frame: &[u8]) -> Admission {
+        Admission::Admitted
+    }
+
+    /// The connection reads and starts nothing for this long, and then asks again.
+    fn throttled_for(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Starts a request. The future may be dropped when the peer has gone, unless the request
     /// [`Order::Overlaps`]: those are started once they are read, whatever becomes of the peer.

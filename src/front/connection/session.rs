@@ -7,6 +7,8 @@ use std::rc::Rc;
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
+use crate::quota::Account;
+
 /// One a connection. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Session(Rc<Inner>);
@@ -14,6 +16,7 @@ pub(crate) struct Session(Rc<Inner>);
 struct Inner {
     peer: SocketAddr,
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
+    account: Account,
     principal: RefCell<Principal>,
 }
 
@@ -23,6 +26,7 @@ impl Session {
         Self(Rc::new(Inner {
             peer,
             certificates: OnceCell::new(),
+            account: Account::default(),
             principal: RefCell::new(Principal::anonymous()),
         }))
     }
@@ -39,6 +43,10 @@ impl Session {
 
     pub(super) fn has_shown(&self, chain: &[CertificateDer<'static>]) {
         self.0.certificates.get_or_init(|| chain.to_vec());
+    }
+
+    pub(crate) fn account(&self) -> &Account {
+        &self.0.account
     }
 
     pub(crate) fn principal(&self) -> Principal {

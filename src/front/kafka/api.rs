@@ -11,9 +11,11 @@ use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, Erro
 
 use super::call::{Call, Head};
 use super::context::Context;
-use super::handlers;
 use super::stranded::{Lookups, Verdict};
+use super::{handlers, quotas};
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
+use crate::operation::Throttle;
+use crate::quota::Admission;
 
 /// What begins to answer a call.
 type Start<R> = fn(Call<R>) -> Task<Started>;
@@ -111,9 +113,9 @@ table! {
     EndTxn 0..=5, Estimate::Frames(2), whole!(handlers::transactions::end);
     WriteTxnMarkers 1..=2, Estimate::Frames(8), whole!(handlers::write_txn_markers::handle);
     TxnOffsetCommit 0..=6, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle);
-    DescribeAcls 1..=3, Estimate::Frames(1), whole!(handlers::acls::describe);
-    CreateAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::create);
-    DeleteAcls 1..=3, Estimate::Frames(16), whole!(handlers::acls::delete);
+    DescribeAcls 1..=3, Estimate::Handler, current!(handlers::acls::describe);
+    CreateAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::create);
+    DeleteAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::delete);
     DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle);
     AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle);
     AlterReplicaLogDirs 1..=2, Estimate::Frames(8),
@@ -129,9 +131,10 @@ table! {
     ListPartitionReassignments 0..=0, Estimate::Frames(1),
         current!(handlers::reassignments::list);
     OffsetDelete 0..=0, Estimate::Frames(8), current!(handlers::offset_delete::handle);
-    DescribeClientQuotas 0..=1, Estimate::Frames(1), whole!(handlers::describe_users::quotas);
-    DescribeUserScramCredentials 0..=0, Estimate::Frames(16),
-        whole!(handlers::describe_users::scram);
+    DescribeClientQuotas 0..=1, Estimate::Handler, current!(handlers::client_quotas::describe);
+    AlterClientQuotas 0..=1, Estimate::Frames(32), whole!(handlers::client_quotas::alter);
+    DescribeUserScramCredentials 0..=0, Estimate::Handler, current!(handlers::users::describe);
+    AlterUserScramCredentials 0..=0, Estimate::Frames(32), whole!(handlers::users::alter);
     DescribeQuorum 0..=2, Estimate::Frames(32), whole!(handlers::describe_quorum::handle);
     UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle);
     DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle);
@@ -199,11 +202,13 @@ pub(super) struct Requests<R: Runtime> {
     peer: SocketAddr,
     session: Session,
     lookups: Shared<Lookups>,
+    throttle: Throttle<R>,
 }
 
 impl<R: Runtime> Requests<R> {
     pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
         Self {
+            throttle: Throttle::new(&context.broker, &context.ledger, &session),
             context,
             peer: session.peer(),
             session,
@@ -277,6 +282,14 @@ impl<R: Runtime> Service for Requests<R> {
         }
     }
 
+    fn charge(&self, frame: &[u8]) -> Admission {
+        quotas::charge(&self.throttle, &self.session, frame)
+    }
+
+    fn throttled_for(&self) -> Duration {
+        self.throttle.pause()
+    }
+
     fn start(&self, frame: Frame) -> Task<Started> {
         let head = Head::of(&frame.bytes).ok();
         let served = head.and_then(|head| Some((head, Api::at(head.key, head.version)?)));
@@ -287,7 +300,8 @@ impl<R: Runtime> Service for Requests<R> {
             }
             Some((head, (place, api))) => {
                 let context = Rc::clone(&self.context);
-                Self::STARTS[place](Call::new(context, self.session.clone(), api, head, frame))
+                let call = Call::new(context, self.session.clone(), api, head, frame);
+                self.throttle.timed(Self::STARTS[place](call))
             }
             None => Box::pin(ready(Started::Done(self.refuse(head)))),
         }

@@ -10,7 +10,8 @@ use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
 use super::api::{Api, Estimate};
 use super::context::Context;
-use crate::connection::{ApiId, Frame, Meter, Reply, Response, Session};
+use super::quotas;
+use crate::connection::{ApiId, Frame, Reply, Response, Session};
 pub(super) use crate::operation::Fault;
 
 /// The body contradicts its format: the connection is closed, as Kafka does.
@@ -28,7 +29,6 @@ pub(super) struct Call<R: Runtime> {
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
-    #[allow(dead_code)]
     pub(super) session: Session,
     correlation_id: i32,
     frame: BytesMut,
@@ -104,8 +104,14 @@ impl<R: Runtime> Call<R> {
     }
 
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let meter = &self.context.meter;
-        encode(meter, self.api, self.version, self.correlation_id, message)
+        let (context, session) = (&self.context, &self.session);
+        encode(
+            context,
+            session,
+            self.api,
+            (self.version, self.correlation_id),
+            message,
+        )
     }
 
     pub(super) fn refuse(&self, malformed: &Malformed) -> Reply {
@@ -121,28 +127,40 @@ pub(super) struct Caller<R: Runtime> {
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
-    #[allow(dead_code)]
     pub(super) session: Session,
     correlation_id: i32,
 }
 
 impl<R: Runtime> Caller<R> {
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
-        let meter = &self.context.meter;
-        encode(meter, self.api, self.version, self.correlation_id, message)
+        let (context, session) = (&self.context, &self.session);
+        encode(
+            context,
+            session,
+            self.api,
+            (self.version, self.correlation_id),
+            message,
+        )
     }
 }
 
-fn encode<'m>(
-    meter: &Meter,
+fn encode<'m, R: Runtime>(
+    context: &Context<R>,
+    session: &Session,
     api: &Api,
-    version: i16,
-    correlation_id: i32,
+    (version, correlation_id): (i16, i32),
     message: &impl Message<'m>,
 ) -> Reply {
     let mut encoder = Encoder::answer(api.key, version, correlation_id);
     message.encode(version, &mut encoder);
-    meter.outcome(ApiId::kafka(api.key.number()), encoder.first_code().0);
+    let code = encoder.first_code();
+    context
+        .meter
+        .outcome(ApiId::kafka(api.key.number()), code.0);
+    if session.account().is_limited() {
+        let now = context.broker.runtime().now();
+        quotas::settle(session.account(), now, api.key, &mut encoder);
+    }
     match encoder.finish() {
         Ok(parts) => Reply::Send(Response {
             parts,

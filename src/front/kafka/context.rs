@@ -13,6 +13,7 @@ use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
 use crate::connection::Meter;
+use crate::quota::Ledger;
 use crate::status::Desk;
 
 /// One a core, shared by its connections.
@@ -23,6 +24,7 @@ pub(super) struct Context<R: Runtime> {
     pub(super) desk: Option<Desk>,
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,
+    pub(super) ledger: Ledger,
     /// Memory for decoding and for responses without records. Who waits for it holds a frame at
     /// most, and who holds it waits for `records` at most, so it always comes free.
     pub(super) work: Credits,

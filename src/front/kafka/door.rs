@@ -73,6 +73,7 @@ pub async fn open<R: Runtime>(
         desk: options.desk.clone(),
         sessions: Shared::new(Sessions::default()),
         shares: Shared::new(ShareSessions::default()),
+        ledger: options.ledger.clone(),
         work: budget.work.clone(),
         records: budget.records.clone(),
         meter: budget.meter.clone(),

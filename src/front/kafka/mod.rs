@@ -10,6 +10,7 @@ mod context;
 mod door;
 mod error;
 mod handlers;
+mod quotas;
 pub mod recovering;
 mod sessions;
 mod share_sessions;

@@ -27,7 +27,7 @@ fn raw(key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<Bytes> {
 }
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 61] = [
+const PROMISED: [(i16, i16, i16); 63] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -67,7 +67,9 @@ const PROMISED: [(i16, i16, i16); 61] = [
     (46, 0, 0),
     (47, 0, 0),
     (48, 0, 1),
+    (49, 0, 1),
     (50, 0, 0),
+    (51, 0, 0),
     (55, 0, 2),
     (57, 0, 2),
     (60, 0, 2),

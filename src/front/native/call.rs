@@ -40,7 +40,6 @@ impl From<corelog_wire::Error> for Malformed {
 pub(super) struct Call<R: Runtime> {
     pub(super) context: Rc<Context<R>>,
     pub(super) peer: SocketAddr,
-    #[allow(dead_code)]
     pub(super) session: Session,
     pub(super) header: Header,
     frame: BytesMut,

@@ -9,6 +9,7 @@ use corelog_wire::native::Api;
 use crate::access::Access;
 use crate::connection::{ApiId, Budget};
 use crate::operation::Memory;
+use crate::quota::Ledger;
 
 /// Where clients reach the cores of this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +36,7 @@ pub(super) struct Context<R: Runtime> {
     pub(super) broker: Broker<R>,
     pub(super) budget: Budget,
     pub(super) address: Address,
+    pub(super) ledger: Ledger,
     /// The largest payload; decompressed batches are bounded by it too.
     pub(super) payload_bytes_max: u32,
     /// After so much silence a subscription sends an empty frame, so that both sides learn of a dead

@@ -68,6 +68,7 @@ pub async fn open<R: Runtime>(
         broker,
         budget: budget.clone(),
         address: told,
+        ledger: options.ledger.clone(),
         payload_bytes_max: options.request_bytes_max,
         silence_max: silence_max(options.idle_max),
     });

@@ -18,6 +18,8 @@ pub(crate) mod client;
 #[cfg(test)]
 mod evolution_test;
 #[cfg(test)]
+mod quota_test;
+#[cfg(test)]
 mod requests_test;
 #[cfg(test)]
 mod subscribe_test;

@@ -3,7 +3,9 @@
 use std::future::ready;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use corelog_cluster::QuotaKind;
 use corelog_rt::Runtime;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
@@ -13,6 +15,8 @@ use super::handlers::subscribe::{self, Version};
 use super::handlers::{fetch, hello, init_producer, list_offsets, metadata, produce, topics};
 use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
+use crate::operation::Throttle;
+use crate::quota::Admission;
 
 /// Where the header has the API's number.
 const API_AT: usize = 4;
@@ -24,12 +28,14 @@ pub(super) struct Requests<R: Runtime> {
     peer: SocketAddr,
     session: Session,
     subscriptions: Subscriptions,
+    throttle: Throttle<R>,
 }
 
 impl<R: Runtime> Requests<R> {
     pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
         Self {
             subscriptions: Subscriptions::new(context.budget.streams.clone()),
+            throttle: Throttle::new(&context.broker, &context.ledger, &session),
             context,
             peer: session.peer(),
             session,
@@ -76,11 +82,27 @@ impl<R: Runtime> Service for Requests<R> {
         }
     }
 
+    fn charge(&self, frame: &[u8]) -> Admission {
+        if !self.throttle.is_on() {
+            return Admission::Admitted;
+        }
+        let uses = match api_of(frame) {
+            Some(Api::Produce) => Some(QuotaKind::Produce),
+            Some(Api::Fetch) => Some(QuotaKind::Fetch),
+            _ => None,
+        };
+        self.throttle.charge(uses, frame.len())
+    }
+
+    fn throttled_for(&self) -> Duration {
+        self.throttle.pause()
+    }
+
     fn start(&self, frame: Frame) -> Task<Started> {
         let Some(call) = self.call(frame) else {
             return Box::pin(ready(Started::Done(Reply::Close)));
         };
-        match (Api::from_number(call.header.api), call.header.version) {
+        let request = match (Api::from_number(call.header.api), call.header.version) {
             (Some(Api::Produce), 1) => produce::start::<R, produce::V1>(call),
             (Some(Api::Produce), 2) => produce::start::<R, produce::V2>(call),
             (Some(Api::Fetch), 1) => whole!(call, fetch::handle_v1),
@@ -94,7 +116,8 @@ impl<R: Runtime> Service for Requests<R> {
             (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
             (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
             _ => Box::pin(ready(Started::Done(hello::unsupported(&call)))),
-        }
+        };
+        self.throttle.timed(request)
     }
 
     fn aside(&self, frame: Frame, pushes: Pushes) -> Aside {

@@ -8,7 +8,9 @@ mod batch;
 mod error;
 mod fault;
 mod labels;
+mod mutations;
 mod read;
+mod throttle;
 mod turn;
 
 pub(crate) use accept::{Accepted, Batches, Place};
@@ -17,5 +19,7 @@ pub(crate) use batch::{Refusal, Rules, TopicRef, Zstd};
 pub(crate) use error::{code, coordinator_code, source_number};
 pub(crate) use fault::Fault;
 pub use labels::{api_name, error_name};
+pub(crate) use mutations::{Excess, Mutation, Mutations, affordable_topics};
 pub(crate) use read::{Memory, Patience, Read};
+pub(crate) use throttle::{Pacer, Throttle};
 pub(crate) use turn::Turn;

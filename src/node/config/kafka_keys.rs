@@ -192,7 +192,10 @@ pub(super) static RULES: &[Rule] = &[
     idle("producer.purgatory.purge.interval.requests", BY_ITSELF),
     idle("queued.max.request.bytes", MEMORY),
     idle("queued.max.requests", MEMORY),
-    idle("quota.", "there are no quotas"),
+    idle(
+        "quota.",
+        "a quota allows a burst of 10 seconds, as with Kafka's defaults",
+    ),
     idle("remote.", TIERED),
     unless(
         "false",

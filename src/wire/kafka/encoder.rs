@@ -24,6 +24,8 @@ pub struct Encoder {
     /// The API and version of the request that a broker answers.
     answers: Option<(ApiKey, i16)>,
     first_code: ErrorCode,
+    /// Where `buffer` has the field `throttle_time_ms`.
+    throttle_at: Option<usize>,
     error: Option<Error>,
 }
 
@@ -37,6 +39,7 @@ impl Encoder {
             framed: false,
             answers: None,
             first_code: ErrorCode::NONE,
+            throttle_at: None,
             error: None,
         }
     }
@@ -89,6 +92,19 @@ impl Encoder {
     /// Bytes so far, with the length at the front of a frame.
     pub fn bytes(&self) -> usize {
         self.buffer.len() + self.gathered_bytes
+    }
+
+    /// Overwrites the field `throttle_time_ms` of a response that has been written, if its version has that field. The
+    /// time may depend on the response's size.
+    pub fn set_throttle_time_ms(&mut self, millis: i32) {
+        if let Some(at) = self.throttle_at {
+            self.buffer[at..at + 4].copy_from_slice(&millis.to_be_bytes());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn mark_throttle_time(&mut self) {
+        self.throttle_at = Some(self.buffer.len());
     }
 
     #[inline]

@@ -164,6 +164,7 @@ macro_rules! structure {
                 version: $crate::kafka::Version,
             ) {
                 $(if matches!(version.number, $versions) {
+                    $crate::kafka::table::mark_field!($field, encoder);
                     $crate::kafka::table::write_field!(self.$field, encoder, version $(, $nulls)?);
                 })*
                 if version.flexible {
@@ -216,6 +217,14 @@ macro_rules! read_field {
             matches!($version.number, $nulls),
         )?
     };
+}
+
+/// Notes where a field is that a broker fills in later.
+macro_rules! mark_field {
+    (throttle_time_ms, $encoder:expr) => {
+        $encoder.mark_throttle_time()
+    };
+    ($other:ident, $encoder:expr) => {};
 }
 
 macro_rules! write_field {
@@ -286,7 +295,8 @@ macro_rules! nullable_structure {
 }
 
 pub(crate) use {
-    default_of, message, nullable_structure, read_field, structure, write_field, write_tags,
+    default_of, mark_field, message, nullable_structure, read_field, structure, write_field,
+    write_tags,
 };
 
 /// The version of an API, if its messages are known.

@@ -9,7 +9,6 @@ from clients import HERE, java, run
 
 NOT_SERVED = [
     "DescribeDelegationToken",
-    "AlterClientQuotas",
 ]
 COMMANDS = "org.apache.kafka.tools"
 

@@ -11,13 +11,14 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done, limit};
+use super::mutations;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = CreatePartitionsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
-    let parts: Vec<Result<NewPartitions, Fault>> = request
+    let mut parts: Vec<Result<NewPartitions, Fault>> = request
         .topics
         .iter()
         .map(|topic| match repeated.contains(topic.name) {
@@ -28,6 +29,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             false => Ok(wanted(&topic)),
         })
         .collect();
+    let mutations = mutations::admit(call, &mut parts, request.validate_only);
     let topics = good(&parts);
     let count = topics.len();
     let asked = AdminRequest::AddPartitions {
@@ -36,6 +38,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     };
     let outcomes = admin(call, asked, limit(request.timeout_ms), count, done).await;
     let outcomes = merge(parts, outcomes);
+    mutations.charge(&outcomes);
     let results = request.topics.iter().zip(&outcomes);
     let results = results.map(|(topic, outcome)| CreatePartitionsTopicResult {
         name: topic.name,

@@ -11,6 +11,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, limit};
+use super::mutations;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 use crate::operation::source_number;
@@ -18,7 +19,7 @@ use crate::operation::source_number;
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = CreateTopicsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
-    let parts: Vec<Result<TopicSpec, Fault>> = request
+    let mut parts: Vec<Result<TopicSpec, Fault>> = request
         .topics
         .iter()
         .map(|topic| match repeated.contains(topic.name) {
@@ -29,6 +30,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             false => Ok(spec(&topic)),
         })
         .collect();
+    let mutations = mutations::admit(call, &mut parts, request.validate_only);
     let asked = AdminRequest::CreateTopics {
         topics: good(&parts),
         validate_only: request.validate_only,
@@ -46,6 +48,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     )
     .await;
     let outcomes = merge(parts, outcomes);
+    mutations.charge(&outcomes);
     let described: Vec<Vec<DescribedConfig>> = outcomes.iter().map(|o| describe(call, o)).collect();
     let topics = request.topics.iter().zip(outcomes.iter().zip(&described));
     let topics = topics.map(|(topic, (outcome, described))| match outcome {

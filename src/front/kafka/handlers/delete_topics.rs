@@ -10,6 +10,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done, limit};
+use super::mutations;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
@@ -48,11 +49,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         .iter()
         .map(|part| part.as_ref().map_or(TopicId::ZERO, |id| *id));
     let ids: Vec<TopicId> = ids.collect();
+    let mutations = mutations::admit(call, &mut parts, false);
     let good = good(&parts);
     let count = good.len();
     let asked = AdminRequest::DeleteTopics(good);
     let outcomes = admin(call, asked, limit(request.timeout_ms), count, done).await;
     let outcomes = merge(parts, outcomes);
+    mutations.charge(&outcomes);
     let responses = topics.iter().zip(&outcomes).zip(names.iter().zip(&ids));
     let responses = responses.map(|((topic, outcome), (name, id))| DeletableTopicResult {
         name: topic.name.or(name.as_deref()),

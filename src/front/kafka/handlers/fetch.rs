@@ -64,6 +64,7 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
     };
+    read.bytes_max = read.bytes_max.min(call.session.account().fetch_bytes_max());
     let redirects = read.parts.iter().map(|part| {
         let key = part.as_ref().ok()?.key;
         redirect(&context.broker, request.rack_id, key)

@@ -62,7 +62,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         found = look();
     }
     if request.allow_auto_topic_creation {
-        create_missing(context, &mut found).await;
+        create_missing(call, &mut found).await;
     }
     Ok(answer(call, &request, &found))
 }
@@ -100,12 +100,13 @@ fn find<'a, R: Runtime>(
 }
 
 /// Creates the topics that were asked for by name and are not there, if the broker permits it.
-async fn create_missing<R: Runtime>(context: &Context<R>, found: &mut [Found<'_>]) {
-    let broker = &context.broker;
+async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
+    let broker = &call.context.broker;
     let missing = found.iter().filter_map(|topic| match topic {
         Found::Named(name, _) => Some(*name),
         _ => None,
     });
+    let missing = operation::affordable_topics(broker, call.session.account(), missing);
     let refused = operation::create_missing(broker, missing).await;
     for topic in found {
         if let Found::Named(name, _) = topic {

@@ -6,6 +6,7 @@ mod admin;
 pub(super) mod alter_configs;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod api_versions;
+pub(super) mod client_quotas;
 pub(super) mod consumer_group_describe;
 pub(super) mod consumer_group_heartbeat;
 pub(super) mod create_partitions;
@@ -20,7 +21,6 @@ pub(super) mod describe_log_dirs;
 pub(super) mod describe_producers;
 pub(super) mod describe_quorum;
 pub(super) mod describe_topic_partitions;
-pub(super) mod describe_users;
 pub(super) mod elect_leaders;
 pub(super) mod fetch;
 pub(super) mod find_coordinator;
@@ -35,6 +35,7 @@ pub(super) mod list_offsets;
 pub(super) mod list_transactions;
 mod logger;
 pub(super) mod metadata;
+mod mutations;
 mod nearest;
 pub(super) mod offset_commit;
 pub(super) mod offset_delete;
@@ -42,6 +43,7 @@ pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 mod operations;
 mod parts;
+mod policy;
 pub(super) mod produce;
 pub(super) mod produce_transaction;
 pub(super) mod reassignments;
@@ -57,6 +59,7 @@ pub(super) mod transactions;
 pub(super) mod txn_offset_commit;
 pub(super) mod unregister_broker;
 pub(super) mod update_features;
+pub(super) mod users;
 pub(super) mod write_txn_markers;
 
 #[cfg(test)]
@@ -86,9 +89,13 @@ mod metadata_test;
 #[cfg(test)]
 mod offsets_test;
 #[cfg(test)]
+mod policy_test;
+#[cfg(test)]
 mod produce_test;
 #[cfg(test)]
 mod producer_test;
+#[cfg(test)]
+mod quota_test;
 #[cfg(test)]
 mod retention_test;
 #[cfg(test)]

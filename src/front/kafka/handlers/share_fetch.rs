@@ -76,6 +76,16 @@ impl Wanted<'_> {
             false => Isolation::Uncommitted,
         }
     }
+
+    fn take(&mut self, read: &[Bytes], acquired: Vec<Acquired>) -> Found {
+        let count = acquired.iter().map(|a| a.last.0 - a.first.0 + 1);
+        let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
+        let records = given(read, &acquired);
+        let bytes = records.iter().map(|records| records.len() as u64);
+        self.records_left = self.records_left.saturating_sub(count);
+        self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
+        Found::Records(records, acquired)
+    }
 }
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
@@ -129,7 +139,10 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     if epoch == CLOSE {
         close(call, &member).await;
     } else if !request.is_renew_ack {
-        let wanted = Wanted::of(&request, &member, connection, settings);
+        let mut wanted = Wanted::of(&request, &member, connection, settings);
+        wanted.bytes_left = wanted
+            .bytes_left
+            .min(call.session.account().fetch_bytes_max());
         fetch(call, wanted, request.max_wait_ms, &mut rows).await;
     }
     let bytes = rows
@@ -352,18 +365,6 @@ async fn begin<R: Runtime>(
         start: start(call, place, wanted.settings.start).await?,
     };
     ask(&call.context, &key, begin, None).await.map(drop)
-}
-
-impl Wanted<'_> {
-    fn take(&mut self, read: &[Bytes], acquired: Vec<Acquired>) -> Found {
-        let count = acquired.iter().map(|a| a.last.0 - a.first.0 + 1);
-        let count = u32::try_from(count.sum::<i64>()).unwrap_or(u32::MAX);
-        let records = given(read, &acquired);
-        let bytes = records.iter().map(|records| records.len() as u64);
-        self.records_left = self.records_left.saturating_sub(count);
-        self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
-        Found::Records(records, acquired)
-    }
 }
 
 async fn read<R: Runtime>(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Outcomes, PartitionKey, Source};
+use corelog_cluster::QuotaKind;
 use corelog_rt::{Credit, Runtime};
 use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
@@ -29,7 +30,7 @@ pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Re
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (found, credit) = run(call, &read, credit).await;
+    let (found, credit) = run(call, read, credit).await;
     let mut payload = Payload::default();
     let parts = found.into_iter();
     let parts = parts.map(|outcome| older(payload.take(outcome)));
@@ -53,7 +54,7 @@ pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Re
         bytes_min: u64::from(request.bytes_min.to_native()),
         bytes_max: u64::from(request.bytes_max.to_native()),
     };
-    let (found, credit) = run(call, &read, credit).await;
+    let (found, credit) = run(call, read, credit).await;
     let mut payload = Payload::default();
     let parts = found.into_iter().map(|outcome| payload.take(outcome));
     let parts = parts.collect();
@@ -63,12 +64,23 @@ pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Re
 
 async fn run<R: Runtime>(
     call: &Call<R>,
-    read: &Read,
+    mut read: Read,
     work: Credit,
 ) -> (Outcomes<Fetched>, Option<Credit>) {
     let patience = Patience::of(call.frame_bytes(), work);
     let memory = call.context.memory();
-    read.run(&memory, patience.wait_max).await
+    let account = call.session.account();
+    read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
+    let (found, credit) = read.run(&memory, patience.wait_max).await;
+    if account.is_limited() {
+        let bytes: u64 = found.iter().flatten().map(Fetched::bytes).sum();
+        account.charge(
+            memory.broker.runtime().now(),
+            QuotaKind::Fetch,
+            bytes as f64,
+        );
+    }
+    (found, credit)
 }
 
 fn hold(reply: Reply, credit: Option<Credit>) -> Reply {

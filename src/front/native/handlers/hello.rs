@@ -19,6 +19,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let credit = call.admit(WORK_BYTES).await;
     let view = call.view()?;
     let hello = view.read::<HelloRequest>()?;
+    call.session.account().set_client_id(hello.client.as_str());
     tracing::debug!(
         peer = %call.peer,
         client = hello.client.as_str(),

@@ -43,7 +43,11 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             }
             let missing = names.iter().copied().filter(|name| find(name).is_none());
             let refused = match request.create {
-                true => operation::create_missing(broker, missing).await,
+                true => {
+                    let account = call.session.account();
+                    let missing = operation::affordable_topics(broker, account, missing);
+                    operation::create_missing(broker, missing).await
+                }
                 false => Default::default(),
             };
             for name in names {

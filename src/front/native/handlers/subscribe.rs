@@ -19,7 +19,7 @@ use super::super::context::Context;
 use super::super::subscriptions::{Place, Subscriptions};
 use super::fetch::{Payload, isolation, older, part};
 use crate::connection::{Aside, Pushes, Response};
-use crate::operation::Read;
+use crate::operation::{Pacer, Read, Throttle};
 
 /// Which version the frames have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +69,9 @@ pub(in super::super) fn begin<R: Runtime>(
             return Ok(Aside::Nothing);
         }
     };
+    let throttle = Throttle::new(&call.context.broker, &call.context.ledger, &call.session);
     let stream = Subscription {
+        pacer: Pacer::new(throttle),
         context: Rc::clone(&call.context),
         pushes,
         place,
@@ -139,6 +141,7 @@ fn followed(parts: &[ArchivedFetchPart]) -> Vec<Followed> {
 struct Subscription<R: Runtime> {
     context: Rc<Context<R>>,
     pushes: Pushes,
+    pacer: Pacer<R>,
     place: Place,
     version: Version,
     asked: Asked,
@@ -176,15 +179,15 @@ impl<R: Runtime> Subscription<R> {
         let rt = self.context.broker.runtime();
         let may_send = async {
             self.place.control.has_credit().await;
-            true
+            Some(self.pacer.ready().await.min(self.asked.bytes_max))
         };
         let silent = async {
             rt.sleep(self.context.silence_max).await;
-            false
+            None
         };
-        if !or(may_send, silent).await {
+        let Some(bytes_max) = or(may_send, silent).await else {
             return Next::Silence;
-        }
+        };
         let read = Read {
             source: Source::Leader,
             isolation: self.asked.isolation,
@@ -192,7 +195,7 @@ impl<R: Runtime> Subscription<R> {
             wait_max: self.context.silence_max,
             bytes_min: 1,
             // Nothing at all would not be waited for; the first batch comes whatever its size.
-            bytes_max: self.asked.bytes_max.min(self.place.control.credit()).max(1),
+            bytes_max: bytes_max.min(self.place.control.credit()).max(1),
         };
         let memory = self.context.memory();
         let (found, credit) = match self.is_behind {
@@ -241,6 +244,7 @@ impl<R: Runtime> Subscription<R> {
             self.asked.parts.rotate_left(1);
         }
         self.place.control.spend(u64::from(payload.bytes));
+        self.pacer.charge(u64::from(payload.bytes));
         self.send(FLAG_MORE, sent, payload, credit);
     }
 

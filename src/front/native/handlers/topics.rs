@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Error};
+use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
 use corelog_cluster::{Topic, TopicSpec};
 use corelog_rt::Runtime;
 use corelog_wire::native::v1::{
@@ -12,7 +12,7 @@ use corelog_wire::native::v1::{
 
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
-use crate::operation::{Fault, admin, done, source_number};
+use crate::operation::{Excess, Fault, Mutation, Mutations, admin, done, source_number};
 
 /// A change is committed by a flush or two.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -39,16 +39,19 @@ pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply
         configs: configs.collect(),
         ..TopicSpec::default()
     };
-    let asked = AdminRequest::CreateTopics {
-        topics: vec![spec],
+    let asked = |topics| AdminRequest::CreateTopics {
+        topics,
         validate_only: request.dry,
+    };
+    let excess = match request.dry {
+        true => Excess::Free,
+        false => Excess::Refused,
     };
     let created = |reply| match reply {
         AdminReply::Created(outcomes) => outcomes,
         _ => unreachable!("created topics answer their creation"),
     };
-    let outcomes = admin(&call.context.broker, asked, WAIT_MAX, 1, created).await;
-    let (error, message) = told(outcomes.into_iter().find_map(Result::err));
+    let (error, message) = told(change(call, spec, excess, asked, created).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
@@ -60,12 +63,8 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
     // The name may have been given to a topic through another node just now.
     broker.catch_up_metadata().await;
     let failed = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
-        None => Some(Error::UnknownPartition),
-        Some(id) => {
-            let asked = AdminRequest::DeleteTopics(vec![id]);
-            let outcomes = admin(broker, asked, WAIT_MAX, 1, done).await;
-            outcomes.into_iter().find_map(Result::err)
-        }
+        None => Some(Error::UnknownPartition.into()),
+        Some(id) => change(call, id, Excess::Refused, AdminRequest::DeleteTopics, done).await,
     };
     let (error, message) = told(failed);
     Ok(call.reply(&DeleteTopicResponse { error, message }))
@@ -87,7 +86,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
         });
         Some((replicas(topic), configs.collect()))
     });
-    let (error, message) = told(described.is_none().then_some(Error::UnknownPartition));
+    let (error, message) = told(described.is_none().then(|| Error::UnknownPartition.into()));
     let (replicas, configs) = described.unwrap_or_default();
     let response = DescribeTopicResponse {
         error,
@@ -98,6 +97,27 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     Ok(call.reply(&response).holding(credit))
 }
 
+/// Asks for one change within the client's quota. Gives why it has failed, if it has.
+async fn change<R: Runtime, M: Mutation, T>(
+    call: &Call<R>,
+    mutation: M,
+    excess: Excess,
+    request: impl FnOnce(Vec<M>) -> AdminRequest,
+    outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
+) -> Option<Fault> {
+    let (broker, mut parts) = (&call.context.broker, [Ok(mutation)]);
+    let mutations = Mutations::admit(broker, call.session.account(), &mut parts, excess);
+    let outcomes: Vec<Result<T, Fault>> = match parts {
+        [Ok(mutation)] => {
+            let outcomes = admin(broker, request(vec![mutation]), WAIT_MAX, 1, outcomes).await;
+            outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()
+        }
+        [Err(fault)] => vec![Err(fault)],
+    };
+    mutations.charge(&outcomes);
+    outcomes.into_iter().find_map(Result::err)
+}
+
 /// Of the partition that has the fewest.
 fn replicas(topic: &Topic) -> i16 {
     let partitions = topic.partitions().iter();
@@ -105,8 +125,8 @@ fn replicas(topic: &Topic) -> i16 {
     i16::try_from(fewest.unwrap_or(0)).unwrap_or(i16::MAX)
 }
 
-fn told(failed: Option<Error>) -> (i16, String) {
-    match failed.map(Fault::from) {
+fn told(failed: Option<Fault>) -> (i16, String) {
+    match failed {
         None => (0, String::new()),
         Some(fault) => (fault.code.0, fault.message.unwrap_or_default()),
     }

@@ -176,6 +176,13 @@ public final class Administer {
     TopicPartitionReplica replica = new TopicPartitionReplica(ONE, 0, holder(0));
     check(get(admin.describeReplicaLogDirs(List.of(replica)).all()).get(replica).getCurrentReplicaLogDir() != null, "a replica's folder");
     check(get(admin.describeClientQuotas(ClientQuotaFilter.all()).entities()).isEmpty(), "quotas");
+    ClientQuotaEntity client = new ClientQuotaEntity(Map.of(ClientQuotaEntity.CLIENT_ID, "c"));
+    for (Double rate : new Double[] {1e6, null}) {
+      ClientQuotaAlteration.Op op = new ClientQuotaAlteration.Op("producer_byte_rate", rate);
+      get(admin.alterClientQuotas(List.of(new ClientQuotaAlteration(client, List.of(op)))).all());
+      Object expected = rate == null ? Map.of() : Map.of(client, Map.of("producer_byte_rate", rate));
+      check(get(admin.describeClientQuotas(ClientQuotaFilter.all()).entities()).equals(expected), "a quota of " + rate);
+    }
     check(get(admin.describeUserScramCredentials().all()).isEmpty(), "users");
     fails(admin.describeUserScramCredentials(List.of("u")).description("u"), ResourceNotFoundException.class);
   }
@@ -349,10 +356,6 @@ public final class Administer {
     fails(admin.describeAcls(AclBindingFilter.ANY).values(), SecurityDisabledException.class);
     fails(admin.describeDelegationToken().delegationTokens(), unserved);
     names.add("DescribeDelegationToken");
-    ClientQuotaEntity client = new ClientQuotaEntity(Map.of(ClientQuotaEntity.CLIENT_ID, "c"));
-    ClientQuotaAlteration quota = new ClientQuotaAlteration(client, List.of(new ClientQuotaAlteration.Op("producer_byte_rate", 1e6)));
-    fails(admin.alterClientQuotas(List.of(quota)).all(), unserved);
-    names.add("AlterClientQuotas");
     FeatureUpdate present = new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE);
     get(admin.updateFeatures(Map.of("transaction.version", present), new UpdateFeaturesOptions()).all());
     FeatureUpdate lower = new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE);

@@ -1,0 +1,133 @@
+//! The quota of partitions that a client creates and deletes (KIP-599).
+
+use corelog_base::TopicId;
+use corelog_broker::Broker;
+use corelog_cluster::{Image, NewPartitions, QuotaKind, TopicSpec};
+use corelog_rt::Runtime;
+use corelog_wire::kafka::ErrorCode;
+
+use super::fault::Fault;
+use crate::quota::Account;
+
+/// The changes of one request.
+pub(crate) struct Mutations<'a, R: Runtime> {
+    broker: &'a Broker<R>,
+    account: &'a Account,
+    /// Of each part of the request. Empty without a quota.
+    partitions: Vec<u32>,
+}
+
+/// What becomes of changes while the quota is used up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Excess {
+    /// They are refused, and the client tries again after its pause.
+    Refused,
+    /// They are made, because the client doesn't know that error. Its pause is longer then.
+    Tolerated,
+    /// The request only validates, so nothing counts.
+    Free,
+}
+
+/// A change that creates or deletes partitions.
+pub(crate) trait Mutation {
+    fn partitions(&self, image: &Image) -> u32;
+}
+
+impl<'a, R: Runtime> Mutations<'a, R> {
+    /// A part is admitted while the quota is not used up, however many partitions it has.
+    pub(crate) fn admit<M: Mutation>(
+        broker: &'a Broker<R>,
+        account: &'a Account,
+        parts: &mut [Result<M, Fault>],
+        excess: Excess,
+    ) -> Self {
+        let mut partitions = Vec::new();
+        if excess != Excess::Free && account.has(QuotaKind::Mutation) {
+            let mut balance = account.balance(broker.runtime().now(), QuotaKind::Mutation);
+            for part in parts {
+                let count = |asked: &M| broker.image(|image| asked.partitions(image));
+                let count = part.as_ref().map_or(0, count);
+                if count > 0 && balance < 0.0 && excess == Excess::Refused {
+                    let why = "the quota controller_mutation_rate is used up: try again after the throttle time";
+                    *part = Err(Fault::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, why));
+                }
+                balance -= f64::from(count);
+                partitions.push(count);
+            }
+        }
+        Self {
+            broker,
+            account,
+            partitions,
+        }
+    }
+
+    /// Charges the parts that have happened, or may still happen. There is one outcome per part.
+    pub(crate) fn charge<T>(self, outcomes: &[Result<T, Fault>]) {
+        let now = self.broker.runtime().now();
+        for (count, outcome) in self.partitions.into_iter().zip(outcomes) {
+            match outcome.as_ref().map_err(|fault| fault.code) {
+                Ok(_) | Err(ErrorCode::REQUEST_TIMED_OUT) => {
+                    self.account.charge(now, QuotaKind::Mutation, count.into());
+                }
+                Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => {
+                    self.account.throttle_for_debt(now, QuotaKind::Mutation);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+impl Mutation for TopicSpec {
+    fn partitions(&self, image: &Image) -> u32 {
+        match (self.assignments.len(), self.partitions) {
+            _ if image.topic_named(&self.name).is_some() => 0,
+            (0, -1) => image.broker_settings().partitions_default,
+            (0, count) => u32::try_from(count).unwrap_or(0),
+            (assigned, _) => u32::try_from(assigned).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+impl Mutation for NewPartitions {
+    fn partitions(&self, image: &Image) -> u32 {
+        let total = u32::try_from(self.total).unwrap_or(0);
+        let topic = image.topic_named(&self.topic);
+        topic.map_or(0, |topic| total.saturating_sub(topic.partition_count()))
+    }
+}
+
+/// The topic is deleted.
+impl Mutation for TopicId {
+    fn partitions(&self, image: &Image) -> u32 {
+        image.topic(*self).map_or(0, |t| t.partition_count())
+    }
+}
+
+/// Of the topics that a request for metadata would create, those that the quota permits now. They are charged, but the
+/// connection goes on, because it may carry records. The client asks again for the others.
+pub(crate) fn affordable_topics<'n, R: Runtime>(
+    broker: &Broker<R>,
+    account: &Account,
+    names: impl Iterator<Item = &'n str>,
+) -> impl Iterator<Item = &'n str> {
+    names.filter(move |name| {
+        if !account.has(QuotaKind::Mutation) {
+            return true;
+        }
+        let settings = |image: &Image| {
+            let settings = image.broker_settings();
+            (settings.auto_create_topics, settings.partitions_default)
+        };
+        let ((creates, count), now) = (broker.image(settings), broker.runtime().now());
+        if !creates || corelog_cluster::check_topic_name(name).is_err() {
+            return true;
+        }
+        let is_paid = account.debt(now, QuotaKind::Mutation).is_zero();
+        if is_paid {
+            account.charge_quietly(now, QuotaKind::Mutation, count.into());
+        }
+        is_paid
+    })
+}

@@ -1,0 +1,13 @@
+//! What clients have used of their quotas, and how long they wait for it. Nothing here knows a protocol or reads a clock.
+//!
+//! A quota holds per node. The clients that share one share a *bucket*, which is one atomic number. A connection's
+//! [`Account`] finds its buckets in the node's [`Ledger`] once. From then on, it charges them without a lock.
+
+mod account;
+mod bucket;
+mod ledger;
+#[cfg(test)]
+pub(crate) mod testing;
+
+pub(crate) use account::{Account, Admission};
+pub use ledger::Ledger;
