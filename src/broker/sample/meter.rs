@@ -19,8 +19,6 @@ pub(crate) struct Meter {
     sampler: Sampler,
     /// The oldest first.
     probes: VecDeque<Probe>,
-    /// The weight of chosen batches that found no free probe. The next probe stands for them too.
-    unprobed: u64,
     commits: Vec<CommitTime>,
     elections: BTreeMap<ElectionReason, u64>,
     delivered: IdMap<PartitionKey, u64>,
@@ -41,17 +39,20 @@ impl Meter {
         let Some(weight) = self.sampler.choose() else {
             return;
         };
-        self.unprobed += weight;
         // A partition that commits nothing must not take all probes.
         let of_group = self.probes.iter().filter(|probe| probe.group == group);
         if self.probes.len() < PROBES_MAX && of_group.count() < PROBES_MAX / 4 {
-            self.probes.push_back(Probe {
+            return self.probes.push_back(Probe {
                 group,
-                weight: std::mem::take(&mut self.unprobed),
+                weight,
                 appended: None,
                 flushed: None,
             });
         }
+        // The batch waits for what the last probe waits for. A later probe would count it as fast.
+        let last = self.probes.iter().rposition(|probe| probe.group == group);
+        let last = last.unwrap_or(self.probes.len() - 1);
+        self.probes[last].weight += weight;
     }
 
     pub(crate) fn appended(
@@ -144,5 +145,44 @@ impl Probe {
     fn began_within(&self, group: GroupId, upto: LogIndex) -> Option<Monotonic> {
         let (index, began) = self.appended?;
         (self.group == group && index <= upto).then_some(began)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use corelog_base::{EntryKind, Offset, Term};
+
+    use super::*;
+
+    #[test]
+    fn all_batches_of_a_stall_count_as_slow_and_other_partitions_are_still_timed() {
+        let mut meter = Meter::default();
+        let at = |millis: u64| move || Monotonic(millis * 1_000_000);
+        let entry = |index| Entry {
+            index: LogIndex(index),
+            term: Term(1),
+            kind: EntryKind::Batch,
+            base_offset: Offset(0),
+            next_offset: Offset(0),
+            data: Default::default(),
+        };
+        let (stalled, other) = (GroupId(1), GroupId(2));
+        for (group, index) in (1..=100).map(|index| (stalled, index)).chain([(other, 1)]) {
+            meter.produced(group);
+            meter.appended(group, &[entry(index)], at(0));
+            meter.end_turn();
+        }
+        meter.committed(other, &[entry(1)], at(1));
+        meter.persisted(stalled, LogIndex(100), at(2));
+        meter.committed(stalled, &[entry(100)], at(900));
+        let commits = meter.take().commits;
+        let weight = |flush, replication| {
+            let times = [flush, replication].map(Duration::from_millis);
+            let found = commits.iter().filter(|c| [c.flush, c.replication] == times);
+            found.map(|commit| commit.weight).sum::<u64>()
+        };
+        assert_eq!((weight(1, 0), weight(2, 898)), (1, 100));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, Member, NodeId, Offset, PartitionIndex, Principal, TopicId};
 use corelog_broker::sample::{ClusterSample, GroupsSample, Progress, ReplicaSample};
 use corelog_broker::{PartitionKey, ReplicaTraffic};
-use corelog_cluster::{Image, Node, Partition, Record, TopicCreated};
+use corelog_cluster::{Image, MoveReason, Moving, Node, Partition, Record, TopicCreated};
 use corelog_front::{ClientCost, ClientName};
 use corelog_metrics::{Figures, NAMED_MAX, REST};
 
@@ -203,4 +203,36 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
         ("ahead", 0, 0, ""),
     ];
     assert_eq!(lags.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_move_is_counted_by_its_reason_and_named() {
+    let (mut image, node) = (image(2), NodeId(2));
+    let _ = Arc::make_mut(&mut image).apply(&Record::Moving {
+        topic: key(1).topic,
+        partition: PartitionIndex(0),
+        moving: Moving {
+            target: vec![Member { node, id: 9 }],
+            others: Vec::new(),
+            reason: MoveReason::Drain,
+            epoch: 0,
+        },
+    });
+    let figures = take(&mut Observer::new(NODE, 1), 1, 0, interval(&image, []));
+    let cluster = figures.unwrap().cluster;
+    let counts: Vec<_> = cluster.moving.iter().map(|c| (&*c.name, c.count)).collect();
+    assert_eq!(
+        counts,
+        [
+            ("requested", 0),
+            ("drain", 1),
+            ("replicas", 0),
+            ("balance", 0)
+        ]
+    );
+    let named = &cluster.moves[0];
+    assert_eq!(
+        (&*named.topic, &named.from[..], &named.to[..]),
+        ("t1", &[1][..], &[2][..])
+    );
 }

@@ -129,6 +129,15 @@ def the_dashboard_shows_data(trial):
             assert trial.prometheus.values(query) or panel["title"] in may_be_empty, query
 
 
+def lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial):
+    trial.corelog("topic", "create", "spread", "-p", "3", "-r", "1")
+    for partition in "012":
+        run(trial.binary, "produce", "spread", "-p", partition, "-b", trial.bootstrap, input="record\n" * 10)
+    trial.corelog("group", "seek", "far", "--to", "3", "--topic", "spread")
+    query = 'corelog_group_lag_records{group="far"}'
+    until(lambda: f"{query}: {trial.prometheus.values(query)}", lambda: trial.prometheus.values(query) == [21])
+
+
 def disks_are_named(trial):
     leader = json.loads(trial.corelog("topic", "describe", "logs", "--format", "json"))[0]["partitions"][0]["leader"]
     follower = next(node for node in trial.nodes if node != leader)
@@ -162,8 +171,10 @@ def lost_nodes_are_named(trial):
         until(lambda query=query: query, lambda query=query: trial.prometheus.values(query))
     lost = rf"^Node {last} has lost the controller quorum. It does not reach node {first}, node {second},"
     with trial.provokes(QuorumLost=lost) as fired:
-        trial.nodes[second].kill()
+        trial.nodes[second].stop()
         fired()
+    query = 'corelog_leader_elections_total{reason="transfer"} > 0'
+    until(lambda: query, lambda: trial.prometheus.values(query))
     query = "corelog_offline_partitions == corelog_partitions and corelog_unreachable_nodes == 2 and corelog_controller_id == -1"
     until(lambda: query, lambda: trial.prometheus.values(query))
     for group in trial.prometheus.ask("rules")["groups"]:
@@ -185,6 +196,7 @@ def main():
         with consuming(trial.bootstrap, "steady", "billing"):
             a_healthy_cluster_under_load_is_quiet(trial)
             clients_are_named(trial)
+            lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial)
             disks_are_named(trial)
         lost_nodes_are_named(trial)
     print(f"passed in {time.monotonic() - began:.0f} s")

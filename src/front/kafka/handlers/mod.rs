@@ -49,6 +49,7 @@ pub(super) mod produce_transaction;
 pub(super) mod reassignments;
 mod replicas;
 pub(super) mod share_acknowledge;
+mod share_batches;
 pub(super) mod share_fetch;
 pub(super) mod share_group;
 pub(super) mod share_offsets;

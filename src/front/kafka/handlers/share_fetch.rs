@@ -7,9 +7,8 @@ use corelog_base::{Monotonic, Offset};
 use corelog_broker::{Error, FetchPart, FetchRequest, Fetched, Isolation, Source};
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
-    Acquire, Acquired, Batch, ConnectionId, Mode, Next, Reply as Answer, Request,
+    Acquire, Acquired, ConnectionId, Mode, Next, Reply as Answer, Request,
 };
-use corelog_record::{BatchHeader, batches};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
@@ -20,6 +19,7 @@ use super::super::call::{Call, Malformed};
 use super::super::error::code;
 use super::super::share_sessions::{CLOSE, Entry, Member, OPEN, Place};
 use super::produce;
+use super::share_batches::{given, spans};
 use super::shares::{
     acknowledge, ask, by_topic, check, close, enter, is_coming, key, millis, partition_key,
     patience, settings, start, verdicts,
@@ -392,61 +392,6 @@ async fn read<R: Runtime>(
     fetched.into_iter().next().unwrap_or(Err(Error::Stopping))
 }
 
-/// Where the batches are that were read, up to the first one that cannot be told: what is missing
-/// between two of them counts as gone. Nobody gets what belongs to an aborted transaction.
-fn spans(fetched: &Fetched) -> Vec<Batch> {
-    let is_aborted = |header: &BatchHeader| {
-        let mut aborted = fetched.aborted.iter();
-        aborted.any(|gone| {
-            let within = gone.first <= header.base_offset && header.base_offset <= gone.last;
-            within && gone.producer == header.producer_id
-        })
-    };
-    let mut spans = Vec::new();
-    for chunk in &fetched.batches {
-        let mut all = batches(chunk);
-        for batch in all.by_ref() {
-            let Ok((header, _)) = batch else {
-                return spans;
-            };
-            spans.push(Batch {
-                first: header.base_offset,
-                last: header.last_offset(),
-                control: header.attributes.is_control()
-                    || header.attributes.is_transactional() && is_aborted(&header),
-            });
-        }
-        if all.remaining_bytes() > 0 {
-            return spans;
-        }
-    }
-    spans
-}
-
-/// The batches of which the member gets something, without a copy.
-fn given(chunks: &[Bytes], acquired: &[Acquired]) -> Vec<Bytes> {
-    let mut given = Vec::new();
-    for chunk in chunks {
-        // Batches that stand together are one slice.
-        let (mut begin, mut end, mut at) = (0, 0, 0);
-        for (header, batch) in batches(chunk).flatten() {
-            let place = acquired.partition_point(|a| a.last < header.base_offset);
-            let first = acquired.get(place).map(|a| a.first);
-            if first.is_some_and(|first| first <= header.last_offset()) {
-                if end != at {
-                    given.push(chunk.slice(begin..end));
-                    begin = at;
-                }
-                end = at + batch.len();
-            }
-            at += batch.len();
-        }
-        given.push(chunk.slice(begin..end));
-    }
-    given.retain(|slice| !slice.is_empty());
-    given
-}
-
 fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
     // The leader is named with the error that sends the member to it (KIP-951).
     let leader = |place: Place, row: &Row| {
@@ -456,6 +401,10 @@ fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -
     };
     let leaders = rows.iter().filter_map(|(at, row)| leader(*at, row)?.leader);
     let endpoints = call.context.endpoints_of(leaders);
+    for (place, row) in &rows {
+        let broker = &call.context.broker;
+        broker.count_delivered(partition_key(*place), &row.records);
+    }
     let topics = by_topic(rows);
     let responses = topics
         .iter()

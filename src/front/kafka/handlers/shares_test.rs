@@ -131,6 +131,32 @@ pub(super) async fn place(client: &mut Client) -> (i64, i64) {
 }
 
 #[test]
+fn samples_show_what_a_share_group_got_and_is_done_with() {
+    check(|node| async move {
+        let topic = node.topic("t", &[]).await;
+        let (mut client, records) = (node.client(0).await, batch(&["a", "b", "c", "d"]));
+        let epoch = begin(&mut client, topic).await;
+        client.produce("t", 0, &records).await;
+        fetch(&mut client, "m", topic, epoch).await.unwrap();
+        for (epoch, offset) in [(epoch + 1, 0), (epoch + 2, 2)] {
+            let accepted = acknowledge(&mut client, topic, epoch, (offset, offset), vec![1]);
+            assert_eq!(accepted.await, ErrorCode::NONE);
+        }
+        let delivered = node.broker(0).sample().await.delivered;
+        assert_eq!(delivered.values().sum::<u64>(), records.len() as u64);
+        let mut told = Vec::new();
+        for core in 0..2 {
+            let rows = node.broker(core).sample_groups().await.pages.concat();
+            told.extend(
+                rows.iter()
+                    .map(|row| (row.group.to_string(), row.offset.0, row.done)),
+            );
+        }
+        assert_eq!(told, [("g".to_owned(), 1, 1)]);
+    });
+}
+
+#[test]
 fn records_are_given_taken_and_given_back() {
     check(|node| async move {
         let none = ErrorCode::NONE;
