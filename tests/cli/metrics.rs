@@ -163,6 +163,40 @@ fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
 }
 
 #[test]
+fn each_alert_links_to_a_heading_of_the_manual() {
+    let (_, rules, _) = run("", &["generate", "alerts"], "");
+    let links = rules
+        .lines()
+        .filter_map(|line| line.split_once("runbook_url: "));
+    let links: Vec<&str> = links.map(|(_, link)| link.trim_matches('"')).collect();
+    assert_eq!(links.len(), 10);
+    for link in links {
+        let (page, anchor) = link.split_once('#').unwrap();
+        let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
+        let mut headings = page.lines().filter_map(|line| line.split_once("# "));
+        let is_it = |(_, title): (_, &str)| title.to_lowercase().replace(' ', "-") == anchor;
+        assert!(headings.any(is_it), "{link}");
+    }
+}
+
+#[test]
+fn a_core_that_spins_is_not_busy() {
+    for runtime in ["runtime=ring", "runtime=glommio"] {
+        let address = free_address();
+        let listen = format!("metrics.listen={address}");
+        let _broker = Broker::start_with(&["-s", &listen, "-s", runtime, "-s", "spin=true"]);
+        let busy = |text: &str| value(text, "core_busy_seconds_total", "core=\"0\"");
+        // Each interval adds to it. On a busy machine, a core may lose its CPU in the middle of its work.
+        let mut last = busy(&scrape_until(&address, |text| busy(text) > Some(0.0))).unwrap();
+        let is_idle = (0..60).any(|_| {
+            let next = busy(&scrape_until(&address, |text| busy(text) > Some(last))).unwrap();
+            next - std::mem::replace(&mut last, next) < 0.1
+        });
+        assert!(is_idle, "{runtime}: {last}");
+    }
+}
+
+#[test]
 fn the_times_of_alerts_follow_the_scrape_interval() {
     let alerts = |more: &[&str]| run("", &[&["generate", "alerts"], more].concat(), "");
     let (_, rules, _) = alerts(&[

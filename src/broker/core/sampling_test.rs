@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, PartitionIndex, TimestampMs};
-use corelog_cluster::{Partition, Record, TopicCreated};
+use corelog_cluster::{Node, Partition, Record, TopicCreated};
 use corelog_consensus::{Consensus, ElectionReason, In, Restored};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
 use corelog_rt::Runtime;
@@ -17,6 +17,20 @@ use crate::metadata::Fresh;
 use crate::sample::{Degraded, SLICE_STEPS};
 
 const STEP: Duration = Duration::from_millis(1);
+
+/// All of them vote on the metadata.
+fn register_three(bench: &Bench) {
+    let nodes = (1..=3).map(|id| {
+        Record::Node(Node {
+            id: NodeId(id),
+            cores: 1,
+            ..Node::default()
+        })
+    });
+    for record in nodes.chain([Record::Voters((1..=3).map(member).collect())]) {
+        let _ = bench.here.shard.with(|s| s.image_mut().apply(&record));
+    }
+}
 
 /// Node 2 answers for so many milliseconds.
 async fn run(bench: &Bench, peer: &mut Consensus, millis: u32) {
@@ -54,8 +68,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody
     check(3, |bench| async move {
         let (key, spec) = bench.create_replicated("t");
         let (broker, rt) = (Broker(bench.here.clone()), bench.here.rt.clone());
-        let voters = Record::Voters((1..=3).map(member).collect());
-        let _ = bench.here.shard.with(|s| s.image_mut().apply(&voters));
+        register_three(&bench);
         let (mut peer, restored) = (Consensus::new(2, NodeId(2)), Restored::default());
         peer.step(rt.now(), In::Create { spec, restored }, &mut Vec::new());
         while broker.leadership(key).leader != Some(NODE) {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corelog_base::TimestampMs;
+use corelog_metrics::tallies::CERTIFICATE_EXPIRY;
 use corelog_peers::{MutualTls, Stage};
 use corelog_tls::authority::{Authority, Directory, Holder, Membership, Order};
 use corelog_tls::{Identity, date, now};
@@ -69,6 +71,10 @@ pub(super) fn order(settings: &Settings, holder: Holder, own: Option<&PeerAddres
     }
 }
 
+fn show_expiry(certificate: &str, expires: TimestampMs) {
+    CERTIFICATE_EXPIRY.set(certificate, (expires.0 / 1000) as f64);
+}
+
 impl Keeper {
     /// Keeps the stored certificate if it meets the order, and otherwise stores a new one. It blocks.
     ///
@@ -95,6 +101,8 @@ impl Keeper {
         let tls = MutualTls::new(authority.anchor(), &stored, stage);
         let attendant = Arc::new(Attendant::new(Arc::clone(&authority)));
         attendant.note_expiry(stored.certificate().not_after);
+        show_expiry("node", stored.certificate().not_after);
+        show_expiry("authority", authority.anchor().not_after());
         let answering = Arc::clone(&attendant);
         tls.attend(move |tls, from, request| answering.answer(tls, from, request));
         Ok(Self {
@@ -135,6 +143,7 @@ impl Keeper {
         self.stored = on_disk(move || dir.store_node_key(&key).map(|()| key.identity)).await?;
         self.attendant
             .note_expiry(self.stored.certificate().not_after);
+        show_expiry("node", self.stored.certificate().not_after);
         Ok(())
     }
 
