@@ -123,7 +123,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_asking_anybody
         degraded.offline = 1;
         assert_eq!((cluster.has_quorum, cluster.controller), (false, None));
         assert_eq!((cluster.degraded[&TOPIC], cluster.led), (degraded, 0));
-        assert_eq!(cluster.unreachable[&NodeId(2)], 100 * STEP);
+        assert_eq!(cluster.unreachable[&NodeId(2)].as_millis(), 100);
         assert_eq!(cluster.out_of_sync, [(NodeId(2), 1), (NodeId(3), 1)].into());
     });
 }

@@ -12,8 +12,9 @@ import shutil
 import subprocess
 import time
 
-from cluster import Cluster, corelog_nodes
 from stage import Disk, Prometheus, consuming, get, producing, repeated, run, until
+
+from cluster import Cluster, corelog_nodes
 
 # Released before the conventions were checked.
 EXEMPT = {"corelog_compaction_held_us_max"}
@@ -136,6 +137,7 @@ def lag_counts_partitions_that_the_coordinator_has_no_replica_of(trial):
     trial.corelog("group", "seek", "far", "--to", "3", "--topic", "spread")
     query = 'corelog_group_lag_records{group="far"}'
     until(lambda: f"{query}: {trial.prometheus.values(query)}", lambda: trial.prometheus.values(query) == [21])
+    trial.corelog("topic", "delete", "spread")
 
 
 def disks_are_named(trial):
