@@ -1,6 +1,6 @@
 //! `corelog security`: the cluster's authority, and TLS between nodes.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -22,7 +22,7 @@ const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
 pub(crate) struct Security {
     /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has an authority.
     #[arg(long, global = true, value_name = "DIR", env = Directory::VARIABLE, alias = "security-dir")]
-    dir: Option<PathBuf>,
+    dir: Option<OsString>,
     #[command(subcommand)]
     command: Command,
 }
@@ -67,7 +67,7 @@ fn seconds(text: &str) -> Result<i64, String> {
 impl Security {
     pub(crate) fn run(self) -> ExitCode {
         let is_init = matches!(self.command, Command::Init);
-        let named = self.dir.filter(|dir| !dir.as_os_str().is_empty());
+        let named = self.dir.filter(|dir| !dir.is_empty());
         let dir = named
             .map(Directory::at)
             .or_else(|| Directory::of_this_machine().filter(|_| !is_init));

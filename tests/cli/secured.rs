@@ -83,6 +83,9 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     // A restart needs no token. As after a kill just behind the first write, it has only the authority's key.
     nodes[2].kill();
     let kept = nodes[2].data().join("security");
+    let data = nodes[2].data().to_str().unwrap();
+    let (_, _, error) = run_at(&kept, "", &["log", "recover", data, "--lost", "1,2"]);
+    assert!(error.contains("it is a member of this cluster"), "{error}");
     for name in ["authority.pem", "node.pem"] {
         fs::remove_file(kept.join(name)).unwrap();
     }
@@ -112,8 +115,11 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
         &["--set", "security.dir=off", "--insecure"],
     );
     is_refused(&mut nodes[0], "finds no security directory", 2);
+    // It comes back with another data directory, which its next certificate names.
+    nodes[0].lose_data();
     start_secured(&mut nodes[0], &join, secured.setting(0));
     nodes[0].is_ready();
+    assert_eq!(nodes[0].identity().1, 1);
 
     let id = fourth.identity().1.to_string();
     until_done(|| run_at(keys.path(), &nodes[1].kafka(), &["cluster", "remove", &id]));
@@ -153,12 +159,12 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
         is_refused(&mut second, words, code);
         assert!(!second.has("security/authority.key"));
     }
-    start(&mut second, &name, &["--set", "security.dir=off"]);
-    is_refused(&mut second, "one node requires TLS", 1);
     start_secured(&mut second, &name, secured.setting(0));
     is_refused(&mut second, "is in use by another process", 1);
     start_secured(&mut second, &name, foreign.setting(0));
     is_refused(&mut second, "different authorities", 1);
+    start(&mut second, &name, &["--set", "security.dir=off"]);
+    is_refused(&mut second, "one node requires TLS", 1);
 
     let (third, data) = (Node::new(), scratch());
     let serve = Serve::new(BINARY).data(data.path());

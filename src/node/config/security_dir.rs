@@ -7,13 +7,14 @@
 //! | has no security directory, and no token | none: it has no certificate |
 //! | has stored a stage in `member.json` | that one |
 //! | belongs to no cluster yet | require |
-//! | is alone in its cluster, and starts without `--insecure` | require |
+//! | is alone in its cluster, has finalized its upgrade, and starts without `--insecure` | require |
 //! | any other | off, until `corelog security enable`: other nodes or clients count on it as it was |
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use corelog_base::Unit;
+use corelog_cluster::{LEVEL_OF_SAFETY_RULES, LEVELS};
 use corelog_peers::{Credentials, MutualTls, Stage};
 use corelog_tls::Stores;
 use corelog_tls::authority::{Directory, Token};
@@ -170,15 +171,21 @@ impl Settings {
         }
         // The start itself says what is wrong with this file.
         let member = Member::load(&self.data).ok().flatten();
-        let (stored, members) = member.map_or((Stage::Off, 1), |m| (m.tls, m.all().count()));
-        let is_blank = !self.data.join("node.json").exists();
-        match stored {
-            Stage::Off if is_blank || members <= 1 && !self.insecure => Stage::Require,
+        let member = member.unwrap_or_else(Member::new);
+        // Below that level there are no users. A node without a port for peers never notes more than the lowest one.
+        let is_unfinalized = (LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES).contains(&member.level);
+        let is_free = member.all().count() <= 1 && !is_unfinalized && !self.insecure;
+        match member.tls {
+            Stage::Off if self.is_blank() || is_free => Stage::Require,
             stored => stored,
         }
     }
 
-    /// A node that has used TLS never starts without it.
+    fn is_blank(&self) -> bool {
+        !self.data.join("node.json").exists()
+    }
+
+    /// A member that has used TLS never starts without it.
     ///
     /// # Errors
     /// The node has no security directory, and needs one.
@@ -192,7 +199,7 @@ impl Settings {
             );
         }
         match Member::load(&self.data) {
-            Ok(Some(member)) if member.tls != Stage::Off => Err(format!(
+            Ok(Some(member)) if member.tls != Stage::Off && !self.is_blank() => Err(format!(
                 "the node of {} uses TLS with other nodes, and finds no security directory: name it with \
                  --security-dir DIR. If it is lost, start with --token",
                 self.data.display()
@@ -262,6 +269,18 @@ mod tests {
             assert!(!settings.is_secure());
             let is_refused = settings.check_security_dir().is_err();
             assert_eq!(is_refused, stored != Stage::Off, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_may_go_back_to_the_version_before_stores_no_stage() {
+        let data = tempfile::tempdir().unwrap();
+        let settings = settings(data.path(), 1, Stage::Off);
+        let mut member = Member::load(data.path()).unwrap().unwrap();
+        for (level, expected) in [(4, Stage::Off), (5, Stage::Require)] {
+            member.level = level;
+            member.save(data.path()).unwrap();
+            assert_eq!(settings.stage_at_start(), expected);
         }
     }
 

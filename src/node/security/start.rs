@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_peers::Directories;
+use corelog_peers::{Directories, Stage};
 use corelog_tls::authority::{Authority, Directory, Holder, NodeAddress, Token};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -70,6 +70,10 @@ pub(crate) async fn start(
     past: &mut DirState,
 ) -> Result<Option<Security>, String> {
     let Some(dir) = settings.security_dir() else {
+        // An earlier start with a certificate has come to no cluster, so nobody counts on its stage.
+        if let DirState::Blank(member) = past {
+            member.tls = Stage::Off;
+        }
         settings.start_security(None);
         return Ok(None);
     };
