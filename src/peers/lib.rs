@@ -49,7 +49,7 @@ pub use exchange::{Knock, ask, respond};
 pub use head::HEAD_BYTES;
 pub use ledger::Counts;
 pub use mutual_tls::{MutualTls, Requester, Stage};
-pub use options::{CONNECTION_BYTES, Options};
+pub use options::{CONNECTION_BYTES, Options, TLS_CONNECTION_BYTES};
 pub use outgoing::REDIAL_MAX;
 pub use peers::Peers;
 pub use place::{Me, Place};

@@ -6,6 +6,8 @@ use crate::receiver::Lane;
 
 /// The buffers of one connection between frames.
 pub const CONNECTION_BYTES: u64 = CHUNK_BYTES as u64;
+/// What TLS adds to one connection: the records that are being decrypted, or encrypted and sent.
+pub const TLS_CONNECTION_BYTES: u64 = 320 << 10;
 /// Holds the longest batch that Kafka's protocol can carry, with what surrounds it in a frame.
 const LONG_FRAME_BYTES_MAX: u32 = (1 << 31) + (16 << 20);
 const _: () = assert!(LONG_FRAME_BYTES_MAX < COUNTER);

@@ -54,7 +54,10 @@ impl Limits {
         // What waits to be sent are records that the log's budgets hold already.
         let received = others.len() as u64 * corelog_peers::Options::default().held_bytes_max;
         let budgets = BASE_BYTES + cores * (core_bytes(settings) + received);
-        let budgets = budgets + sockets * corelog_peers::CONNECTION_BYTES;
+        let tls = settings
+            .security_dir()
+            .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
+        let budgets = budgets + sockets * (corelog_peers::CONNECTION_BYTES + tls);
         let needed = budgets + cores * CONNECTIONS_LEAST * CONNECTION_BYTES;
         if self.memory_bytes < needed {
             return Err(format!(
@@ -187,6 +190,11 @@ mod tests {
         let needed = least + 2 * 2 * (16 << 20) + 24 * (64 << 10);
         assert!(in_cluster(needed - 1).is_err());
         assert_eq!(in_cluster(needed), Ok(64));
+        let mut secure = settings.clone();
+        secure.set("security.dir", "keys").unwrap();
+        let with_tls = |bytes| limits(bytes, 1 << 20).connections_max(&secure, 2, &[2, 2]);
+        assert!(with_tls(needed).is_err());
+        assert_eq!(with_tls(needed + 24 * (320 << 10)), Ok(64));
     }
 
     #[test]
