@@ -10,6 +10,8 @@ pub enum Error {
     UnknownPartition,
     /// No topic has this id.
     UnknownTopicId,
+    /// The ACLs forbid it. Only a listener says so, and no node says it to another.
+    TopicForbidden,
     /// Another replica leads, or none does. Retriable.
     NotLeader {
         leader: Option<NodeId>,
@@ -70,6 +72,7 @@ impl fmt::Display for Error {
         match self {
             Error::UnknownPartition => f.write_str("this topic or partition does not exist"),
             Error::UnknownTopicId => f.write_str("no topic has this id"),
+            Error::TopicForbidden => f.write_str("the ACLs don't allow this on the topic"),
             Error::NotLeader { leader, epoch } => match leader {
                 Some(node) => write!(f, "node {node} leads this partition in epoch {epoch}"),
                 None => write!(f, "no leader is known after epoch {epoch}"),

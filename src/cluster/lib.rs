@@ -37,8 +37,8 @@ mod v5;
 
 pub use codec::{decode, decode_policy_request, encode, encode_policy_request};
 pub use config::{
-    Access, Check, ConfigSource, ConfigType, Definition, Local, ShareStart, broker_definitions,
-    group_definitions, nearest, topic_definitions,
+    Access, Check, ConfigSource, ConfigType, DEAD_LETTER_TOPIC, Definition, Local, ShareStart,
+    broker_definitions, group_definitions, nearest, topic_definitions,
 };
 pub use error::{Error, Kind};
 pub use groups::{GroupSettings, ShareSettings, StreamsSettings};

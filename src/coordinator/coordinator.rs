@@ -79,6 +79,10 @@ pub trait Topics {
     fn with_id(&self, id: TopicId) -> Option<(&str, u32)>;
     /// Every topic, by name.
     fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32));
+    /// Whether the ACLs let a member describe a topic.
+    fn is_visible(&self, _viewer: &groups::Viewer, _name: &str) -> bool {
+        false
+    }
     /// What one group obeys, where `all` counts for every group.
     fn settings_of(&self, _group: &str, all: &Settings) -> Settings {
         *all

@@ -9,6 +9,8 @@ pub mod audit;
 #[cfg(test)]
 mod broker_test;
 mod connection;
+#[cfg(test)]
+mod guarded;
 mod housekeeping;
 pub mod http;
 pub mod kafka;
@@ -24,7 +26,7 @@ mod socket;
 mod status;
 mod tls;
 
-pub use access::Access;
+pub use access::{Access, Viewer};
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;

@@ -168,6 +168,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     };
     let drained = drain(&mut signals, &mut supervisor, &board).await;
     door.abort();
+    plan.door.access.audit().flush();
     ended.and(drained.map_err(End::Failed))
 }
 
@@ -427,7 +428,7 @@ fn plan(
     let mut log = settings.log.clone();
     log.dir = settings.data.clone();
     let door = corelog_front::Options {
-        access: corelog_front::Access::default(),
+        access: settings.access()?,
         request_bytes_max: broker.request_bytes_max,
         idle_max: broker.connection_idle_max,
         memory_bytes: settings.request_memory(),

@@ -1,5 +1,6 @@
 //! The command line against a broker of its own: what it prints, and how it exits.
 
+mod authorization;
 mod bench;
 mod copy;
 mod durability;

@@ -1,7 +1,8 @@
 //! What a step of one coordinator works with, and what it leaves.
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, TopicId};
-use corelog_cluster::{GroupSettings as OfGroup, Image};
+use corelog_cluster::{AclOperation, GroupSettings as OfGroup, Image, Requester, ResourceType};
+use corelog_coordinator::groups::Viewer;
 use corelog_coordinator::{
     At, GroupSettings, Settings, ShareSettings, StreamsSettings, Topics, TransactionSettings,
 };
@@ -39,6 +40,16 @@ impl Topics for ImageTopics<'_> {
         for topic in self.0.topics() {
             take(&topic.name, topic.id, topic.partition_count());
         }
+    }
+
+    fn is_visible(&self, viewer: &Viewer, name: &str) -> bool {
+        let who = Requester {
+            principal: &viewer.principal,
+            address: viewer.address,
+        };
+        let (acls, describe) = (self.0.acls(), AclOperation::Describe);
+        let decision = acls.authorize(who, describe, ResourceType::Topic, name);
+        viewer.is_super_user || decision.is_allowed()
     }
 
     fn settings_of(&self, group: &str, all: &Settings) -> Settings {

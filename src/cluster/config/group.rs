@@ -4,7 +4,7 @@ use super::types::find;
 use super::{Access, Check, ConfigType, Definition};
 use ConfigType::{Boolean, Int, List, Long, String};
 
-pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 const INT_MAX: i64 = i32::MAX as i64;
 const AT_ONCE: &str = "Accepted without effect: partitions are assigned at once.";

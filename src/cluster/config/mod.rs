@@ -12,8 +12,9 @@ mod types;
 
 pub use broker::broker_definitions;
 pub(crate) use broker::{CORDONED, NEAREST, broker_definition};
+pub use group::DEAD_LETTER_TOPIC;
 pub use group::group_definitions;
-pub(crate) use group::{DEAD_LETTER_TOPIC, find_group_definition, group_definition};
+pub(crate) use group::{find_group_definition, group_definition};
 pub use layers::ConfigSource;
 pub(crate) use layers::{Configs, Layers};
 pub use local::Local;

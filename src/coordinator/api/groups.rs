@@ -1,8 +1,10 @@
 //! What doors ask of a group's coordinator, and what they get. All of it is owned: it travels to the
 //! core that leads the group's partition.
 
+use core::net::IpAddr;
+
 use bytes::Bytes;
-use corelog_base::{LeaderEpoch, Offset, TopicId};
+use corelog_base::{LeaderEpoch, Offset, Principal, TopicId};
 
 use super::streams::{DescribedStreams, StreamsBeat, StreamsHeartbeat};
 use crate::{Producer, Result};
@@ -304,6 +306,18 @@ pub struct ConsumerHeartbeat {
     pub assignor: Option<String>,
     /// What the member has.
     pub owned: Option<Vec<(TopicId, Vec<i32>)>>,
+    /// None if ACLs are not enforced.
+    pub viewer: Option<Viewer>,
+}
+
+/// Whose ACLs decide which topics a pattern matches.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Viewer {
+    pub principal: Principal,
+    pub address: IpAddr,
+    pub is_super_user: bool,
+    /// Of the ACLs. Patterns are matched again when it changes.
+    pub revision: u64,
 }
 
 /// The answer to a heartbeat.

@@ -52,6 +52,7 @@ impl Client848 {
             pattern: None,
             assignor: None,
             owned: Some(owned),
+            viewer: None,
         }
     }
 

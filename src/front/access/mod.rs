@@ -1,5 +1,12 @@
-//! Who may do what on this node.
+//! Who may do what on this node: its settings, what each API needs, and what a connection was granted.
+//!
+//! The ACLs themselves are metadata. This folder adds super users to them, and knows no socket and no broker.
 
+mod grants;
+mod needs;
 mod settings;
 
-pub use settings::Access;
+pub(crate) use grants::Grants;
+pub(crate) use needs::{Needs, Want};
+pub(crate) use settings::Ground;
+pub use settings::{Access, Viewer};

@@ -1,11 +1,15 @@
-//! What a node's settings say about authorization.
+//! What a node's settings say about authorization, and the verdict that follows from them and the ACLs.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use corelog_base::Principal;
+use corelog_base::{Principal, TimestampMs};
+use corelog_cluster::{AclOperation, Decision, Image, Requester, ResourceType};
+use corelog_metrics::tallies::REQUESTS_DENIED;
 
-use crate::audit::Audit;
+use super::needs::Want;
+use crate::audit::{Audit, Event, Line, Verdict, text};
 
 /// One per node. The default enforces nothing and has no audit log.
 #[derive(Clone, Default, Debug)]
@@ -13,6 +17,24 @@ pub struct Access {
     /// None if ACLs are not enforced.
     super_users: Option<Arc<BTreeSet<Principal>>>,
     audit: Audit,
+}
+
+/// A client, as it has authenticated.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Viewer {
+    pub principal: Principal,
+    pub address: SocketAddr,
+    /// It has shown the key of a node of this cluster.
+    pub is_node: bool,
+}
+
+/// Why something is allowed or refused.
+#[derive(Clone, Copy)]
+pub(crate) enum Ground<'a> {
+    NotEnforced,
+    NodeKey,
+    SuperUser,
+    Acls(Decision<'a>),
 }
 
 impl Access {
@@ -29,11 +51,162 @@ impl Access {
         Self { audit, ..self }
     }
 
+    #[inline]
     pub fn is_enforced(&self) -> bool {
         self.super_users.is_some()
     }
 
     pub fn audit(&self) -> &Audit {
         &self.audit
+    }
+
+    /// Writes nothing to the audit log, so it is for filtering lists.
+    pub fn allows(
+        &self,
+        image: &Image,
+        viewer: &Viewer,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        let want = Want {
+            operation,
+            resource_type,
+            name,
+        };
+        self.judge(image, viewer, want).allows()
+    }
+
+    /// As [`Access::allows`], for a request over HTTP. Each call is a line of the audit log, with `route` as its API.
+    pub fn demand(
+        &self,
+        image: &Image,
+        viewer: &Viewer,
+        (operation, resource_type, name): (AclOperation, ResourceType, &str),
+        route: &'static str,
+        now: TimestampMs,
+    ) -> bool {
+        let want = Want {
+            operation,
+            resource_type,
+            name,
+        };
+        let ground = self.judge(image, viewer, want);
+        if self.is_enforced() {
+            self.tell(want, ground, || Line {
+                listener: Some("http".into()),
+                api: Some(route.into()),
+                ..viewer.line(now, Event::Access)
+            });
+        }
+        ground.allows()
+    }
+
+    /// A node without metadata has no ACLs, so it refuses all but super users.
+    pub(crate) fn judge<'i>(
+        &self,
+        image: &'i Image,
+        viewer: &Viewer,
+        want: Want<'_>,
+    ) -> Ground<'i> {
+        self.privilege(viewer).unwrap_or_else(|| {
+            let (acls, who) = (image.acls(), viewer.requester());
+            Ground::Acls(acls.authorize(who, want.operation, want.resource_type, want.name))
+        })
+    }
+
+    /// Why no ACL matters for this client; None if they do.
+    pub(crate) fn privilege(&self, viewer: &Viewer) -> Option<Ground<'static>> {
+        match &self.super_users {
+            None => Some(Ground::NotEnforced),
+            Some(_) if viewer.is_node => Some(Ground::NodeKey),
+            Some(all) => all.contains(&viewer.principal).then_some(Ground::SuperUser),
+        }
+    }
+
+    /// Writes a verdict to the audit log, and counts a refusal. `asked` says who asked, and where.
+    pub(crate) fn tell(&self, want: Want<'_>, ground: Ground<'_>, asked: impl FnOnce() -> Line) {
+        if !ground.allows() {
+            REQUESTS_DENIED.add(want.operation.name(), 1.0);
+        }
+        self.audit.put(|| Line {
+            operation: Some(want.operation.name()),
+            resource_type: Some(want.resource_type.name()),
+            resource: Some(text(want.name)),
+            verdict: Some(match ground.allows() {
+                true => Verdict::Allowed,
+                false => Verdict::Refused,
+            }),
+            rule: ground.rule(),
+            ..asked()
+        });
+    }
+}
+
+impl Viewer {
+    pub(crate) fn requester(&self) -> Requester<'_> {
+        Requester {
+            principal: &self.principal,
+            address: self.address.ip(),
+        }
+    }
+
+    pub(crate) fn line(&self, time: TimestampMs, event: Event) -> Line {
+        Line {
+            principal: Some(text(self.principal.as_str())),
+            address: Some(self.address),
+            ..Line::new(time, event)
+        }
+    }
+}
+
+impl Ground<'_> {
+    pub(crate) fn allows(self) -> bool {
+        match self {
+            Ground::NotEnforced | Ground::NodeKey | Ground::SuperUser => true,
+            Ground::Acls(decision) => decision.is_allowed(),
+        }
+    }
+
+    /// None if no rule applies.
+    fn rule(self) -> Option<String> {
+        match self {
+            Ground::NotEnforced => None,
+            Ground::NodeKey => Some("node key".into()),
+            Ground::SuperUser => Some("super user".into()),
+            Ground::Acls(decision) => decision.acl().map(|acl| text(&acl.to_string())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corelog_base::NodeId;
+    use corelog_cluster::Local;
+
+    use super::*;
+
+    #[test]
+    fn without_metadata_only_super_users_and_nodes_pass() {
+        let image = Image::new(Arc::new(Local::new(NodeId(1))));
+        let (audit, reader) = Audit::queue();
+        let access = Access::enforcing([Principal::user("root")]).with_audit(audit);
+        let check = |access: &Access, name, is_node| {
+            let viewer = Viewer {
+                principal: Principal::user(name),
+                address: ([10, 0, 0, 7], 1).into(),
+                is_node,
+            };
+            let (read, topic) = (AclOperation::Read, ResourceType::Topic);
+            let told = access.demand(&image, &viewer, (read, topic, "t"), "/", TimestampMs(0));
+            assert_eq!(told, access.allows(&image, &viewer, read, topic, "t"));
+            told
+        };
+        assert!(check(&access, "root", false) && check(&access, "other", true));
+        assert!(!check(&access, "other", false) && !check(&access, "Root", false));
+        assert!(check(&Access::default(), "other", false));
+        let lines = reader.lines();
+        let rules: Vec<_> = lines.iter().map(|line| line["rule"].as_str()).collect();
+        assert_eq!(rules, [Some("super user"), Some("node key"), None, None]);
     }
 }

@@ -27,6 +27,10 @@ pub struct Login<'a> {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Event {
     Login,
+    /// A verdict on one operation and resource.
+    Access,
+    /// A change of the metadata.
+    Change,
     /// Lines are missing before this one.
     Dropped,
 }
@@ -36,6 +40,14 @@ pub(crate) enum Event {
 pub(crate) enum Verdict {
     Allowed,
     Refused,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Done,
+    /// The request timed out, or its client has gone. The change may have happened.
+    Unknown,
 }
 
 /// Keys without a value are left out.
@@ -53,7 +65,23 @@ pub(crate) struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mechanism: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) api: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) operation: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) resource_type: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) resource: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) change: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outcome: Option<Outcome>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rule: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,15 +97,23 @@ impl Line {
             address: None,
             listener: None,
             mechanism: None,
+            client_id: None,
+            api: None,
+            operation: None,
+            resource_type: None,
+            resource: None,
+            change: None,
+            outcome: None,
             verdict: None,
+            rule: None,
             reason: None,
             count: None,
         }
     }
 
-    /// Whether any client can cause such lines as fast as it can send requests.
+    /// Whether a client can cause such lines as fast as it can send requests.
     pub(super) fn is_cheap(&self) -> bool {
-        self.verdict == Some(Verdict::Refused)
+        self.event == Event::Access || self.verdict == Some(Verdict::Refused)
     }
 
     /// Appends the line with its end. JSON escapes every line break in a client's text.

@@ -11,4 +11,7 @@ mod queue;
 mod audit_test;
 
 pub use line::Login;
+pub(crate) use line::{Event, Line, Outcome, Verdict, text};
 pub use queue::Audit;
+#[cfg(test)]
+pub(crate) use queue::Reader;

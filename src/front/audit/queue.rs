@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, SystemTime};
 
 use corelog_base::TimestampMs;
+use corelog_metrics::tallies::AUDIT_LINES_DROPPED;
 
 use super::file::AuditFile;
 use super::line::{Event, Line, Login};
@@ -31,6 +32,13 @@ struct Counts {
     dropped: AtomicU64,
 }
 
+impl Counts {
+    fn drop_lines(&self, count: u64) {
+        self.dropped.fetch_add(count, Relaxed);
+        AUDIT_LINES_DROPPED.add("", count as f64);
+    }
+}
+
 enum Message {
     Line(Box<Line>),
     /// Answered once all earlier lines are on disk.
@@ -52,6 +60,7 @@ impl Audit {
     /// The file can't be opened, or no thread started.
     pub fn to_file(path: &Path, bytes_max: u64) -> io::Result<Self> {
         let file = AuditFile::open(path, bytes_max)?;
+        AUDIT_LINES_DROPPED.add("", 0.0);
         let (audit, reader) = Self::queue();
         let writer = std::thread::Builder::new().name("audit".into());
         writer.spawn(move || reader.write_to(file))?;
@@ -85,7 +94,7 @@ impl Audit {
         let has_room = counts.queued.fetch_add(1, Relaxed) < lines_max;
         if !has_room || sender.send(Message::Line(Box::new(line))).is_err() {
             counts.queued.fetch_sub(1, Relaxed);
-            counts.dropped.fetch_add(1, Relaxed);
+            counts.drop_lines(1);
         }
     }
 
@@ -141,7 +150,7 @@ impl Reader {
         }
         match file.append(&bytes) {
             Ok(()) => self.told = dropped,
-            Err(_) => drop(self.counts.dropped.fetch_add(count, Relaxed)),
+            Err(_) => self.counts.drop_lines(count),
         }
     }
 }
@@ -149,4 +158,19 @@ impl Reader {
 fn now() -> TimestampMs {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+impl Reader {
+    /// Takes the lines that wait.
+    pub(crate) fn lines(&self) -> Vec<serde_json::Value> {
+        let lines = self.messages.try_iter().map(|message| {
+            self.counts.queued.fetch_sub(1, Relaxed);
+            match message {
+                Message::Line(line) => serde_json::to_value(line).unwrap(),
+                Message::Flush(_) => panic!("nobody flushes"),
+            }
+        });
+        lines.collect()
+    }
 }

@@ -1,12 +1,13 @@
 //! Who is at the other end of a connection.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
+use crate::access::{Grants, Viewer};
 use crate::quota::Account;
 
 /// One a connection. Clones share it.
@@ -18,6 +19,8 @@ struct Inner {
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
     account: Account,
     principal: RefCell<Principal>,
+    is_node: Cell<bool>,
+    grants: RefCell<Grants>,
 }
 
 #[allow(dead_code)]
@@ -28,6 +31,8 @@ impl Session {
             certificates: OnceCell::new(),
             account: Account::default(),
             principal: RefCell::new(Principal::anonymous()),
+            is_node: Cell::new(false),
+            grants: RefCell::default(),
         }))
     }
 
@@ -55,6 +60,27 @@ impl Session {
 
     /// Only a certificate or a login names the principal, never a field of a request.
     pub(crate) fn authenticated_as(&self, principal: Principal) {
-        self.0.principal.replace(principal);
+        let was_node = self.0.is_node.replace(false);
+        if self.0.principal.replace(principal.clone()) != principal || was_node {
+            self.0.grants.take();
+        }
+    }
+
+    /// The client has shown the key of a node of this cluster, so it needs no ACL.
+    pub(crate) fn authenticated_as_node(&self, principal: Principal) {
+        self.authenticated_as(principal);
+        self.0.is_node.set(true);
+    }
+
+    pub(crate) fn viewer(&self) -> Viewer {
+        Viewer {
+            principal: self.principal(),
+            address: self.0.peer,
+            is_node: self.0.is_node.get(),
+        }
+    }
+
+    pub(crate) fn grants<O>(&self, visit: impl FnOnce(&mut Grants) -> O) -> O {
+        visit(&mut self.0.grants.borrow_mut())
     }
 }

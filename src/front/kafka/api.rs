@@ -6,13 +6,19 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_cluster::AclOperation::{
+    Alter, AlterConfigs, ClusterAction, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
+    Write,
+};
 use corelog_rt::{Runtime, Shared};
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
 use super::call::{Call, Head};
+use super::checkpoint::{self, Refusal};
 use super::context::Context;
 use super::stranded::{Lookups, Verdict};
 use super::{handlers, quotas};
+use crate::access::Needs;
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
 use crate::operation::Throttle;
 use crate::quota::Admission;
@@ -28,6 +34,7 @@ pub(super) struct Api {
     pub(super) versions: RangeInclusive<i16>,
     /// Memory that the handler takes beyond the frame.
     pub(super) estimate: Estimate,
+    pub(super) needs: Needs,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,104 +75,173 @@ async fn catch_up<R: Runtime>(call: &Call<R>) {
     call.context.broker.catch_up_metadata().await;
 }
 
+macro_rules! refusal {
+    () => {
+        None
+    };
+    ($name:ident) => {
+        Some(checkpoint::$name)
+    };
+}
+
 /// Makes the table, and the handlers in the same order.
+///
+/// The last column has the operations that the ACLs must allow. With `=> refusal`, the whole request needs the one on the
+/// cluster, and `checkpoint.rs` refuses it. Otherwise the handler gives each resource to `Call::rights`; the cluster is
+/// then the resource of some requests only, such as a Fetch with a replica id. `rights_test.rs` asks every row.
 macro_rules! table {
-    ($($key:ident $versions:expr, $estimate:expr, $start:expr;)*) => {
+    ($($key:ident $versions:expr, $estimate:expr, $start:expr, $needs:expr $(=> $refusal:ident)?;)*) => {
         impl Api {
             /// Sorted by key.
             pub(super) const TABLE: &'static [Api] = &[$(Api {
                 key: ApiKey::$key,
                 versions: $versions,
                 estimate: $estimate,
+                needs: $needs,
             },)*];
         }
 
         impl<R: Runtime> Requests<R> {
             const STARTS: &'static [Start<R>] = &[$($start,)*];
+            const REFUSALS: &'static [Option<Refusal<R>>] = &[$(refusal!($($refusal)?),)*];
         }
     };
 }
 
 table! {
-    Produce 3..=13, Estimate::Frames(0), handlers::produce::start;
-    Fetch 4..=18, Estimate::Frames(4), handlers::fetch::start;
-    ListOffsets 1..=11, Estimate::Frames(4), whole!(handlers::list_offsets::handle);
-    Metadata 0..=13, Estimate::Image, whole!(handlers::metadata::handle);
-    OffsetCommit 2..=10, Estimate::Frames(6), whole!(handlers::offset_commit::handle);
-    OffsetFetch 1..=10, Estimate::Frames(8), whole!(handlers::offset_fetch::handle);
-    FindCoordinator 0..=6, Estimate::Frames(8), whole!(handlers::find_coordinator::handle);
-    JoinGroup 0..=9, Estimate::Frames(0), whole!(handlers::join_group::handle);
-    Heartbeat 0..=4, Estimate::Frames(2), whole!(handlers::heartbeat::handle);
-    LeaveGroup 0..=5, Estimate::Frames(4), whole!(handlers::leave_group::handle);
-    SyncGroup 0..=5, Estimate::Frames(0), whole!(handlers::sync_group::handle);
-    DescribeGroups 0..=6, Estimate::Frames(8), whole!(handlers::describe_groups::handle);
-    ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle);
-    ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle);
-    CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle);
-    DeleteTopics 1..=6, Estimate::Frames(8), current!(handlers::delete_topics::handle);
-    DeleteRecords 0..=2, Estimate::Frames(4), current!(handlers::delete_records::handle);
-    InitProducerId 0..=5, Estimate::Frames(1), whole!(handlers::init_producer_id::handle);
+    Produce 3..=13, Estimate::Frames(0), handlers::produce::start,
+        Needs::on_transactional_id(Write).and_topic(Write);
+    Fetch 4..=18, Estimate::Frames(4), handlers::fetch::start,
+        Needs::on_topic(Read).and_cluster(ClusterAction);
+    ListOffsets 1..=11, Estimate::Frames(4), whole!(handlers::list_offsets::handle),
+        Needs::on_topic(Describe);
+    Metadata 0..=13, Estimate::Image, whole!(handlers::metadata::handle),
+        Needs::on_topic(Describe);
+    OffsetCommit 2..=10, Estimate::Frames(6), whole!(handlers::offset_commit::handle),
+        Needs::on_group(Read).and_topic(Read);
+    OffsetFetch 1..=10, Estimate::Frames(8), whole!(handlers::offset_fetch::handle),
+        Needs::on_group(Describe).and_topic(Describe);
+    FindCoordinator 0..=6, Estimate::Frames(8), whole!(handlers::find_coordinator::handle),
+        Needs::on_transactional_id(Describe).and_group(Describe).and_cluster(ClusterAction);
+    JoinGroup 0..=9, Estimate::Frames(0), whole!(handlers::join_group::handle),
+        Needs::on_group(Read);
+    Heartbeat 0..=4, Estimate::Frames(2), whole!(handlers::heartbeat::handle),
+        Needs::on_group(Read);
+    LeaveGroup 0..=5, Estimate::Frames(4), whole!(handlers::leave_group::handle),
+        Needs::on_group(Read);
+    SyncGroup 0..=5, Estimate::Frames(0), whole!(handlers::sync_group::handle),
+        Needs::on_group(Read);
+    DescribeGroups 0..=6, Estimate::Frames(8), whole!(handlers::describe_groups::handle),
+        Needs::on_group(Describe);
+    ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle),
+        Needs::on_group(Describe).or_cluster(Describe);
+    ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle),
+        Needs::NOTHING;
+    CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle),
+        Needs::CREATE;
+    DeleteTopics 1..=6, Estimate::Frames(8), current!(handlers::delete_topics::handle),
+        Needs::on_topic(Delete).or_cluster(Delete);
+    DeleteRecords 0..=2, Estimate::Frames(4), current!(handlers::delete_records::handle),
+        Needs::on_topic(Delete);
+    InitProducerId 0..=5, Estimate::Frames(1), whole!(handlers::init_producer_id::handle),
+        Needs::on_transactional_id(Write).and_cluster(IdempotentWrite);
     OffsetForLeaderEpoch 2..=4, Estimate::Frames(4),
-        whole!(handlers::offset_for_leader_epoch::handle);
-    AddPartitionsToTxn 0..=5, Estimate::Frames(4),
-        whole!(handlers::add_partitions_to_txn::handle);
-    AddOffsetsToTxn 0..=4, Estimate::Frames(2), whole!(handlers::transactions::add_offsets);
-    EndTxn 0..=5, Estimate::Frames(2), whole!(handlers::transactions::end);
-    WriteTxnMarkers 1..=2, Estimate::Frames(8), whole!(handlers::write_txn_markers::handle);
-    TxnOffsetCommit 0..=6, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle);
-    DescribeAcls 1..=3, Estimate::Handler, current!(handlers::acls::describe);
-    CreateAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::create);
-    DeleteAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::delete);
-    DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle);
-    AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle);
+        whole!(handlers::offset_for_leader_epoch::handle),
+        Needs::on_topic(Describe).or_cluster(ClusterAction);
+    AddPartitionsToTxn 0..=5, Estimate::Frames(4), whole!(handlers::add_partitions_to_txn::handle),
+        Needs::on_transactional_id(Write).and_topic(Write).and_cluster(ClusterAction);
+    AddOffsetsToTxn 0..=4, Estimate::Frames(2), whole!(handlers::transactions::add_offsets),
+        Needs::on_transactional_id(Write).and_group(Read);
+    EndTxn 0..=5, Estimate::Frames(2), whole!(handlers::transactions::end),
+        Needs::on_transactional_id(Write);
+    WriteTxnMarkers 1..=2, Estimate::Frames(8), whole!(handlers::write_txn_markers::handle),
+        Needs::on_cluster(Alter).or_cluster(ClusterAction) => write_markers;
+    TxnOffsetCommit 0..=6, Estimate::Frames(6), whole!(handlers::txn_offset_commit::handle),
+        Needs::on_transactional_id(Write).and_group(Read).and_topic(Read);
+    DescribeAcls 1..=3, Estimate::Handler, current!(handlers::acls::describe),
+        Needs::on_cluster(Describe) => describe_acls;
+    CreateAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::create),
+        Needs::on_cluster(Alter) => create_acls;
+    DeleteAcls 1..=3, Estimate::Frames(16), current!(handlers::acls::delete),
+        Needs::on_cluster(Alter) => delete_acls;
+    DescribeConfigs 1..=4, Estimate::Handler, current!(handlers::describe_configs::handle),
+        Needs::on_configs(DescribeConfigs);
+    AlterConfigs 0..=2, Estimate::Frames(4), whole!(handlers::alter_configs::handle),
+        Needs::on_configs(AlterConfigs);
     AlterReplicaLogDirs 1..=2, Estimate::Frames(8),
-        whole!(handlers::alter_replica_log_dirs::handle);
-    DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle);
-    CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle);
-    DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle);
-    ElectLeaders 0..=2, Estimate::Image, current!(handlers::elect_leaders::handle);
+        whole!(handlers::alter_replica_log_dirs::handle),
+        Needs::on_cluster(Alter) => alter_log_dirs;
+    DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle),
+        Needs::on_cluster(Describe) => describe_log_dirs;
+    CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle),
+        Needs::on_topic(Alter);
+    DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle),
+        Needs::on_group(Delete);
+    ElectLeaders 0..=2, Estimate::Image, current!(handlers::elect_leaders::handle),
+        Needs::on_cluster(Alter) => elect_leaders;
     IncrementalAlterConfigs 0..=1, Estimate::Frames(4),
-        whole!(handlers::alter_configs::handle_incremental);
-    AlterPartitionReassignments 0..=1, Estimate::Frames(8),
-        whole!(handlers::reassignments::alter);
-    ListPartitionReassignments 0..=0, Estimate::Frames(1),
-        current!(handlers::reassignments::list);
-    OffsetDelete 0..=0, Estimate::Frames(8), current!(handlers::offset_delete::handle);
-    DescribeClientQuotas 0..=1, Estimate::Handler, current!(handlers::client_quotas::describe);
-    AlterClientQuotas 0..=1, Estimate::Frames(32), whole!(handlers::client_quotas::alter);
-    DescribeUserScramCredentials 0..=0, Estimate::Handler, current!(handlers::users::describe);
-    AlterUserScramCredentials 0..=0, Estimate::Frames(32), whole!(handlers::users::alter);
-    DescribeQuorum 0..=2, Estimate::Frames(32), whole!(handlers::describe_quorum::handle);
-    UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle);
-    DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle);
-    DescribeProducers 0..=0, Estimate::Frames(16), current!(handlers::describe_producers::handle);
-    UnregisterBroker 0..=0, Estimate::Frames(1), whole!(handlers::unregister_broker::handle);
-    DescribeTransactions 0..=0, Estimate::Frames(8),
-        whole!(handlers::list_transactions::describe);
-    ListTransactions 0..=2, Estimate::Image, whole!(handlers::list_transactions::list);
+        whole!(handlers::alter_configs::handle_incremental),
+        Needs::on_configs(AlterConfigs);
+    AlterPartitionReassignments 0..=1, Estimate::Frames(8), whole!(handlers::reassignments::alter),
+        Needs::on_cluster(Alter) => alter_reassignments;
+    ListPartitionReassignments 0..=0, Estimate::Frames(1), current!(handlers::reassignments::list),
+        Needs::on_cluster(Describe) => list_reassignments;
+    OffsetDelete 0..=0, Estimate::Frames(8), current!(handlers::offset_delete::handle),
+        Needs::on_group(Delete).and_topic(Read);
+    DescribeClientQuotas 0..=1, Estimate::Handler, current!(handlers::client_quotas::describe),
+        Needs::on_cluster(DescribeConfigs) => describe_quotas;
+    AlterClientQuotas 0..=1, Estimate::Frames(32), whole!(handlers::client_quotas::alter),
+        Needs::on_cluster(AlterConfigs) => alter_quotas;
+    DescribeUserScramCredentials 0..=0, Estimate::Handler, current!(handlers::users::describe),
+        Needs::on_cluster(Describe) => describe_users;
+    AlterUserScramCredentials 0..=0, Estimate::Frames(32), whole!(handlers::users::alter),
+        Needs::on_cluster(Alter) => alter_users;
+    DescribeQuorum 0..=2, Estimate::Frames(32), whole!(handlers::describe_quorum::handle),
+        Needs::on_cluster(Describe) => describe_quorum;
+    UpdateFeatures 0..=2, Estimate::Frames(4), whole!(handlers::update_features::handle),
+        Needs::on_cluster(Alter) => update_features;
+    DescribeCluster 0..=2, Estimate::Image, whole!(handlers::describe_cluster::handle),
+        Needs::on_cluster(Describe);
+    DescribeProducers 0..=0, Estimate::Frames(16), current!(handlers::describe_producers::handle),
+        Needs::on_topic(Read);
+    UnregisterBroker 0..=0, Estimate::Frames(1), whole!(handlers::unregister_broker::handle),
+        Needs::on_cluster(Alter) => unregister_broker;
+    DescribeTransactions 0..=0, Estimate::Frames(8), whole!(handlers::list_transactions::describe),
+        Needs::on_transactional_id(Describe).and_topic(Describe);
+    ListTransactions 0..=2, Estimate::Image, whole!(handlers::list_transactions::list),
+        Needs::on_transactional_id(Describe);
     ConsumerGroupHeartbeat 0..=1, Estimate::Frames(4),
-        whole!(handlers::consumer_group_heartbeat::handle);
+        whole!(handlers::consumer_group_heartbeat::handle),
+        Needs::on_group(Read).and_topic(Describe);
     ConsumerGroupDescribe 0..=1, Estimate::Frames(8),
-        whole!(handlers::consumer_group_describe::handle);
-    ListConfigResources 0..=1, Estimate::Image,
-        current!(handlers::list_config_resources::handle);
+        whole!(handlers::consumer_group_describe::handle),
+        Needs::on_group(Describe).and_topic(Describe);
+    ListConfigResources 0..=1, Estimate::Image, current!(handlers::list_config_resources::handle),
+        Needs::on_cluster(DescribeConfigs) => list_config_resources;
     DescribeTopicPartitions 0..=0, Estimate::Image,
-        current!(handlers::describe_topic_partitions::handle);
-    ShareGroupHeartbeat 1..=1, Estimate::Frames(4),
-        whole!(handlers::share_group::heartbeat);
-    ShareGroupDescribe 1..=1, Estimate::Frames(8), whole!(handlers::share_group::describe);
-    ShareFetch 1..=2, Estimate::Frames(0), whole!(handlers::share_fetch::handle);
-    ShareAcknowledge 1..=2, Estimate::Frames(4), whole!(handlers::share_acknowledge::handle);
-    StreamsGroupHeartbeat 0..=1, Estimate::Frames(16),
-        whole!(handlers::streams_group::heartbeat);
-    StreamsGroupDescribe 0..=1, Estimate::Frames(8),
-        whole!(handlers::streams_group::describe);
-    DescribeShareGroupOffsets 0..=1, Estimate::Frames(8),
-        whole!(handlers::share_offsets::describe);
-    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::alter);
-    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::delete);
+        current!(handlers::describe_topic_partitions::handle),
+        Needs::on_topic(Describe);
+    ShareGroupHeartbeat 1..=1, Estimate::Frames(4), whole!(handlers::share_group::heartbeat),
+        Needs::on_group(Read).and_topic(Describe);
+    ShareGroupDescribe 1..=1, Estimate::Frames(8), whole!(handlers::share_group::describe),
+        Needs::on_group(Describe).and_topic(Describe);
+    ShareFetch 1..=2, Estimate::Frames(0), whole!(handlers::share_fetch::handle),
+        Needs::on_group(Read).and_topic(Read);
+    ShareAcknowledge 1..=2, Estimate::Frames(4), whole!(handlers::share_acknowledge::handle),
+        Needs::on_group(Read).and_topic(Read);
+    StreamsGroupHeartbeat 0..=1, Estimate::Frames(16), whole!(handlers::streams_group::heartbeat),
+        Needs::on_group(Read).and_topic(Describe);
+    StreamsGroupDescribe 0..=1, Estimate::Frames(8), whole!(handlers::streams_group::describe),
+        Needs::on_group(Describe).and_topic(Describe);
+    DescribeShareGroupOffsets 0..=1, Estimate::Frames(8), whole!(handlers::share_offsets::describe),
+        Needs::on_group(Describe).and_topic(Describe);
+    AlterShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::alter),
+        Needs::on_group(Read).and_topic(Read);
+    DeleteShareGroupOffsets 0..=0, Estimate::Frames(8), current!(handlers::share_offsets::delete),
+        Needs::on_group(Delete).and_topic(Read);
     StreamsGroupTopologyDescriptionUpdate 0..=0, Estimate::Frames(1),
-        whole!(handlers::streams_group::update_description);
+        whole!(handlers::streams_group::update_description),
+        Needs::on_group(Read);
 }
 
 impl Api {
@@ -301,7 +377,11 @@ impl<R: Runtime> Service for Requests<R> {
             Some((head, (place, api))) => {
                 let context = Rc::clone(&self.context);
                 let call = Call::new(context, self.session.clone(), api, head, frame);
-                self.throttle.timed(Self::STARTS[place](call))
+                self.throttle
+                    .timed(match self.context.access.is_enforced() {
+                        true => checkpoint::pass(call, Self::STARTS[place], Self::REFUSALS[place]),
+                        false => Self::STARTS[place](call),
+                    })
             }
             None => Box::pin(ready(Started::Done(self.refuse(head)))),
         }

@@ -13,6 +13,7 @@ use super::context::Context;
 use super::quotas;
 use crate::connection::{ApiId, Frame, Reply, Response, Session};
 pub(super) use crate::operation::Fault;
+use crate::operation::{Origin, Rights};
 
 /// The body contradicts its format: the connection is closed, as Kafka does.
 #[derive(Debug)]
@@ -69,6 +70,17 @@ impl<R: Runtime> Call<R> {
         client.unwrap_or_default()
     }
 
+    /// What the client may do, by this API's row of the table.
+    pub(super) fn rights(&self) -> Rights<'_, R> {
+        Rights {
+            broker: &self.context.broker,
+            access: &self.context.access,
+            session: &self.session,
+            origin: self,
+            needs: self.api.needs,
+        }
+    }
+
     /// Takes the body out, to be split without a copy, and the memory reserved for it.
     pub(super) fn take_body(self) -> (Caller<R>, BytesMut, Credit) {
         let mut body = self.frame;
@@ -118,6 +130,20 @@ impl<R: Runtime> Call<R> {
         let (peer, version, error) = (self.peer, self.version, &malformed.0);
         tracing::warn!(%peer, api = %self.api.key, version, %error, "a malformed request: closed");
         Reply::Close
+    }
+}
+
+impl<R: Runtime> Origin for Call<R> {
+    fn listener(&self) -> &str {
+        &self.context.listener.name
+    }
+
+    fn api(&self) -> String {
+        format!("{:?}", self.api.key)
+    }
+
+    fn client(&self, _: &Session) -> String {
+        self.client_id().to_owned()
     }
 }
 

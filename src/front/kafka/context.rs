@@ -18,7 +18,6 @@ use crate::status::Desk;
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
-    #[allow(dead_code)]
     pub(super) access: Access,
     pub(super) broker: Broker<R>,
     pub(super) desk: Option<Desk>,

@@ -6,6 +6,7 @@
 
 mod api;
 mod call;
+mod checkpoint;
 mod context;
 mod door;
 mod error;
@@ -20,6 +21,12 @@ mod stranded;
 pub(crate) mod client;
 #[cfg(test)]
 mod protocol_test;
+#[cfg(test)]
+mod rights_cases_test;
+#[cfg(test)]
+mod rights_effects_test;
+#[cfg(test)]
+mod rights_test;
 
 #[cfg(test)]
 pub(crate) use door::FRAMING;

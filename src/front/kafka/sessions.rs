@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
+use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, TopicId};
 
 /// Kafka's `max.incremental.fetch.session.cache.slots`.
 const SESSIONS_MAX: usize = 1000;
@@ -46,6 +46,8 @@ pub(super) struct Told {
 
 /// What a request says of its session.
 pub(super) struct Asked {
+    /// None if ACLs are not enforced. Others can neither use a session nor end it: it has the names of topics.
+    pub(super) owner: Option<Principal>,
     pub(super) id: i32,
     pub(super) epoch: i32,
     /// New partitions and changed ones; all of them in a full request.
@@ -97,6 +99,7 @@ struct Cached {
 }
 
 struct Session {
+    owner: Option<Principal>,
     /// The epoch that the next request must have; 1 or above.
     epoch: i32,
     partitions: BTreeMap<Key, Cached>,
@@ -124,9 +127,12 @@ impl Sessions {
         if asked.epoch > 0 {
             return self.incremental(asked, now);
         }
-        self.remove(asked.id);
+        let known = self.sessions.get(&asked.id);
+        if known.is_some_and(|session| session.owner == asked.owner) {
+            self.remove(asked.id);
+        }
         let id = match asked.epoch {
-            0 => self.create(&asked.wanted, now, random),
+            0 => self.create(&asked, now, random),
             _ => None,
         };
         Ok(Plan {
@@ -135,7 +141,8 @@ impl Sessions {
         })
     }
 
-    fn create(&mut self, wanted: &[(Key, Wanted)], now: Monotonic, random: u64) -> Option<i32> {
+    fn create(&mut self, asked: &Asked, now: Monotonic, random: u64) -> Option<i32> {
+        let wanted = &asked.wanted;
         let id = i32::try_from(random & 0x7fff_ffff)
             .ok()
             .filter(|id| *id > 0)?;
@@ -150,6 +157,7 @@ impl Sessions {
             .collect();
         self.partitions += partitions.len();
         let session = Session {
+            owner: asked.owner.clone(),
             epoch: 1,
             partitions,
             used: now,
@@ -184,6 +192,7 @@ impl Sessions {
         let session = self
             .sessions
             .get_mut(&asked.id)
+            .filter(|session| session.owner == asked.owner)
             .ok_or(SessionError::NotFound)?;
         if session.epoch != asked.epoch {
             return Err(SessionError::WrongEpoch);

@@ -27,6 +27,7 @@ fn told(high_watermark: i64) -> Option<Told> {
 
 fn asked(id: i32, epoch: i32, wanted: Vec<(Key, Wanted)>) -> Asked {
     Asked {
+        owner: None,
         id,
         epoch,
         wanted,
@@ -156,4 +157,18 @@ fn partitions_are_bounded() {
     let plan = sessions.plan(asked(1, 1, many), NOW, 1).unwrap();
     assert_eq!(plan.membership, Membership::None);
     assert_eq!((sessions.sessions.len(), sessions.partitions), (0, 0));
+}
+
+#[test]
+fn another_principal_neither_uses_a_session_nor_ends_it() {
+    let (mut sessions, id) = opened();
+    let other = |epoch| Asked {
+        owner: Some(Principal::user("other")),
+        ..asked(id, epoch, Vec::new())
+    };
+    let refused = sessions.plan(other(1), NOW, 6);
+    assert_eq!(refused.unwrap_err(), SessionError::NotFound);
+    sessions.plan(other(-1), NOW, 6).unwrap();
+    let own = sessions.plan(asked(id, 1, Vec::new()), NOW, 6).unwrap();
+    assert_eq!(own.membership, Membership::Incremental { id });
 }

@@ -136,6 +136,13 @@ impl ShareSessions {
         }
     }
 
+    /// Whether a member's last request came through this connection.
+    pub(super) fn is_own(&self, member: &Member, peer: SocketAddr) -> bool {
+        let (session, connection) = (self.open.get(member), self.connections.get(&peer));
+        let both = session.zip(connection);
+        both.is_some_and(|(session, connection)| session.connection == Some(connection.id))
+    }
+
     /// Ends a session; what its member held in these places is the caller's to release.
     pub(super) fn close(&mut self, member: &Member, peer: SocketAddr) -> Vec<Place> {
         let session = self.open.remove(member);

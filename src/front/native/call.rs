@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_rt::{Credit, Runtime};
-use corelog_wire::native::{Header, Outbound, View};
+use corelog_wire::native::{Api, Header, Outbound, View};
 
 use super::context::Context;
 use super::door::limits;
+use super::needs;
+use crate::access::Needs;
 use crate::connection::{Frame, Reply, Response, Session};
+use crate::operation::{Origin, Rights};
 
 /// The frame contradicts its format: the connection is closed.
 #[derive(Debug)]
@@ -54,6 +57,9 @@ impl<R: Runtime> Call<R> {
         frame: Frame,
     ) -> Result<Self, Malformed> {
         let header = Header::parse(&frame.bytes, limits(context.payload_bytes_max))?;
+        if context.access.is_enforced() {
+            session.grants(|grants| grants.begin_request());
+        }
         Ok(Self {
             context,
             peer: session.peer(),
@@ -62,6 +68,11 @@ impl<R: Runtime> Call<R> {
             frame: frame.bytes,
             credit: frame.credit,
         })
+    }
+
+    /// What the client may do, by this API's row of the table.
+    pub(super) fn rights(&self) -> Rights<'_, R> {
+        rights(&self.context, &self.session, &self.header)
     }
 
     /// The archive; it has not been validated yet.
@@ -110,6 +121,37 @@ impl<R: Runtime> Call<R> {
         let (peer, error) = (self.peer, &malformed.0);
         tracing::warn!(%peer, api, version, %error, "a malformed request: closed");
         Reply::Close
+    }
+}
+
+/// Of the call with this header.
+pub(super) fn rights<'a, R: Runtime>(
+    context: &'a Context<R>,
+    session: &'a Session,
+    header: &'a Header,
+) -> Rights<'a, R> {
+    Rights {
+        broker: &context.broker,
+        access: &context.access,
+        session,
+        origin: header,
+        // No handler gets a call of any other number.
+        needs: Api::from_number(header.api).map_or(Needs::NOTHING, needs::of),
+    }
+}
+
+impl Origin for Header {
+    fn listener(&self) -> &str {
+        "native"
+    }
+
+    fn api(&self) -> String {
+        let api = Api::from_number(self.api);
+        api.map(|api| format!("{api:?}")).unwrap_or_default()
+    }
+
+    fn client(&self, session: &Session) -> String {
+        session.account().client_id()
     }
 }
 

@@ -31,7 +31,6 @@ impl Address {
 
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
-    #[allow(dead_code)]
     pub(super) access: Access,
     pub(super) broker: Broker<R>,
     pub(super) budget: Budget,

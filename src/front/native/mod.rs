@@ -9,6 +9,7 @@ mod call;
 mod context;
 mod door;
 mod handlers;
+mod needs;
 mod recovering;
 mod requests;
 mod subscriptions;
@@ -21,6 +22,8 @@ mod evolution_test;
 mod quota_test;
 #[cfg(test)]
 mod requests_test;
+#[cfg(test)]
+mod rights_test;
 #[cfg(test)]
 mod subscribe_test;
 

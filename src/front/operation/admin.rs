@@ -3,19 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Broker, Error, Outcomes};
+use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
 use corelog_cluster::{Error as PlanError, Kind, TopicSpec, check_topic_name};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
+use super::changes::{self, Changes};
 use super::error::code;
+use super::rights::Rights;
+use crate::access::Needs;
 
 /// How long a topic that is created on the way may take; the client asks again after it.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks for changes of the metadata; gives `count` outcomes. Asks nothing if there are none.
+/// Asks for changes of the metadata; gives `count` outcomes. Asks nothing if there are none. The caller has
+/// checked the ACLs; this logs who has changed what.
 pub(crate) async fn admin<R: Runtime, T>(
-    broker: &Broker<R>,
+    rights: &Rights<'_, R>,
     request: AdminRequest,
     limit: Duration,
     count: usize,
@@ -24,12 +28,17 @@ pub(crate) async fn admin<R: Runtime, T>(
     if count == 0 {
         return Vec::new();
     }
-    match broker.admin(request, limit).await {
+    let broker = rights.broker;
+    let sentences = broker.image(|image| changes::of_admin(image, &request));
+    let changes = Changes::new(rights, sentences);
+    let outcomes = match broker.admin(request, limit).await {
         Ok(reply) => outcomes(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
             .take(count)
             .collect(),
-    }
+    };
+    changes.end(&outcomes);
+    outcomes
 }
 
 /// The outcomes of everything but created topics.
@@ -40,18 +49,23 @@ pub(crate) fn done(reply: AdminReply) -> Outcomes<()> {
     }
 }
 
-/// Creates topics that were asked for by name and are not there, if the broker permits it. Gives
-/// why a topic is not there all the same; an empty map if none may be created.
+/// Creates topics that were asked for by name and are not there, if the broker and the ACLs permit it.
+/// Gives why a topic is not there all the same; an empty map if none may be created.
 pub(crate) async fn create_missing<'n, R: Runtime>(
-    broker: &Broker<R>,
+    rights: &Rights<'_, R>,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<&'n str, ErrorCode> {
+    let (broker, rights) = (rights.broker, rights.needing(Needs::CREATE));
     let mut refused = BTreeMap::new();
     if !broker.image(|image| image.broker_settings().auto_create_topics) {
         return refused;
     }
     let mut missing: BTreeMap<&str, ErrorCode> = BTreeMap::new();
     for name in names {
+        if let Err(denied) = rights.topic(name) {
+            refused.insert(name, denied.code());
+            continue;
+        }
         match check_topic_name(name) {
             // Whether it happens may stay open: the client asks again.
             Ok(()) => drop(missing.insert(name, ErrorCode::LEADER_NOT_AVAILABLE)),
@@ -71,8 +85,11 @@ pub(crate) async fn create_missing<'n, R: Runtime>(
         topics: topics.collect(),
         validate_only: false,
     };
+    let sentences = broker.image(|image| changes::of_admin(image, &request));
+    let changes = Changes::new(&rights, sentences);
     match broker.admin(request, CREATE_WAIT_MAX).await {
         Ok(AdminReply::Created(outcomes)) => {
+            changes.end(&outcomes);
             for (known, outcome) in missing.values_mut().zip(outcomes) {
                 match outcome {
                     // Another connection is quicker, but not yet done: the client asks again.
@@ -86,7 +103,7 @@ pub(crate) async fn create_missing<'n, R: Runtime>(
             }
         }
         Ok(_) => unreachable!("created topics answer their creation"),
-        Err(_) => {}
+        Err(error) => changes.end::<()>(&vec![Err(error); missing.len()]),
     }
     refused.extend(missing);
     refused

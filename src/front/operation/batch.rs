@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{PartitionIndex, TimestampMs, TopicId};
-use corelog_broker::{Broker, PartitionKey};
+use corelog_broker::PartitionKey;
 use corelog_cluster::{Compression, TopicSettings, is_internal};
 use corelog_record::{BatchHeader, Codec, Kind, Policy, recompress, refused_records, validate};
 use corelog_rt::Runtime;
@@ -12,6 +12,7 @@ use corelog_wire::kafka::ErrorCode;
 
 use super::Fault;
 use super::error::batch_code;
+use super::rights::Rights;
 
 /// How a client names a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,13 +84,15 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// The rules of a topic. What is decompressed takes `decompressed_bytes_max` at most.
+    /// The rules of a topic that the client may write. What is decompressed takes `decompressed_bytes_max` at most.
     pub(crate) fn of<R: Runtime>(
-        broker: &Broker<R>,
+        rights: &Rights<'_, R>,
         topic: TopicRef<'_>,
         zstd: Zstd,
         decompressed_bytes_max: u32,
     ) -> Result<Rules, Refusal> {
+        rights.topic_ref(topic).map_err(Fault::from)?;
+        let broker = rights.broker;
         let now = broker.runtime().wall();
         let cap = decompressed_bytes_max as usize;
         broker.image(|image| {

@@ -9,6 +9,7 @@ pub(crate) fn code(error: &Error) -> ErrorCode {
     match error {
         Error::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Error::UnknownTopicId => ErrorCode::UNKNOWN_TOPIC_ID,
+        Error::TopicForbidden => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         Error::NotLeader { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Error::EpochFenced => ErrorCode::FENCED_LEADER_EPOCH,
         Error::EpochUnknown => ErrorCode::UNKNOWN_LEADER_EPOCH,

@@ -1,25 +1,29 @@
-//! What both listeners do with a broker: the checks of batches, the memory of reads, changes of the
+//! What both listeners do with a broker: the checks of ACLs and of batches, the memory of reads, changes of the
 //! metadata, and the numbers of errors. Nothing here knows a protocol's messages; the numbers are
 //! Kafka's, which both protocols use.
 
 mod accept;
 mod admin;
 mod batch;
+mod changes;
 mod error;
 mod fault;
 mod labels;
 mod mutations;
 mod read;
+mod rights;
 mod throttle;
 mod turn;
 
 pub(crate) use accept::{Accepted, Batches, Place};
 pub(crate) use admin::{admin, create_missing, done};
 pub(crate) use batch::{Refusal, Rules, TopicRef, Zstd};
+pub(crate) use changes::Changes;
 pub(crate) use error::{code, coordinator_code, source_number};
 pub(crate) use fault::Fault;
 pub use labels::{api_name, error_name};
 pub(crate) use mutations::{Excess, Mutation, Mutations, affordable_topics};
 pub(crate) use read::{Memory, Patience, Read};
+pub(crate) use rights::{Checked, Denied, Origin, Rights};
 pub(crate) use throttle::{Pacer, Throttle};
 pub(crate) use turn::Turn;

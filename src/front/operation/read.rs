@@ -6,6 +6,9 @@ use corelog_broker::{
     Broker, Error, FetchPart, FetchRequest, Fetched, Isolation, Outcomes, Source,
 };
 use corelog_rt::{Credit, Credits, Runtime};
+use futures_lite::future::or;
+
+use super::rights::{Denied, Rights, WATCH_EVERY};
 
 /// The most that one response carries, whatever the client permits; less where memory is short.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
@@ -44,6 +47,51 @@ pub(crate) struct Read {
 }
 
 impl Read {
+    /// As [`Read::run`], of the topics that the client may read. A change of the ACLs ends the wait, and nothing that
+    /// was read by the old ones is given.
+    pub(crate) async fn run_for<R: Runtime>(
+        &mut self,
+        rights: &Rights<'_, R>,
+        memory: &Memory<'_, R>,
+        wait_limit: Duration,
+    ) -> (Outcomes<Fetched>, Option<Credit>) {
+        if !rights.access.is_enforced() {
+            return self.run(memory, wait_limit).await;
+        }
+        // Boxed, so that the future of a node without ACLs doesn't grow.
+        Box::pin(async {
+            loop {
+                let revision = rights.revision();
+                self.judge(rights);
+                // A short wait ends by itself, and needs no second timer.
+                let watched = revision.filter(|_| self.wait_max > WATCH_EVERY);
+                let changed = async {
+                    rights.changed(watched).await;
+                    None
+                };
+                let found = or(async { Some(self.run(memory, wait_limit).await) }, changed).await;
+                match found.filter(|_| rights.revision() == revision) {
+                    Some(found) => return found,
+                    None => self.wait_max = Duration::ZERO,
+                }
+            }
+        })
+        .await
+    }
+
+    fn judge<R: Runtime>(&mut self, rights: &Rights<'_, R>) {
+        let mut allowed = None;
+        for part in &mut self.parts {
+            let topic = part.as_ref().ok().map(|part| part.key.topic);
+            if let Some(topic) = topic.filter(|topic| allowed != Some(*topic)) {
+                match rights.topic_id(topic).map_err(Denied::of_topic) {
+                    Ok(()) => allowed = Some(topic),
+                    Err(error) => *part = Err(error),
+                }
+            }
+        }
+    }
+
     /// Reads what is there; if that is too little, waits for more, and reads again. Who waits holds
     /// no memory that others need.
     pub(crate) async fn run<R: Runtime>(

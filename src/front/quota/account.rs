@@ -61,6 +61,10 @@ impl Account {
         }
     }
 
+    pub(crate) fn client_id(&self) -> String {
+        self.0.borrow().client_id.clone()
+    }
+
     /// Finds the quotas that apply, if they or the client's names have changed.
     pub(crate) fn update(
         &self,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_cluster::{broker_definitions, nearest};
 
+use super::authorization::{self, SUPER_USERS};
 use super::kafka_keys::{RULES, Treatment, rule};
 use crate::config::listeners::HostPort;
 use crate::config::tls::{behind_listener, tls_key};
@@ -51,6 +52,9 @@ pub(super) fn meaning(name: &str, value: &str) -> Meaning {
         _ if tls_key(name).is_some() => return Meaning::Tls,
         _ => {}
     }
+    if let Some(meaning) = authorization::meaning(name, value) {
+        return meaning;
+    }
     let name = behind_listener(name).map_or(name, |(_, rest)| rest);
     let definition = broker_definitions().iter().find(|d| d.name == name);
     if let Some(definition) = definition
@@ -80,7 +84,7 @@ fn is_word(value: &str, word: Option<&str>) -> bool {
 
 /// Whether Kafka knows the name.
 pub(super) fn is_kafkas(name: &str) -> bool {
-    let is_told = LISTENERS.contains(&name) || name == ROLES;
+    let is_told = LISTENERS.contains(&name) || [ROLES, SUPER_USERS].contains(&name);
     is_told || rule(name).is_some() || broker_definitions().iter().any(|d| d.name == name)
 }
 
@@ -88,7 +92,8 @@ pub(super) fn is_kafkas(name: &str) -> bool {
 fn known() -> impl Iterator<Item = &'static str> {
     let applied = broker_definitions().iter().map(|d| d.name);
     let ruled = RULES.iter().map(|rule| rule.name);
-    applied.chain(ruled.filter(|name| !name.ends_with('.')))
+    let ruled = ruled.filter(|name| !name.ends_with('.'));
+    applied.chain(ruled).chain([SUPER_USERS])
 }
 
 fn folder(value: &str) -> Meaning {

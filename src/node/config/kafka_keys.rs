@@ -63,7 +63,6 @@ const ONE_FOLDER: &str = "there is one data directory";
 const TLS_KEYS: &str = "there is no such setting of TLS here: docs/tls.md lists them";
 const SAFE_TLS: &str = "TLS uses only safe algorithms";
 const NO_SASL: &str = "there is no SASL yet: keep the broker in a private network";
-const NO_ACLS: &str = "there are no ACLs yet: keep the broker in a private network";
 const NO_CLASSES: &str = "corelog runs no Java classes: leave it out if you can do without";
 const LISTEN: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
 const ADVERTISE: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
@@ -73,10 +72,19 @@ pub(super) static RULES: &[Rule] = &[
     idle("add.partitions.to.txn.", BY_ITSELF),
     refused("advertised.host.name", ADVERTISE),
     refused("advertised.port", ADVERTISE),
-    refused("allow.everyone.if.no.acl.found", NO_ACLS),
+    unless(
+        "false",
+        refused(
+            "allow.everyone.if.no.acl.found",
+            "nothing is allowed without an ACL: leave it out, and create ACLs for User:* on what everybody may use",
+        ),
+    ),
     refused("alter.config.policy.class.name", NO_CLASSES),
     idle("alter.log.dirs.", ONE_FOLDER),
-    refused("authorizer.class.name", NO_ACLS),
+    refused(
+        "authorizer.class.name",
+        "corelog runs no Java classes: name org.apache.kafka.metadata.authorizer.StandardAuthorizer for its own ACLs",
+    ),
     idle("auto.include.jmx.reporter", METRICS),
     unless("true", idle("auto.leader.rebalance.enable", BY_ITSELF)),
     idle("background.threads", CORES),
@@ -241,7 +249,6 @@ pub(super) static RULES: &[Rule] = &[
     idle("ssl.provider", SAFE_TLS),
     idle("ssl.secure.random.implementation", SAFE_TLS),
     unless("PKIX", idle("ssl.trustmanager.algorithm", SAFE_TLS)),
-    refused("super.users", NO_ACLS),
     idle("telemetry.max.bytes", METRICS),
     refused("tls.", TLS_KEYS),
     idle("transaction.abort.timed.out.", BY_ITSELF),

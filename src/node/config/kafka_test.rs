@@ -52,11 +52,10 @@ fn settings_that_people_bring() {
     };
     assert_eq!(meaning("ssl.keystore.location", "/a.jks"), Meaning::Tls);
     refused("sasl.enabled.mechanisms", "PLAIN", "no SASL");
-    refused("super.users", "User:admin", "no ACLs");
     refused(
         "authorizer.class.name",
         "kafka.security.Authorizer",
-        "no ACLs",
+        "no Java classes",
     );
     refused("port", "9092", "kafka.listen");
     refused("advertised.host.name", "b", "kafka.advertise");

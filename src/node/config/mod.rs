@@ -3,6 +3,7 @@
 //! Every source gives pairs of a name and a value. All errors are collected before any is reported, so that nobody
 //! has to start the node once per wrong line.
 
+mod authorization;
 pub(crate) mod broker_configs;
 mod explanation;
 mod file_format;

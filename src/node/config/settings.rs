@@ -16,6 +16,7 @@ use corelog_front::kafka::Listener;
 use corelog_peers::Secret;
 use corelog_rt::RuntimeKind;
 
+use crate::config::authorization::{self, Authorization};
 use crate::config::broker_configs::configured;
 use crate::config::listeners::{HostPort, listeners};
 use crate::config::peer_name::{PeerName, list, names};
@@ -74,6 +75,7 @@ pub struct Settings {
     /// Where only `/metrics` is served, to anybody.
     pub metrics_listen: Option<SocketAddr>,
     pub log: corelog_log::Options,
+    pub(crate) authorization: Authorization,
     pub log_level: corelog_logging::Level,
     pub log_format: corelog_logging::Format,
     /// Kafka's broker configurations, by Kafka's names.
@@ -145,6 +147,7 @@ impl Default for Settings {
             http_wait: Duration::from_secs(60),
             metrics_listen: None,
             log: corelog_log::Options::default(),
+            authorization: Authorization::default(),
             log_level: corelog_logging::Level::default(),
             log_format: corelog_logging::Format::default(),
             broker: BTreeMap::new(),
@@ -254,6 +257,7 @@ impl Settings {
                 open.join(" and ")
             ));
         }
+        wrong.extend(self.check_authorization().err());
         if let Err(why) = configured(self) {
             wrong.push(why);
         }

@@ -7,7 +7,7 @@ use corelog_base::{TimestampMs, TopicId};
 use super::member::{Member, Standing};
 use super::{Assignment, records};
 use crate::groups::cx::Cx;
-use crate::groups::{Commit, DescribedConsumer, DescribedConsumerMember, Membership};
+use crate::groups::{Commit, DescribedConsumer, DescribedConsumerMember, Membership, Viewer};
 use crate::{Error, Result, Topics};
 
 #[derive(Default)]
@@ -30,6 +30,8 @@ pub(in super::super) struct Consumer {
     pub(super) owners: BTreeMap<(TopicId, i32), String>,
     /// Topics were made, grown or deleted since the group looked at them.
     pub(super) topics_changed: bool,
+    /// Of the last heartbeat. As in Kafka, patterns are matched with the ACLs of the member whose heartbeat finds them due.
+    pub(super) viewer: Option<Viewer>,
     /// While the group is loaded: where members stand whose wishes have yet to come.
     pub(super) nameless: BTreeMap<String, Standing>,
 }

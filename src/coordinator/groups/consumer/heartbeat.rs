@@ -8,7 +8,7 @@ use super::places::Entry;
 use super::{Assignment, assignor};
 use crate::groups::cx::Cx;
 use crate::groups::standing::{AWAY, Claim, admit};
-use crate::groups::{Beat, ConsumerHeartbeat};
+use crate::groups::{Beat, ConsumerHeartbeat, Viewer};
 use crate::pattern::whole;
 use crate::{Error, Result};
 
@@ -97,6 +97,9 @@ impl Consumer {
         };
         let entry = self.enter(&id, beat.instance.as_deref(), cx);
         let wished = self.want(&id, self.wishes(beat, &id), entry, cx);
+        let revision = |viewer: &Option<Viewer>| viewer.as_ref().map(|viewer| viewer.revision);
+        self.topics_changed |= revision(&self.viewer) != revision(&beat.viewer);
+        self.viewer.clone_from(&beat.viewer);
         let looked = self.look(cx);
         if entry == Entry::New || wished || looked {
             self.bump(cx);

@@ -38,7 +38,8 @@ impl Consumer {
         }
         for pattern in used {
             // It was good when it came.
-            let found = pattern::matches(&pattern, cx.at.topics).unwrap_or_default();
+            let found = pattern::matches(&pattern, self.viewer.as_ref(), cx.at.topics);
+            let found = found.unwrap_or_default();
             if self.patterns.get(&pattern) != Some(&found) {
                 let wall = cx.wall().0;
                 cx.store(records::pattern(&self.id, &pattern, found.iter(), wall));

@@ -15,6 +15,7 @@ use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
 use super::groups::outcome_code;
 use super::transactions::{ask, producer};
+use crate::access::Needs;
 use crate::connection::Reply;
 
 const BATCHED_VERSION_MIN: i16 = 4;
@@ -33,6 +34,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         let codes = add(call, id, producer(pid, epoch), topics).await;
         return Ok(call.reply(&AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below: rows(topics, &codes).into(),
+            ..Default::default()
+        }));
+    }
+    // Only Kafka's brokers send these versions.
+    if let Err(denied) = call.rights().cluster() {
+        return Ok(call.reply(&AddPartitionsToTxnResponse {
+            error_code: denied.code(),
             ..Default::default()
         }));
     }
@@ -73,22 +81,32 @@ async fn add<R: Runtime>(
     producer: Producer,
     topics: &Topics<'_>,
 ) -> Vec<ErrorCode> {
-    let exists = |(topic, index): (&str, i32)| {
-        call.context.broker.image(|image| {
+    let rights = match call.version {
+        BATCHED_VERSION_MIN.. => call.rights().needing(Needs::NOTHING),
+        _ => call.rights(),
+    };
+    let asked = each(topics);
+    if let Err(denied) = rights.transactional_id(id) {
+        return vec![denied.code(); asked.len()];
+    }
+    let check = |&(topic, index): &(&str, i32)| {
+        rights.topic(topic)?;
+        let exists = call.context.broker.image(|image| {
             let count = image.topic_named(topic).map_or(0, |t| t.partition_count());
             u32::try_from(index).is_ok_and(|index| index < count)
-        })
+        });
+        exists
+            .then_some(())
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     };
-    let there: Vec<bool> = each(topics).into_iter().map(exists).collect();
-    if there.contains(&false) {
-        let code = |there: &bool| match there {
-            true => ErrorCode::OPERATION_NOT_ATTEMPTED,
-            false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        };
+    let there: Vec<Result<(), ErrorCode>> = asked.iter().map(check).collect();
+    if there.iter().any(Result::is_err) {
+        let code =
+            |there: &Result<(), _>| there.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
         return there.iter().map(code).collect();
     }
     let mut partitions = Partitions::new();
-    for (topic, index) in each(topics) {
+    for (topic, index) in asked {
         partitions
             .entry(topic.to_owned())
             .or_default()

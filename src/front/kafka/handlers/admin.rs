@@ -26,5 +26,5 @@ pub(super) async fn admin<R: Runtime, T>(
     count: usize,
     outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    crate::operation::admin(&call.context.broker, request, limit, count, outcomes).await
+    crate::operation::admin(&call.rights(), request, limit, count, outcomes).await
 }

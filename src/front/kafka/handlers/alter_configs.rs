@@ -4,7 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_broker::AdminRequest;
-use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource, repeated};
+use corelog_cluster::{
+    AclOperation, ConfigChange, ConfigOperation, ConfigResource, DEAD_LETTER_TOPIC, repeated,
+};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, Array, ErrorCode,
@@ -13,11 +15,15 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, done};
-use super::describe_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC, broker, unknown_kind};
+use super::describe_configs::{
+    BROKER, BROKER_LOGGER, GROUP, TOPIC, authorize, broker, unknown_kind,
+};
 use super::describe_log_dirs::directory;
 use super::logger::{LevelChange, check_node};
 use super::parts::{good, merge};
+use crate::access::Needs;
 use crate::connection::Reply;
+use crate::operation::{Changes, Checked};
 
 /// These requests carry no limit of their own.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -123,12 +129,14 @@ async fn alter<R: Runtime>(
         .iter()
         .filter(|asked| asked.kind != BROKER_LOGGER)
         .map(|asked| {
+            authorize(call, asked.kind, asked.name)?;
             if repeated.contains(&(asked.kind, asked.name)) {
                 let why = "the resource is named twice";
                 return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
             }
             let (resource, changes) = (resource(call, asked)?, asked.changes.clone()?);
             check_cordon(call, &resource, &changes)?;
+            check_dead_letters(call, &changes)?;
             Ok((resource, changes))
         })
         .collect();
@@ -152,12 +160,35 @@ fn change_level<R: Runtime>(
     asked: &Asked<'_>,
     validate_only: bool,
 ) -> Result<(), Fault> {
+    authorize(call, asked.kind, asked.name)?;
     check_node(asked.name, call.context.broker.node())?;
     let changes = asked.changes.clone()?;
     let changes = changes.iter().map(LevelChange::of);
     let changes = changes.collect::<Result<Vec<_>, _>>()?;
-    if !validate_only {
+    if !validate_only && !changes.is_empty() {
         changes.iter().for_each(LevelChange::apply);
+        let (node, level) = (call.context.broker.node(), corelog_logging::level());
+        let sentence = format!("set the log level of node {node} to {level}");
+        Changes::new(&call.rights(), vec![sentence]).end(&vec![Ok(())]);
+    }
+    Ok(())
+}
+
+/// The broker writes to a group's dead-letter topic, and may create it. So the client that names it must be allowed both.
+fn check_dead_letters<R: Runtime>(call: &Call<R>, changes: &[ConfigChange]) -> Checked {
+    let set = changes.iter().filter(|change| {
+        change.name == DEAD_LETTER_TOPIC && change.operation != ConfigOperation::Delete
+    });
+    let names = set.filter_map(|change| change.value.as_deref().map(str::trim));
+    for name in names.filter(|name| !name.is_empty()) {
+        let rights = call.rights().needing(Needs::on_topic(AclOperation::Write));
+        rights.topic(name)?;
+        if rights
+            .broker
+            .image(|image| image.topic_named(name).is_none())
+        {
+            rights.needing(Needs::CREATE).topic(name)?;
+        }
     }
     Ok(())
 }

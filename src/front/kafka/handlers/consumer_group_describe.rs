@@ -20,26 +20,38 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let mut found = Vec::new();
     for group in request.group_ids.iter() {
         let answer = ask(call, group, Request::DescribeConsumer(group.to_owned())).await;
-        found.push((
-            group,
-            answer.map(|answer| match answer {
-                Answer::DescribedConsumer(described) => described,
-                _ => unreachable!("a group is described"),
-            }),
-        ));
+        let described = answer.and_then(|answer| {
+            let Answer::DescribedConsumer(described) = answer else {
+                unreachable!("a group is described")
+            };
+            call.rights()
+                .topics(described.members.iter().flat_map(topics))?;
+            Ok(described)
+        });
+        found.push((group, described));
     }
     let asked = request.include_authorized_operations;
     let groups = found
         .iter()
         .map(|(group_id, found)| DescribedConsumerGroup {
             group_id,
-            authorized_operations: operations::of_groups(asked),
+            authorized_operations: operations::of_group(call, asked, group_id),
             ..row(found)
         });
     Ok(call.reply(&ConsumerGroupDescribeResponse {
         groups: groups.collect(),
         ..Default::default()
     }))
+}
+
+/// All that the description of a member names. A topic that is gone has no name.
+fn topics(member: &DescribedConsumerMember) -> impl Iterator<Item = &str> {
+    let assigned = member.assigned.iter().chain(&member.target);
+    let names = member
+        .topics
+        .iter()
+        .chain(assigned.map(|(_, name, _)| name));
+    names.map(String::as_str).filter(|name| !name.is_empty())
 }
 
 fn row(found: &Result<DescribedConsumer, ErrorCode>) -> DescribedConsumerGroup<'_> {

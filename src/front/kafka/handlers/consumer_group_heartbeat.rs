@@ -2,7 +2,7 @@
 
 use corelog_cluster::Image;
 use corelog_coordinator::Error;
-use corelog_coordinator::groups::{ConsumerHeartbeat, Reply as Answer, Request};
+use corelog_coordinator::groups::{ConsumerHeartbeat, Reply as Answer, Request, Viewer};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
@@ -11,11 +11,22 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{client, consult};
+use super::groups::{admit, client, consult};
 use crate::connection::Reply;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = ConsumerGroupHeartbeatRequest::decode(call.version, call.body())?;
+    let named = request.subscribed_topic_names.iter().flatten();
+    let group = match admit(call, request.group_id, named) {
+        Ok(group) => group,
+        Err(denied) => {
+            return Ok(call.reply(&ConsumerGroupHeartbeatResponse {
+                error_code: denied.code(),
+                error_message: Some(&denied.to_string()),
+                ..Default::default()
+            }));
+        }
+    };
     let failed = |error: Error, why: &str| {
         call.reply(&ConsumerGroupHeartbeatResponse {
             error_code: coordinator_code(error),
@@ -28,29 +39,10 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         let why = "the member's id is missing: from version 1 on, a member makes its own";
         return Ok(failed(Error::InvalidRequest, why));
     }
-    let owned = request.topic_partitions.as_ref().map(|topics| {
-        let topics = topics.iter();
-        topics
-            .map(|topic| (topic.topic_id, topic.partitions.iter().collect()))
-            .collect()
-    });
-    let topics = request.subscribed_topic_names.as_ref();
-    let beat = ConsumerHeartbeat {
-        group: request.group_id.to_owned(),
-        client: client(call),
-        member: request.member_id.to_owned(),
-        epoch: request.member_epoch,
-        instance: request.instance_id.map(str::to_owned),
-        rack: request.rack_id.map(str::to_owned),
-        rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
-        topics: topics.map(|topics| topics.iter().map(str::to_owned).collect()),
-        pattern: request.subscribed_topic_regex.map(str::to_owned),
-        assignor: request.server_assignor.map(str::to_owned),
-        owned,
-    };
+    let beat = said(call, &request);
     let flaw = beat.flaw();
     let asked = Request::ConsumerHeartbeat(Box::new(beat));
-    let told = match consult(call, request.group_id, asked).await {
+    let told = match consult(call, group, asked).await {
         Ok(Answer::Beat(told)) => told,
         Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
         Err(error) => {
@@ -82,4 +74,43 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         assignment,
         ..Default::default()
     }))
+}
+
+fn said<R: Runtime>(
+    call: &Call<R>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> ConsumerHeartbeat {
+    let owned = request.topic_partitions.as_ref().map(|topics| {
+        let topics = topics.iter();
+        topics
+            .map(|topic| (topic.topic_id, topic.partitions.iter().collect()))
+            .collect()
+    });
+    let topics = request.subscribed_topic_names.as_ref();
+    ConsumerHeartbeat {
+        group: request.group_id.to_owned(),
+        client: client(call),
+        member: request.member_id.to_owned(),
+        epoch: request.member_epoch,
+        instance: request.instance_id.map(str::to_owned),
+        rack: request.rack_id.map(str::to_owned),
+        rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
+        topics: topics.map(|topics| topics.iter().map(str::to_owned).collect()),
+        pattern: request.subscribed_topic_regex.map(str::to_owned),
+        assignor: request.server_assignor.map(str::to_owned),
+        owned,
+        viewer: viewer(call),
+    }
+}
+
+/// None if ACLs are not enforced.
+fn viewer<R: Runtime>(call: &Call<R>) -> Option<Viewer> {
+    let revision = call.rights().revision()?;
+    let viewer = call.session.viewer();
+    Some(Viewer {
+        is_super_user: call.context.access.privilege(&viewer).is_some(),
+        principal: viewer.principal,
+        address: viewer.address.ip(),
+        revision,
+    })
 }

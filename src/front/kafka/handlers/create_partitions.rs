@@ -21,12 +21,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let mut parts: Vec<Result<NewPartitions, Fault>> = request
         .topics
         .iter()
-        .map(|topic| match repeated.contains(topic.name) {
-            true => Err(Fault::new(
-                ErrorCode::INVALID_REQUEST,
-                "the topic is named twice",
-            )),
-            false => Ok(wanted(&topic)),
+        .map(|topic| {
+            if repeated.contains(topic.name) {
+                let why = "the topic is named twice";
+                return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+            }
+            call.rights().topic(topic.name)?;
+            Ok(wanted(&topic))
         })
         .collect();
     let mutations = mutations::admit(call, &mut parts, request.validate_only);

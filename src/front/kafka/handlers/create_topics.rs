@@ -2,7 +2,7 @@
 
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, CreatedTopic};
-use corelog_cluster::{DescribedConfig, TopicSpec, repeated};
+use corelog_cluster::{AclOperation, DescribedConfig, ResourceType, TopicSpec, repeated};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs,
@@ -13,6 +13,7 @@ use super::super::call::{Call, Fault, Malformed};
 use super::admin::{admin, limit};
 use super::mutations;
 use super::parts::{good, merge};
+use crate::access::Needs;
 use crate::connection::Reply;
 use crate::operation::source_number;
 
@@ -22,12 +23,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let mut parts: Vec<Result<TopicSpec, Fault>> = request
         .topics
         .iter()
-        .map(|topic| match repeated.contains(topic.name) {
-            true => Err(Fault::new(
-                ErrorCode::INVALID_REQUEST,
-                "the topic is named twice",
-            )),
-            false => Ok(spec(&topic)),
+        .map(|topic| {
+            if repeated.contains(topic.name) {
+                let why = "the topic is named twice";
+                return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+            }
+            call.rights().topic(topic.name)?;
+            Ok(spec(&topic))
         })
         .collect();
     let mutations = mutations::admit(call, &mut parts, request.validate_only);
@@ -52,6 +54,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let described: Vec<Vec<DescribedConfig>> = outcomes.iter().map(|o| describe(call, o)).collect();
     let topics = request.topics.iter().zip(outcomes.iter().zip(&described));
     let topics = topics.map(|(topic, (outcome, described))| match outcome {
+        Ok(created) if !sees_configs(call, topic.name) => CreatableTopicResult {
+            name: topic.name,
+            topic_id: created.id,
+            topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            ..Default::default()
+        },
         Ok(created) => CreatableTopicResult {
             name: topic.name,
             topic_id: created.id,
@@ -71,6 +79,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         topics: topics.collect(),
         ..Default::default()
     }))
+}
+
+fn sees_configs<R: Runtime>(call: &Call<R>, name: &str) -> bool {
+    let needs = Needs::on_topic(AclOperation::DescribeConfigs);
+    let (rights, broker) = (call.rights().needing(needs), &call.context.broker);
+    broker.image(|image| rights.sees(image, ResourceType::Topic, name))
 }
 
 /// What the topic obeys, or would if it were created.

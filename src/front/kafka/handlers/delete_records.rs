@@ -47,6 +47,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 
 /// What the broker lives on, and the last value of each key, is nobody's to delete.
 fn permitted<R: Runtime>(call: &Call<R>, topic: &str) -> Result<(), ErrorCode> {
+    call.rights().topic(topic)?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
@@ -67,7 +68,7 @@ fn part<R: Runtime>(
 ) -> Result<TrimPart, Fault> {
     permitted(call, topic)?;
     Ok(TrimPart {
-        key: key_of(&call.context, topic, partition.partition_index).map_err(Fault::from)?,
+        key: key_of(call, topic, partition.partition_index).map_err(Fault::from)?,
         before: match partition.offset {
             HIGH_WATERMARK => None,
             0.. => Some(Offset(partition.offset)),

@@ -85,9 +85,14 @@ fn find<R: Runtime>(call: &Call<R>, topic: &DeleteTopicState<'_>) -> Result<Topi
             ErrorCode::INVALID_REQUEST,
             "a topic is named by its name or by its id, not by both",
         )),
-        Some(name) => broker
-            .image(|image| image.topic_named(name).map(|topic| topic.id))
-            .ok_or_else(|| Error::UnknownPartition.into()),
-        None => Ok(topic.topic_id),
+        Some(name) => {
+            call.rights().topic(name)?;
+            let id = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
+            id.ok_or_else(|| Error::UnknownPartition.into())
+        }
+        None => {
+            call.rights().topic_id(topic.topic_id)?;
+            Ok(topic.topic_id)
+        }
     }
 }

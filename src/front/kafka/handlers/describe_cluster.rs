@@ -11,7 +11,7 @@ use corelog_wire::kafka::{
     DescribeClusterResponse, ErrorCode,
 };
 
-use super::super::call::{Call, Malformed};
+use super::super::call::{Call, Fault, Malformed};
 use super::operations;
 use crate::connection::Reply;
 
@@ -25,10 +25,10 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         0 => BROKERS,
         _ => request.endpoint_type,
     };
-    if let Some((error_code, why)) = refusal(endpoint_type) {
+    if let Err(fault) = check(call, &request, endpoint_type) {
         return Ok(call.reply(&DescribeClusterResponse {
-            error_code,
-            error_message: Some(why),
+            error_code: fault.code,
+            error_message: fault.message.as_deref(),
             ..Default::default()
         }));
     }
@@ -66,6 +66,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         controller_id: call.context.broker.admin_node().0,
         brokers: brokers.collect(),
         cluster_authorized_operations: operations::of_cluster(
+            call,
             request.include_cluster_authorized_operations,
         ),
         corelog_health: found.as_ref().map(health).unwrap_or_default(),
@@ -78,6 +79,18 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             .map_or(0, |_| call.context.broker.runtime().wall().0),
         ..Default::default()
     }))
+}
+
+/// Every client may know the brokers. Only corelog's own questions need an ACL.
+fn check<R: Runtime>(
+    call: &Call<R>,
+    request: &DescribeClusterRequest,
+    endpoint_type: i8,
+) -> Result<(), Fault> {
+    if request.corelog_health || request.corelog_may_stop >= 0 || request.corelog_status != 0 {
+        call.rights().cluster()?;
+    }
+    refusal(endpoint_type).map_or(Ok(()), |(code, why)| Err(Fault::new(code, why)))
 }
 
 fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {

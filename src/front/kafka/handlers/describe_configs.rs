@@ -13,7 +13,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Fault, Malformed};
 use super::logger;
 use crate::connection::Reply;
-use crate::operation::source_number;
+use crate::operation::{Checked, source_number};
 
 /// Kafka's numbers of what has configurations.
 pub(super) const TOPIC: i8 = 2;
@@ -47,17 +47,17 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         .context
         .take_work(TABLE_BYTES * seen.len() as u64)
         .await;
-    let described: Vec<Result<Vec<DescribedConfig>, Fault>> = call.context.broker.image(|image| {
-        let resources = request.resources.iter().zip(&is_new);
-        let described = resources.map(|(resource, is_new)| match is_new {
-            true => describe(image, own, &resource),
-            false => Err(Fault::new(
-                ErrorCode::INVALID_REQUEST,
-                "the resource is named twice",
-            )),
-        });
-        described.collect()
+    let resources = request.resources.iter().zip(&is_new);
+    let described = resources.map(|(resource, is_new)| {
+        if !is_new {
+            let why = "the resource is named twice";
+            return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+        }
+        authorize(call, resource.resource_type, resource.resource_name)?;
+        let broker = &call.context.broker;
+        broker.image(|image| describe(image, own, &resource))
     });
+    let described: Vec<Result<Vec<DescribedConfig>, Fault>> = described.collect();
     let results = request
         .resources
         .iter()
@@ -85,6 +85,15 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         ..Default::default()
     });
     Ok(reply.holding(credit))
+}
+
+/// The configs of all but topics and groups are the cluster's.
+pub(super) fn authorize<R: Runtime>(call: &Call<R>, kind: i8, name: &str) -> Checked {
+    match kind {
+        TOPIC => call.rights().topic(name),
+        GROUP => call.rights().group(name),
+        _ => call.rights().cluster(),
+    }
 }
 
 fn describe(

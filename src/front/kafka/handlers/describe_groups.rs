@@ -27,7 +27,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let asked = request.include_authorized_operations;
     let groups = found.iter().map(|(group, found)| DescribedGroup {
         group_id: group,
-        authorized_operations: operations::of_groups(asked),
+        authorized_operations: operations::of_group(call, asked, group),
         ..row(found)
     });
     Ok(call.reply(&DescribeGroupsResponse {

@@ -16,7 +16,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
         let keys = topic.partition_indexes.iter();
-        parts.extend(keys.map(|p| key_of(&call.context, topic.name, p).map_err(Fault::from)));
+        parts.extend(keys.map(|p| key_of(call, topic.name, p).map_err(Fault::from)));
     }
     let found = call.context.broker.producers(good(&parts)).await;
     let found = merge(parts, found);

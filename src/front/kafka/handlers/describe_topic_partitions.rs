@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use corelog_base::PartitionIndex;
 use corelog_broker::{PartitionKey, Route};
-use corelog_cluster::{Topic, check_topic_name, is_internal};
+use corelog_cluster::{ResourceType, Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
@@ -21,6 +21,7 @@ const PARTITIONS_MAX: usize = 2000;
 /// One topic's share of a page.
 struct Page {
     name: String,
+    is_forbidden: bool,
     /// Partitions from `first` on, and where their routes stand.
     first: usize,
     routes: Vec<Route>,
@@ -41,7 +42,19 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         let topics = pages
             .iter()
             .map(|page| match image.topic_named(&page.name) {
-                Some(found) => topic(found, page),
+                _ if page.is_forbidden => DescribeTopicPartitionsResponseTopic {
+                    error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                    name: Some(&page.name),
+                    ..Default::default()
+                },
+                Some(found) => DescribeTopicPartitionsResponseTopic {
+                    topic_authorized_operations: operations::of_topic(
+                        call,
+                        image,
+                        Some(&page.name),
+                    ),
+                    ..topic(found, page)
+                },
                 None => missing(&page.name),
             });
         call.reply(&DescribeTopicPartitionsResponse {
@@ -55,15 +68,17 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-/// In order, from the cursor's topic on; every topic if none is named.
+/// In order, from the cursor's topic on; every topic that the client may see if none is named.
 fn names<R: Runtime>(call: &Call<R>, asked: &BTreeSet<&str>, from: &str) -> Vec<String> {
     if !asked.is_empty() {
         return asked.range(from..).map(|name| (*name).to_owned()).collect();
     }
     call.context.broker.image(|image| {
         let names = image.topics().map(|topic| topic.name.as_str());
+        let names = names.filter(|name| *name >= from);
+        let names = names.filter(|name| call.rights().sees(image, ResourceType::Topic, name));
         // A page holds at most this many topics, and one more says where the next begins.
-        let names = names.filter(|name| *name >= from).take(PARTITIONS_MAX + 1);
+        let names = names.take(PARTITIONS_MAX + 1);
         names.map(str::to_owned).collect()
     })
 }
@@ -88,8 +103,10 @@ fn pages<'n, R: Runtime>(
             let topic = image.topic_named(name)?;
             Some((topic.id, topic.partitions().len()))
         });
-        let Some((topic, count)) = topic else {
+        let is_forbidden = call.rights().topic(name).is_err();
+        let Some((topic, count)) = topic.filter(|_| !is_forbidden) else {
             pages.push(Page {
+                is_forbidden,
                 name: name.clone(),
                 first: 0,
                 routes: Vec::new(),
@@ -105,6 +122,7 @@ fn pages<'n, R: Runtime>(
         left -= routes.len();
         pages.push(Page {
             name: name.clone(),
+            is_forbidden,
             first,
             routes,
         });
@@ -148,7 +166,6 @@ fn topic<'a>(topic: &'a Topic, page: &Page) -> DescribeTopicPartitionsResponseTo
         topic_id: topic.id,
         is_internal: is_internal(&topic.name),
         partitions: rows.collect(),
-        topic_authorized_operations: operations::of_topics(true),
         ..Default::default()
     }
 }

@@ -15,6 +15,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Fault, Malformed};
 use super::parts::key_of;
 use crate::connection::Reply;
+use crate::operation::Changes;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -78,7 +79,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             for topic in topics.iter() {
                 let mut outcomes = Vec::new();
                 for index in topic.partitions.iter() {
-                    let outcome = match key_of(&call.context, topic.topic, index) {
+                    let outcome = match key_of(call, topic.topic, index) {
                         Ok(key) => elect(call, key, kind, limits).await,
                         Err(error) => Outcome::from(error),
                     };
@@ -218,6 +219,33 @@ async fn elect_unclean<R: Runtime>(
         )
         .into();
     }
+    if let Err(error) = force(call, key, copy, &left).await {
+        return Outcome::from(error);
+    }
+    let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
+    // A leader that has lost its majority may not have noticed yet.
+    let is_led = || broker.led_by(key).is_some() && broker.leadership(key).epoch > before.epoch;
+    while !is_led() {
+        if broker.runtime().now() >= until {
+            return Outcome::from(ErrorCode::REQUEST_TIMED_OUT);
+        }
+        broker.runtime().sleep(LOOK_EVERY).await;
+    }
+    Fault::new(ErrorCode::NONE, tell(&left)).into()
+}
+
+/// Tells the controller to go on with one replica, or with none.
+async fn force<R: Runtime>(
+    call: &Call<R>,
+    key: PartitionKey,
+    copy: Option<&RemainingReplica>,
+    left: &Leaderless,
+) -> Result<(), Error> {
+    let (broker, rights) = (&call.context.broker, call.rights());
+    let topic = broker.image(|image| image.topic(key.topic).map(|topic| topic.name.clone()));
+    let (topic, index, left) = (topic.unwrap_or_default(), key.partition.0, tell(left));
+    let sentence = format!("forced an unclean election of partition {topic}-{index}: {left}");
+    let changes = Changes::new(&rights, vec![sentence]);
     let patience = broker.runtime().now() + ELECTION_MIN;
     // The controller looks once a second which nodes are there.
     while let Err(error) = broker.survive(key, copy, ELECTION_MIN).await {
@@ -230,20 +258,13 @@ async fn elect_unclean<R: Runtime>(
             break;
         }
         if kind != Some(Kind::InvalidRequest) || broker.runtime().now() >= patience {
-            return Outcome::from(error);
+            changes.end::<()>(&vec![Err(error.clone())]);
+            return Err(error);
         }
         broker.runtime().sleep(LOOK_EVERY).await;
     }
-    let until = limits.elected.max(broker.runtime().now() + ELECTION_MIN);
-    // A leader that has lost its majority may not have noticed yet.
-    let is_led = || broker.led_by(key).is_some() && broker.leadership(key).epoch > before.epoch;
-    while !is_led() {
-        if broker.runtime().now() >= until {
-            return Outcome::from(ErrorCode::REQUEST_TIMED_OUT);
-        }
-        broker.runtime().sleep(LOOK_EVERY).await;
-    }
-    Fault::new(ErrorCode::NONE, tell(&left)).into()
+    changes.end(&vec![Ok(())]);
+    Ok(())
 }
 
 /// The replica that was chosen reads all that it has. That, and the time that it takes, must not change what is given

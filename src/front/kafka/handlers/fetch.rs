@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Principal, TopicId};
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, PartitionKey, Source};
 use corelog_record::{Codec, batches};
 use corelog_rt::{Credit, Runtime};
@@ -19,7 +19,7 @@ use super::super::sessions::{Asked, Key, Plan, Told, TopicRef, Wanted};
 use super::nearest::{Redirect, redirect};
 use super::produce::{current_leader, leader_hint};
 use crate::connection::{Reply, Started, Task};
-use crate::operation::{Memory, Patience, Read};
+use crate::operation::{Denied, Memory, Patience, Read};
 
 /// From these versions on: topics by id, zstd.
 const IDS_VERSION_MIN: i16 = 13;
@@ -42,7 +42,11 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
     let context = &call.context;
     let rt = context.broker.runtime();
     let (now, random) = (rt.now(), rt.random());
-    let asked = asked(&request, call.version);
+    let owner = context
+        .access
+        .is_enforced()
+        .then(|| call.session.principal());
+    let asked = asked(&request, call.version, owner);
     let plan = match context.sessions.with(|s| s.plan(asked, now, random)) {
         Ok(plan) => plan,
         Err(error) => {
@@ -55,11 +59,7 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
     let mut read = Read {
         source: source(&request, call.version),
         isolation: isolation(request.isolation_level),
-        parts: plan
-            .parts
-            .iter()
-            .map(|(key, wanted)| part(context, key, wanted))
-            .collect(),
+        parts: parts(call, &request, &plan),
         wait_max: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
@@ -79,7 +79,9 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
         broker: &context.broker,
         records: &context.records,
     };
-    let (outcomes, credit) = read.run(&memory, patience.wait_max).await;
+    let (outcomes, credit) = read
+        .run_for(&call.rights(), &memory, patience.wait_max)
+        .await;
     drop(patience);
     let found = outcomes.into_iter().zip(redirects).zip(&read.parts);
     let found =
@@ -149,7 +151,7 @@ pub(super) fn isolation(level: i8) -> Isolation {
     }
 }
 
-fn asked(request: &kafka::FetchRequest<'_>, version: i16) -> Asked {
+fn asked(request: &kafka::FetchRequest<'_>, version: i16, owner: Option<Principal>) -> Asked {
     let topic_ref = |name: &str, id| match version {
         IDS_VERSION_MIN.. => TopicRef::Id(id),
         _ => TopicRef::Name(name.into()),
@@ -174,6 +176,7 @@ fn asked(request: &kafka::FetchRequest<'_>, version: i16) -> Asked {
         }));
     }
     Asked {
+        owner,
         id: request.session_id,
         epoch: request.session_epoch,
         wanted,
@@ -188,6 +191,29 @@ fn want(partition: &kafka::FetchPartition) -> Wanted {
         leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
         bytes_max: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
     }
+}
+
+/// A session's partitions are judged in each request, so it outlives no ACL. A client that claims to be a replica is
+/// served as any other, and needs more.
+fn parts<R: Runtime>(
+    call: &Call<R>,
+    request: &kafka::FetchRequest<'_>,
+    plan: &Plan,
+) -> Vec<Result<FetchPart, Error>> {
+    let rights = call.rights();
+    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
+    if is_replica && rights.cluster().is_err() {
+        return vec![Err(Error::TopicForbidden); plan.parts.len()];
+    }
+    let parts = plan.parts.iter().map(|(key, wanted)| {
+        let allowed = match &key.topic {
+            TopicRef::Id(id) => rights.topic_id(*id),
+            TopicRef::Name(name) => rights.topic(name),
+        };
+        allowed.map_err(Denied::of_topic)?;
+        part(&call.context, key, wanted)
+    });
+    parts.collect()
 }
 
 /// A partition as the broker knows it.

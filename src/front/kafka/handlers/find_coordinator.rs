@@ -53,6 +53,11 @@ async fn find<R: Runtime>(
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
+    match kind {
+        Kind::Groups => call.rights().group(key),
+        Kind::Transactions => call.rights().transactional_id(key),
+        Kind::ShareState => call.rights().cluster(),
+    }?;
     let broker = &call.context.broker;
     let found = broker.coordinator_partition(kind, key).await;
     let route = broker.route(found.map_err(coordinator_code)?);

@@ -10,26 +10,41 @@ use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::Call;
 use super::super::error::coordinator_code;
+use crate::operation::Denied;
 
 /// Longer than any commit takes on a disk that still works.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Members wait for each other for as long as the slowest of them may take.
 const REBALANCE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Asks the coordinator of a group.
+/// A group on which the client may do what its request needs. No coordinator is asked about any other.
+pub(super) struct Admitted<'g>(&'g str);
+
+/// Checks the ACLs of a group, and then of the topics that a heartbeat names.
+pub(super) fn admit<'g, 't, R: Runtime>(
+    call: &Call<R>,
+    group: &'g str,
+    topics: impl IntoIterator<Item = &'t str>,
+) -> Result<Admitted<'g>, Denied> {
+    call.rights().group(group)?;
+    call.rights().topics(topics)?;
+    Ok(Admitted(group))
+}
+
+/// Asks the coordinator of a group, if the ACLs allow it.
 pub(super) async fn ask<R: Runtime>(
     call: &Call<R>,
     group: &str,
     request: Request,
 ) -> Result<Reply, ErrorCode> {
-    let answer = consult(call, group, request).await;
+    let answer = consult(call, admit(call, group, [])?, request).await;
     answer.map_err(coordinator_code)
 }
 
 /// As [`ask`], for answers that have room for a text.
 pub(super) async fn consult<R: Runtime>(
     call: &Call<R>,
-    group: &str,
+    Admitted(group): Admitted<'_>,
     request: Request,
 ) -> Result<Reply, Error> {
     let limit = match request {

@@ -24,6 +24,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         producer_epoch: -1,
         ..Default::default()
     };
+    let allowed = match request.transactional_id {
+        Some(id) => call.rights().transactional_id(id),
+        None => call.rights().producer_id(),
+    };
+    if let Err(denied) = allowed {
+        return Ok(call.reply(&failed(denied.code())));
+    }
     match request.transactional_id {
         // A producer that had an id and asks again (KIP-360) gets a new one too, as with Kafka.
         None => {}

@@ -1,5 +1,6 @@
 //! ListGroups: the groups that this broker coordinates.
 
+use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{List, Listed, Reply as Answer, Request};
 use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
 use corelog_rt::Runtime;
@@ -17,13 +18,16 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     };
     let list = Asked::Group(Request::List(list));
     let (replies, error_code) = ask_all(call, Kind::Groups, &list).await;
-    let listed: Vec<Listed> = replies
+    let mut listed: Vec<Listed> = replies
         .into_iter()
         .flat_map(|reply| match reply {
             AnyAnswer::Group(Answer::Listed(listed)) => listed,
             _ => unreachable!("a list is answered by groups"),
         })
         .collect();
+    call.context.broker.image(|image| {
+        listed.retain(|found| call.rights().sees(image, ResourceType::Group, &found.group));
+    });
     let groups = listed.iter().map(|group| ListedGroup {
         group_id: &group.group,
         protocol_type: &group.protocol_type,

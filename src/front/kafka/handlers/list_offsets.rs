@@ -59,7 +59,7 @@ fn part<R: Runtime>(
     let query = query(partition.timestamp, call.version)?;
     let epoch = partition.current_leader_epoch;
     Ok(OffsetPart {
-        key: key_of(&call.context, topic, partition.partition_index)?,
+        key: key_of(call, topic, partition.partition_index)?,
         isolation,
         leader_epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
         query,

@@ -1,6 +1,7 @@
 //! ListTransactions and DescribeTransactions: transactions as their coordinators see them.
 
 use corelog_base::ProducerId;
+use corelog_cluster::ResourceType;
 use corelog_coordinator::transactions::{
     Describe, Described, List, Listed, Reply as Answer, Request, STATES,
 };
@@ -41,7 +42,12 @@ pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, 
         AnyAnswer::Transaction(Answer::Listed(listed)) => listed,
         _ => unreachable!("a list is answered by transactions"),
     });
-    let listed: Vec<Listed> = listed.collect();
+    let listed: Vec<Listed> = call.context.broker.image(|image| {
+        let (rights, kind) = (call.rights(), ResourceType::TransactionalId);
+        listed
+            .filter(|found| rights.sees(image, kind, &found.id))
+            .collect()
+    });
     let states = listed
         .iter()
         .map(|listed| ListTransactionsTransactionState {
@@ -61,18 +67,27 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     let request = DescribeTransactionsRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for id in request.transactional_ids.iter() {
-        let describe = Describe { id: id.to_owned() };
-        let described = match ask(&call.context, id, Request::Describe(describe)).await {
-            Ok(Answer::Described(described)) => Ok(described),
-            Ok(_) => unreachable!("a description is answered by one"),
-            Err(error) => Err(coordinator_code(error)),
-        };
-        found.push((id, described));
+        found.push((id, described(call, id).await));
     }
     Ok(call.reply(&DescribeTransactionsResponse {
         transaction_states: found.iter().map(|(id, found)| row(id, found)).collect(),
         ..Default::default()
     }))
+}
+
+/// Without the topics that the client may not see.
+async fn described<R: Runtime>(call: &Call<R>, id: &str) -> Result<Described, ErrorCode> {
+    call.rights().transactional_id(id)?;
+    let describe = Request::Describe(Describe { id: id.to_owned() });
+    let answer = ask(&call.context, id, describe).await;
+    let Answer::Described(mut described) = answer.map_err(coordinator_code)? else {
+        unreachable!("a description is answered by one")
+    };
+    call.context.broker.image(|image| {
+        let (rights, topics) = (call.rights(), &mut described.partitions);
+        topics.retain(|topic, _| rights.sees(image, ResourceType::Topic, topic));
+    });
+    Ok(described)
 }
 
 fn row<'a>(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use corelog_base::TopicId;
 use corelog_broker::Route;
-use corelog_cluster::{Image, Partition, Topic, check_topic_name, is_internal};
+use corelog_cluster::{Image, Partition, ResourceType, Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -12,7 +12,6 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::super::context::Context;
 use super::{operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
@@ -20,12 +19,21 @@ use crate::operation;
 /// How a topic was asked for, and what became of it.
 enum Found<'a> {
     Topic(TopicId),
-    /// No such name, or it could not be created.
+    /// No such name, it is forbidden, or it could not be created.
     Named(&'a str, ErrorCode),
     NoId(TopicId, ErrorCode),
 }
 
-impl Found<'_> {
+impl<'a> Found<'a> {
+    /// The name of a topic that the client may see, and that is not there.
+    fn missing(&self) -> Option<&'a str> {
+        match self {
+            Found::Named(_, ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
+            Found::Named(name, _) => Some(name),
+            Found::Topic(_) | Found::NoId(..) => None,
+        }
+    }
+
     /// Whether such a topic could exist, and this node knows none.
     fn is_unknown(&self) -> bool {
         matches!(
@@ -45,14 +53,14 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         Some(topics) => Some(topics),
     };
     let look = || match asked {
-        None => every_topic(context),
+        None => every_topic(call),
         Some(topics) => {
             // A topic that is named many times is told once: answers are bounded by what is there.
             let mut seen = BTreeSet::new();
             let topics = topics.iter();
             topics
                 .filter(|topic| seen.insert((topic.name, topic.topic_id)))
-                .map(|topic| find(context, &topic, call.version))
+                .map(|topic| find(call, &topic))
                 .collect()
         }
     };
@@ -67,21 +75,23 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     Ok(answer(call, &request, &found))
 }
 
-fn every_topic<'a, R: Runtime>(context: &Context<R>) -> Vec<Found<'a>> {
-    let found = |topic: &Topic| Found::Topic(topic.id);
-    context
-        .broker
-        .image(|image| image.topics().map(found).collect())
+/// Those that the client may see.
+fn every_topic<'a, R: Runtime>(call: &Call<R>) -> Vec<Found<'a>> {
+    call.context.broker.image(|image| {
+        let sees = |topic: &&Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        let topics = image.topics().filter(sees);
+        topics.map(|topic| Found::Topic(topic.id)).collect()
+    })
 }
 
-fn find<'a, R: Runtime>(
-    context: &Context<R>,
-    asked: &MetadataRequestTopic<'a>,
-    version: i16,
-) -> Found<'a> {
+fn find<'a, R: Runtime>(call: &Call<R>, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
+    let (context, version) = (&call.context, call.version);
     let id = asked.topic_id;
     match asked.name {
         Some(name) if id == TopicId::ZERO => {
+            if let Err(denied) = call.rights().topic(name) {
+                return Found::Named(name, denied.code());
+            }
             let topic = context
                 .broker
                 .image(|image| image.topic_named(name).map(|t| t.id));
@@ -94,7 +104,13 @@ fn find<'a, R: Runtime>(
         }
         // Versions 10 and 11 have the field, but not the meaning.
         _ if version < 12 || id == TopicId::ZERO => Found::NoId(id, ErrorCode::INVALID_REQUEST),
-        _ if context.broker.image(|image| image.topic(id).is_some()) => Found::Topic(id),
+        _ if context.broker.image(|image| image.topic(id).is_some()) => {
+            let allowed = call.rights().topic_id(id);
+            allowed.map_or_else(
+                |denied| Found::NoId(id, denied.code()),
+                |()| Found::Topic(id),
+            )
+        }
         _ => Found::NoId(id, ErrorCode::UNKNOWN_TOPIC_ID),
     }
 }
@@ -102,14 +118,11 @@ fn find<'a, R: Runtime>(
 /// Creates the topics that were asked for by name and are not there, if the broker permits it.
 async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
     let broker = &call.context.broker;
-    let missing = found.iter().filter_map(|topic| match topic {
-        Found::Named(name, _) => Some(*name),
-        _ => None,
-    });
+    let missing = found.iter().filter_map(Found::missing);
     let missing = operation::affordable_topics(broker, call.session.account(), missing);
-    let refused = operation::create_missing(broker, missing).await;
+    let refused = operation::create_missing(&call.rights(), missing).await;
     for topic in found {
-        if let Found::Named(name, _) = topic {
+        if let Some(name) = topic.missing() {
             let id = broker.image(|image| image.topic_named(name).map(|t| t.id));
             match (id, refused.get(name)) {
                 // Also when another connection was quicker.
@@ -131,19 +144,19 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
         })
         .collect();
     let (of_cluster, of_topics) = (
-        request.include_cluster_authorized_operations,
+        operations::of_cluster(call, request.include_cluster_authorized_operations),
         request.include_topic_authorized_operations,
     );
     let (endpoints, controller) = (context.endpoints(), context.broker.admin_node());
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
-        let topics = found
-            .iter()
-            .zip(&routes)
-            .map(|(found, routes)| MetadataResponseTopic {
-                topic_authorized_operations: operations::of_topics(of_topics),
-                ..topic(image, found, routes)
-            });
+        let topics = found.iter().zip(&routes).map(|(found, routes)| {
+            let mut row = topic(image, found, routes);
+            if of_topics {
+                row.topic_authorized_operations = operations::of_topic(call, image, row.name);
+            }
+            row
+        });
         let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
             node_id: endpoint.node.0,
             host: &endpoint.host,
@@ -155,7 +168,7 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
             cluster_id: cluster_id.as_deref(),
             controller_id: controller.0,
             topics: topics.collect(),
-            cluster_authorized_operations: operations::of_cluster(of_cluster),
+            cluster_authorized_operations: of_cluster,
             ..Default::default()
         })
     })

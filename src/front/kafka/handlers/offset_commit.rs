@@ -22,7 +22,9 @@ struct Part {
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
     let topics = request.topics.iter();
-    let mut parts: Vec<Part> = topics.map(|topic| part(call, &topic)).collect();
+    let mut parts: Vec<Part> = topics
+        .map(|topic| part(call, request.group_id, &topic))
+        .collect();
     let commit = Commit {
         group: request.group_id.to_owned(),
         membership: membership(
@@ -61,8 +63,12 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn part<R: Runtime>(call: &Call<R>, asked: &OffsetCommitRequestTopic<'_>) -> Part {
-    let by_id = call.version >= 10;
+fn part<R: Runtime>(call: &Call<R>, group: &str, asked: &OffsetCommitRequestTopic<'_>) -> Part {
+    let (by_id, rights) = (call.version >= 10, call.rights());
+    let allowed = rights.group(group).and_then(|()| match by_id {
+        true => rights.topic_id(asked.topic_id),
+        false => rights.topic(asked.name),
+    });
     let found = call.context.broker.image(|image| {
         let topic = match by_id {
             true => image.topic(asked.topic_id),
@@ -70,10 +76,12 @@ fn part<R: Runtime>(call: &Call<R>, asked: &OffsetCommitRequestTopic<'_>) -> Par
         };
         topic.map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
     });
+    let found = found.filter(|_| allowed.is_ok());
     let (id, name, count) = found.unwrap_or((TopicId::ZERO, String::new(), 0));
-    let unknown = match by_id && id == TopicId::ZERO {
-        true => ErrorCode::UNKNOWN_TOPIC_ID,
-        false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    let unknown = match allowed {
+        Err(denied) => denied.code(),
+        Ok(()) if by_id && id == TopicId::ZERO => ErrorCode::UNKNOWN_TOPIC_ID,
+        Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
     let mut topic = CommitTopic {
         name,

@@ -13,7 +13,14 @@ use crate::connection::Reply;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;
-    let topics = request.topics.iter().map(|topic| {
+    let rights = call.rights();
+    let allowed = request
+        .topics
+        .iter()
+        .map(|topic| rights.group(request.group_id).is_ok() && rights.topic(topic.name).is_ok());
+    let allowed: Vec<bool> = allowed.collect();
+    let topics = request.topics.iter().zip(&allowed);
+    let topics = topics.filter(|(_, allowed)| **allowed).map(|(topic, _)| {
         let partitions = topic.partitions.iter().map(|p| p.partition_index);
         (topic.name.to_owned(), partitions.collect())
     });
@@ -29,8 +36,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         }));
     }
     let mut codes = codes(answer, 0).into_iter();
-    let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut codes);
+    let topics = request.topics.iter().zip(allowed).map(|(topic, allowed)| {
+        let partitions = topic.partitions.iter();
         let known = |index| {
             let image = |image: &corelog_cluster::Image| {
                 let topic = image.topic_named(topic.name)?;
@@ -42,12 +49,13 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         OffsetDeleteResponseTopic {
             name: topic.name,
             partitions: partitions
-                .map(|(partition, code)| OffsetDeleteResponsePartition {
+                .map(|partition| OffsetDeleteResponsePartition {
                     partition_index: partition.partition_index,
-                    // What was kept for it is gone all the same.
-                    error_code: match known(partition.partition_index) {
-                        true => code,
-                        false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    error_code: match allowed.then(|| codes.next().unwrap_or_default()) {
+                        None => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                        Some(code) if known(partition.partition_index) => code,
+                        // What was kept for it is gone all the same.
+                        Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     },
                 })
                 .collect(),

@@ -1,6 +1,7 @@
 //! OffsetFetch: of one group, or since version 8 of many; topics by name, or since version 10 by id.
 
 use corelog_base::TopicId;
+use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{
     Committed, Fetch, FetchedTopic, Membership, Reply as Answer, Request,
 };
@@ -116,9 +117,16 @@ async fn fetch<R: Runtime>(
     wanted: &Option<Vec<Wanted>>,
     require_stable: bool,
 ) -> Result<Vec<Told>, ErrorCode> {
+    let rights = call.rights();
+    rights.group(group)?;
+    let refusals = wanted.iter().flatten().map(|topic| match &topic.name {
+        Some(name) => rights.topic(name).err().map(ErrorCode::from),
+        None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
+    });
+    let refusals: Vec<Option<ErrorCode>> = refusals.collect();
     let topics = wanted.as_ref().map(|wanted| {
-        let named = wanted.iter();
-        named
+        let all = wanted.iter().zip(&refusals);
+        all.filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
             .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
             .collect()
     });
@@ -135,25 +143,35 @@ async fn fetch<R: Runtime>(
     };
     let mut found = found.into_iter().map(told);
     let Some(wanted) = wanted else {
-        let with_ids = found.filter_map(|told| with_id(call, told));
+        let sees = |told: &Told| {
+            let broker = &call.context.broker;
+            broker.image(|image| rights.sees(image, ResourceType::Topic, &told.name))
+        };
+        let with_ids = found.filter(sees).filter_map(|told| with_id(call, told));
         return Ok(with_ids.collect());
     };
-    let unknown = |topic: &Wanted| Told {
-        name: String::new(),
+    // No version tells both the name and the id.
+    let refused = |topic: &Wanted, code| Told {
+        name: topic.name.clone().unwrap_or_default(),
         id: topic.id,
         partitions: topic
             .partitions
             .iter()
-            .map(|index| (*index, Err(ErrorCode::UNKNOWN_TOPIC_ID)))
+            .map(|index| (*index, Err(code)))
             .collect(),
     };
-    let all = wanted.iter().map(|topic| match topic.name {
-        Some(_) => Told {
-            id: topic.id,
-            ..found.next().unwrap_or_else(|| unknown(topic))
-        },
-        None => unknown(topic),
-    });
+    let all = wanted
+        .iter()
+        .zip(refusals)
+        .map(|(topic, refusal)| match refusal {
+            None => Told {
+                id: topic.id,
+                ..found
+                    .next()
+                    .unwrap_or_else(|| refused(topic, ErrorCode::UNKNOWN_TOPIC_ID))
+            },
+            Some(code) => refused(topic, code),
+        });
     Ok(all.collect())
 }
 

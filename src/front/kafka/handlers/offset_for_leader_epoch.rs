@@ -19,7 +19,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     for topic in request.topics.iter() {
         for partition in topic.partitions.iter() {
             let current = partition.current_leader_epoch;
-            let key = key_of(&call.context, topic.topic, partition.partition);
+            let key = key_of(call, topic.topic, partition.partition);
             parts.push(key.map_err(Fault::from).map(|key| EpochPart {
                 key,
                 current: (current >= 0).then_some(LeaderEpoch(current)),

@@ -1,21 +1,79 @@
-//! Bit sets of permitted operations. Without authorisation, everybody may do everything.
+//! Bit sets of the operations that a client may do on a resource (KIP-430). Bit n stands for the operation numbered n.
 
-/// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
-const TOPIC: i32 = 1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
-/// CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE.
-const CLUSTER: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
-/// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
-const GROUP: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
+use corelog_cluster::AclOperation::{
+    self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+    IdempotentWrite, Read, Write,
+};
+use corelog_cluster::{CLUSTER_RESOURCE, Image, ResourceType};
+use corelog_rt::Runtime;
+
+use super::super::call::Call;
+use crate::access::Want;
+
 const NOT_ASKED: i32 = i32::MIN;
 
-pub(super) fn of_topics(asked: bool) -> i32 {
-    if asked { TOPIC } else { NOT_ASKED }
+const TOPIC: &[AclOperation] = &[
+    Read,
+    Write,
+    Create,
+    Delete,
+    Alter,
+    Describe,
+    DescribeConfigs,
+    AlterConfigs,
+];
+const CLUSTER: &[AclOperation] = &[
+    Create,
+    Alter,
+    Describe,
+    ClusterAction,
+    DescribeConfigs,
+    AlterConfigs,
+    IdempotentWrite,
+];
+const GROUP: &[AclOperation] = &[Read, Delete, Describe, DescribeConfigs, AlterConfigs];
+
+/// A topic without a name was asked for by an id that is unknown or forbidden.
+pub(super) fn of_topic<R: Runtime>(call: &Call<R>, image: &Image, name: Option<&str>) -> i32 {
+    if name.is_none() && call.context.access.is_enforced() {
+        return NOT_ASKED;
+    }
+    let name = name.unwrap_or_default();
+    allowed(call, image, ResourceType::Topic, name, TOPIC).unwrap_or(NOT_ASKED)
 }
 
-pub(super) fn of_groups(asked: bool) -> i32 {
-    if asked { GROUP } else { NOT_ASKED }
+pub(super) fn of_group<R: Runtime>(call: &Call<R>, asked: bool, name: &str) -> i32 {
+    let look = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
+    let found = asked.then(|| call.context.broker.image(look));
+    found.flatten().unwrap_or(NOT_ASKED)
 }
 
-pub(super) fn of_cluster(asked: bool) -> i32 {
-    if asked { CLUSTER } else { NOT_ASKED }
+pub(super) fn of_cluster<R: Runtime>(call: &Call<R>, asked: bool) -> i32 {
+    let kind = ResourceType::Cluster;
+    let look = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
+    match asked {
+        true => call.context.broker.image(look).unwrap_or(0),
+        false => NOT_ASKED,
+    }
+}
+
+/// None if the client may not describe the resource.
+fn allowed<R: Runtime>(
+    call: &Call<R>,
+    image: &Image,
+    resource_type: ResourceType,
+    name: &str,
+    operations: &[AclOperation],
+) -> Option<i32> {
+    let rights = call.rights();
+    let is_allowed = |&operation: &AclOperation| {
+        let want = Want {
+            operation,
+            resource_type,
+            name,
+        };
+        !rights.access.is_enforced() || rights.allows(image, want)
+    };
+    let all = operations.iter().copied().filter(is_allowed);
+    is_allowed(&Describe).then(|| all.fold(0, |bits, operation| bits | 1 << operation.number()))
 }

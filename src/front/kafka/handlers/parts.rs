@@ -4,18 +4,21 @@ use corelog_base::PartitionIndex;
 use corelog_broker::{Error, PartitionKey};
 use corelog_rt::Runtime;
 
-use super::super::context::Context;
+use super::super::call::Call;
+use crate::operation::Denied;
 
 /// A partition of a topic by name.
 ///
 /// # Errors
-/// `UnknownPartition`; whether the topic has the partition is for the broker to say.
+/// `TopicForbidden`, whether it exists or not; `UnknownPartition`. Whether the topic has the partition is for the broker to say.
 pub(super) fn key_of<R: Runtime>(
-    context: &Context<R>,
+    call: &Call<R>,
     topic: &str,
     partition: i32,
 ) -> Result<PartitionKey, Error> {
-    let id = context
+    call.rights().topic(topic).map_err(Denied::of_topic)?;
+    let id = call
+        .context
         .broker
         .image(|image| image.topic_named(topic).map(|topic| topic.id));
     Ok(PartitionKey {

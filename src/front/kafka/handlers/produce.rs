@@ -14,7 +14,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
-use super::produce_transaction::{Batch, verify};
+use super::produce_transaction::{Batch, check_transactions, verify};
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd};
 
@@ -120,9 +120,10 @@ impl Plan {
             batches: Batches::default(),
             reasons_left: REASONS_MAX,
         };
-        let refusal = match request.acks {
-            -1..=1 => None,
-            _ => Some(Refusal::from(ErrorCode::INVALID_REQUIRED_ACKS)),
+        let refusal = match (check_transactions(call, &request), request.acks) {
+            (Err(denied), _) => Some(Fault::from(denied).into()),
+            (Ok(()), -1..=1) => None,
+            (Ok(()), _) => Some(Refusal::from(ErrorCode::INVALID_REQUIRED_ACKS)),
         };
         let rt = call.context.broker.runtime();
         let mut turn = Turn::begin(rt);
@@ -248,8 +249,7 @@ fn rules<R: Runtime>(call: &Call<R>, name: &str, id: TopicId) -> Result<Rules, R
         ZSTD_VERSION_MIN.. => Zstd::Taken,
         _ => Zstd::Refused,
     };
-    let context = &call.context;
-    Rules::of(&context.broker, topic, zstd, context.request_bytes_max)
+    Rules::of(&call.rights(), topic, zstd, call.context.request_bytes_max)
 }
 
 /// A batch that is in a transaction.

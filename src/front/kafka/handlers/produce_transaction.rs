@@ -11,10 +11,12 @@ use corelog_coordinator::transactions::{Add, Partitions, Protocol, Reply, Reques
 use corelog_coordinator::{Error, Producer};
 use corelog_record::BatchHeader;
 use corelog_rt::Runtime;
+use corelog_wire::kafka::ProduceRequest;
 
 use super::super::call::{Call, Fault};
 use super::super::error::coordinator_code;
 use super::transactions::ask;
+use crate::operation::Checked;
 
 /// From this version on, partitions join a transaction by being written.
 const IMPLICIT_VERSION_MIN: i16 = 12;
@@ -38,6 +40,23 @@ impl Batch {
             },
         })
     }
+}
+
+/// One forbidden transactional id refuses the whole request.
+pub(super) fn check_transactions<R: Runtime>(
+    call: &Call<R>,
+    request: &ProduceRequest<'_>,
+) -> Checked {
+    if !call.context.access.is_enforced() {
+        return Ok(());
+    }
+    for topic in request.topic_data.iter() {
+        for partition in topic.partition_data.iter() {
+            let batch = partition.records.bytes().unwrap_or_default();
+            call.rights().batch(request.transactional_id, batch)?;
+        }
+    }
+    Ok(())
 }
 
 /// What is known of each batch's transaction, or why the batch is refused.

@@ -32,7 +32,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
                 adds: &[],
                 forgets: &[],
             };
-            enter(call, &member, &entry)
+            enter(call, &member, &entry).await
         }
     };
     if let Err(code) = entered {

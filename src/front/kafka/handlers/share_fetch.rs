@@ -113,7 +113,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     let entered = match epoch == OPEN && says {
         // Nothing can be held before there is a session.
         true => Err(ErrorCode::INVALID_REQUEST),
-        false => enter(call, &member, &entry),
+        false => enter(call, &member, &entry).await,
     };
     let connection = match entered {
         Ok(connection) => connection,
@@ -205,7 +205,7 @@ async fn fetch<R: Runtime>(
     let rt = call.context.broker.runtime();
     let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
-    loop {
+    while call.rights().group(&wanted.member.0).is_ok() {
         let mut ends = Vec::new();
         let mut told = false;
         let shares = &call.context.shares;

@@ -14,7 +14,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{ask, client, consult};
+use super::groups::{admit, ask, client, consult};
 use super::operations;
 use super::shares::{millis, settings};
 use crate::connection::Reply;
@@ -22,6 +22,16 @@ use crate::connection::Reply;
 pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
+    let group = match admit(call, request.group_id, topics.into_iter().flatten()) {
+        Ok(group) => group,
+        Err(denied) => {
+            return Ok(call.reply(&ShareGroupHeartbeatResponse {
+                error_code: denied.code(),
+                error_message: Some(&denied.to_string()),
+                ..Default::default()
+            }));
+        }
+    };
     let beat = ShareHeartbeat {
         group: request.group_id.to_owned(),
         client: client(call),
@@ -32,7 +42,7 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
     };
     let flaw = beat.flaw();
     let asked = Request::ShareHeartbeat(Box::new(beat));
-    let told = match consult(call, request.group_id, asked).await {
+    let told = match consult(call, group, asked).await {
         Ok(Answer::Beat(told)) => told,
         Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
         Err(error) => {
@@ -72,12 +82,17 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     let request = ShareGroupDescribeRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for group in request.group_ids.iter() {
-        found.push((group, described(call, group).await));
+        let described = described(call, group).await.and_then(|described| {
+            call.rights()
+                .topics(described.members.iter().flat_map(topics))?;
+            Ok(described)
+        });
+        found.push((group, described));
     }
     let asked = request.include_authorized_operations;
     let groups = found.iter().map(|(group_id, found)| DescribedShareGroup {
         group_id,
-        authorized_operations: operations::of_groups(asked),
+        authorized_operations: operations::of_group(call, asked, group_id),
         ..row(found)
     });
     Ok(call.reply(&ShareGroupDescribeResponse {
@@ -94,6 +109,13 @@ pub(super) async fn described<R: Runtime>(
         Answer::DescribedShare(described) => Ok(described),
         _ => unreachable!("a group is described"),
     }
+}
+
+/// All that the description of a member names. A topic that is gone has no name.
+fn topics(member: &DescribedShareMember) -> impl Iterator<Item = &str> {
+    let assigned = member.assigned.iter().map(|(_, name, _)| name);
+    let names = member.topics.iter().chain(assigned).map(String::as_str);
+    names.filter(|name| !name.is_empty())
 }
 
 fn row(found: &Result<DescribedShare, ErrorCode>) -> DescribedShareGroup<'_> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{Offset, TopicId};
+use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::Request as GroupRequest;
 use corelog_coordinator::shares::{Reply as Answer, Request};
 use corelog_rt::Runtime;
@@ -32,10 +33,12 @@ struct Topic {
     partitions: Vec<(i32, Told)>,
 }
 
-fn id_of<R: Runtime>(call: &Call<R>, name: &str) -> TopicId {
+/// Zero if there is no such topic.
+fn id_of<R: Runtime>(call: &Call<R>, name: &str) -> Result<TopicId, ErrorCode> {
+    call.rights().topic(name)?;
     let broker = &call.context.broker;
     let found = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
-    found.unwrap_or(TopicId::ZERO)
+    Ok(found.unwrap_or(TopicId::ZERO))
 }
 
 /// A place of a topic by name: an id that nobody knows is a name that nobody knows.
@@ -73,13 +76,14 @@ async fn describe_one<R: Runtime>(
     asked: &DescribeShareGroupOffsetsRequestGroup<'_>,
 ) -> Result<Vec<Topic>, ErrorCode> {
     let group = described(call, asked.group_id).await?;
-    let wanted: Vec<(String, TopicId, Vec<i32>)> = match &asked.topics {
-        None => {
+    let wanted: Vec<(String, Result<TopicId, ErrorCode>, Vec<i32>)> = match &asked.topics {
+        None => call.context.broker.image(|image| {
             let begun = group.begun.into_iter();
             begun
-                .map(|(id, name, partitions)| (name, id, partitions))
+                .filter(|(_, name, _)| call.rights().sees(image, ResourceType::Topic, name))
+                .map(|(id, name, partitions)| (name, Ok(id), partitions))
                 .collect()
-        }
+        }),
         Some(topics) => topics
             .iter()
             .map(|topic| {
@@ -96,11 +100,15 @@ async fn describe_one<R: Runtime>(
     for (name, id, indexes) in wanted {
         let mut partitions = Vec::new();
         for index in indexes {
-            partitions.push((index, tell(call, asked.group_id, (id, index)).await));
+            let told = match id {
+                Ok(id) => tell(call, asked.group_id, (id, index)).await,
+                Err(code) => Err(code),
+            };
+            partitions.push((index, told));
         }
         topics.push(Topic {
             name,
-            id,
+            id: id.unwrap_or(TopicId::ZERO),
             partitions,
         });
     }
@@ -150,9 +158,12 @@ async fn begin<R: Runtime>(
     call: &Call<R>,
     request: &AlterShareGroupOffsetsRequest<'_>,
 ) -> Result<(), ErrorCode> {
+    call.rights().group(request.group_id)?;
     let mut places = Vec::new();
     for topic in request.topics.iter() {
-        let id = id_of(call, topic.topic_name);
+        let Ok(id) = id_of(call, topic.topic_name) else {
+            continue;
+        };
         let partitions = topic.partitions.iter().map(|p| (id, p.partition_index));
         places.extend(partitions.filter(|place| check(call, *place).is_ok()));
     }
@@ -177,9 +188,14 @@ pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply,
         let id = id_of(call, topic.topic_name);
         let mut partitions = Vec::new();
         for partition in topic.partitions.iter() {
-            let place = (id, partition.partition_index);
-            let start = Offset(partition.start_offset.max(0));
-            let set = set(call, request.group_id, place, start).await;
+            let (index, start) = (
+                partition.partition_index,
+                Offset(partition.start_offset.max(0)),
+            );
+            let set = match id {
+                Ok(id) => set(call, request.group_id, (id, index), start).await,
+                Err(code) => Err(code),
+            };
             let code = set.err().unwrap_or_default();
             partitions.push(AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition.partition_index,
@@ -189,7 +205,7 @@ pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply,
         }
         topics.push(AlterShareGroupOffsetsResponseTopic {
             topic_name: topic.topic_name,
-            topic_id: id,
+            topic_id: id.unwrap_or(TopicId::ZERO),
             partitions: partitions.into(),
         });
     }
@@ -235,14 +251,17 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
     let mut rows = Vec::new();
     for topic in request.topics.iter() {
         let name = topic.topic_name;
-        let done = match begun.get(name) {
-            Some((id, partitions)) => forget(call, request.group_id, *id, partitions).await,
-            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        let allowed = call.rights().topic(name).map_err(ErrorCode::from);
+        let found =
+            allowed.and_then(|()| begun.get(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        let done = match found {
+            Ok((id, partitions)) => forget(call, request.group_id, *id, partitions).await,
+            Err(code) => Err(code),
         };
         let code = done.err().unwrap_or_default();
         rows.push(DeleteShareGroupOffsetsResponseTopic {
             topic_name: name,
-            topic_id: begun.get(name).map_or(TopicId::ZERO, |(id, _)| *id),
+            topic_id: found.map_or(TopicId::ZERO, |(id, _)| *id),
             error_code: code,
             error_message: code.name().filter(|_| !code.is_none()),
         });

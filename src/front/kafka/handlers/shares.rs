@@ -79,22 +79,30 @@ pub(super) async fn ask<R: Runtime>(
     }
 }
 
-/// Takes a request into its member's session.
-pub(super) fn enter<R: Runtime>(
+/// Takes a request into its member's session. A member that may not read the group any more loses the session, and
+/// others get its records.
+pub(super) async fn enter<R: Runtime>(
     call: &Call<R>,
     member: &Member,
     entry: &Entry<'_>,
 ) -> Result<ConnectionId, ErrorCode> {
-    let random = call.context.broker.runtime().random();
     let shares = &call.context.shares;
+    if let Err(denied) = call.rights().group(&member.0) {
+        if shares.with(|shares| shares.is_own(member, call.peer)) {
+            close(call, member).await;
+        }
+        return Err(denied.code());
+    }
+    let random = call.context.broker.runtime().random();
     shares.with(|shares| shares.enter(member, call.peer, random, entry))
 }
 
-/// Whether a partition is there.
+/// Whether the ACLs allow the topic, and the partition is there.
 pub(super) fn check<R: Runtime>(
     call: &Call<R>,
     (topic, partition): Place,
 ) -> Result<(), ErrorCode> {
+    call.rights().topic_id(topic)?;
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let found = topic.partition(PartitionIndex(partition));

@@ -23,9 +23,10 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use super::super::error::{code, coordinator_code};
 use super::admin::admin;
-use super::groups::{ask, client, consult};
+use super::groups::{admit, ask, client, consult};
 use super::operations;
 use super::shares::millis;
+use crate::access::Needs;
 use crate::connection::Reply;
 
 /// How long a heartbeat waits for topics to be made. If it takes longer, the next one sees them.
@@ -46,6 +47,17 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
             ..Default::default()
         })
     };
+    let topology = request.topology.as_ref().map(Topology::from);
+    let group = match admit(call, request.group_id, topology.iter().flat_map(topics)) {
+        Ok(group) => group,
+        Err(denied) => {
+            return Ok(call.reply(&StreamsGroupHeartbeatResponse {
+                error_code: denied.code(),
+                error_message: Some(&denied.to_string()),
+                ..Default::default()
+            }));
+        }
+    };
     if names_patterns(&request) {
         let why =
             "regular expressions for source topics are not supported, as in Kafka: name each topic";
@@ -57,11 +69,12 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
     }
     let beat = StreamsHeartbeat {
         client: client(call),
+        topology,
         ..said(&request)
     };
     let flaw = beat.flaw();
     let asked = Request::StreamsHeartbeat(Box::new(beat));
-    let mut told = match consult(call, request.group_id, asked).await {
+    let mut told = match consult(call, group, asked).await {
         Ok(Answer::StreamsBeat(told)) => told,
         Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
         Err(error) => {
@@ -78,6 +91,17 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
     }
     let image = |image: &Image| image.group_settings(request.group_id).streams;
     Ok(answer(call, &told, &call.context.broker.image(image)))
+}
+
+/// Every topic that a topology names.
+fn topics(topology: &Topology) -> impl Iterator<Item = &str> {
+    topology.parts.iter().flat_map(|part| {
+        let internal = part.changelogs.iter().chain(&part.repartitions);
+        let names = part.sources.iter().chain(&part.sinks);
+        names
+            .chain(internal.map(|topic| &topic.name))
+            .map(String::as_str)
+    })
 }
 
 fn names_patterns(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
@@ -139,7 +163,6 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
         instance: request.instance_id.map(str::to_owned),
         rack: request.rack_id.map(str::to_owned),
         rebalance_ms: (request.rebalance_timeout_ms >= 0).then_some(request.rebalance_timeout_ms),
-        topology: request.topology.as_ref().map(Topology::from),
         owned: says.then(|| Tasks {
             active: tasks(&request.active_tasks).unwrap_or_default(),
             standby: tasks(&request.standby_tasks).unwrap_or_default(),
@@ -162,6 +185,14 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
 /// Makes the topics that an application keeps for itself. Gives what is to be said about those that could
 /// not be made.
 async fn create<R: Runtime>(call: &Call<R>, missing: &[InternalTopic]) -> Option<String> {
+    let rights = call.rights().needing(Needs::CREATE);
+    let mut forbidden = Vec::new();
+    let mut missing: Vec<&InternalTopic> = missing.iter().collect();
+    missing.retain(|topic| {
+        let denied = rights.topic(&topic.name).err();
+        forbidden.extend(denied.iter().map(ToString::to_string));
+        denied.is_none()
+    });
     let topics = missing.iter().map(|topic| TopicSpec {
         name: topic.name.clone(),
         partitions: topic.partitions,
@@ -194,7 +225,7 @@ async fn create<R: Runtime>(call: &Call<R>, missing: &[InternalTopic]) -> Option
     // Another member's heartbeat may have been faster.
     let refused = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     let refused = refused.filter(|error| code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);
-    let mut refused: Vec<String> = refused.map(ToString::to_string).collect();
+    let mut refused: Vec<String> = refused.map(ToString::to_string).chain(forbidden).collect();
     refused.dedup();
     (!refused.is_empty()).then(|| format!("; not made: {}", refused.join("; ")))
 }
@@ -264,12 +295,19 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     let mut found = Vec::new();
     for group in request.group_ids.iter() {
         let asked = ask(call, group, Request::DescribeStreams(group.to_owned())).await;
+        let asked = asked.and_then(|answer| {
+            if let Answer::DescribedStreams(described) = &answer {
+                call.rights()
+                    .topics(described.topology.iter().flat_map(topics))?;
+            }
+            Ok(answer)
+        });
         found.push((group, asked));
     }
     let asked = request.include_authorized_operations;
     let groups = found.iter().map(|(group_id, found)| DescribedStreamsGroup {
         group_id,
-        authorized_operations: operations::of_groups(asked),
+        authorized_operations: operations::of_group(call, asked, group_id),
         // Nobody is asked for one.
         topology_description_status: i8::from(request.include_topology_description),
         ..match found {
@@ -289,7 +327,14 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
 pub(in super::super) async fn update_description<R: Runtime>(
     call: &Call<R>,
 ) -> Result<Reply, Malformed> {
-    StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
+    let request = StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
+    if let Err(denied) = call.rights().group(request.group_id) {
+        return Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {
+            error_code: denied.code(),
+            error_message: Some(&denied.to_string()),
+            ..Default::default()
+        }));
+    }
     Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         error_message: Some(

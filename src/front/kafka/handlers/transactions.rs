@@ -72,6 +72,16 @@ pub(in super::super) async fn add_offsets<R: Runtime>(
 ) -> Result<Replied, Malformed> {
     let request = AddOffsetsToTxnRequest::decode(call.version, call.body())?;
     let id = request.transactional_id;
+    let rights = call.rights();
+    if let Err(denied) = rights
+        .transactional_id(id)
+        .and_then(|()| rights.group(request.group_id))
+    {
+        return Ok(call.reply(&AddOffsetsToTxnResponse {
+            error_code: denied.code(),
+            ..Default::default()
+        }));
+    }
     let added = match offsets_partition(&call.context, request.group_id).await {
         Ok(partitions) => {
             let add = Add {
@@ -112,6 +122,7 @@ async fn end_of<R: Runtime>(
     call: &Call<R>,
     request: &EndTxnRequest<'_>,
 ) -> Result<Producer, ErrorCode> {
+    call.rights().transactional_id(request.transactional_id)?;
     let protocol = match call.version {
         EPOCHS_VERSION_MIN.. => Protocol::Epochs,
         _ => Protocol::Classic,

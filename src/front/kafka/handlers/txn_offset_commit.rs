@@ -7,8 +7,8 @@ use corelog_coordinator::transactions::{Add, Protocol, Reply as Answer, Request,
 use corelog_coordinator::{Kind, Producer};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
-    ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
+    ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
 use super::super::call::{Call, Malformed};
@@ -32,11 +32,14 @@ struct Joined {
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = TxnOffsetCommitRequest::decode(call.version, call.body())?;
-    let count = request.topics.iter().map(|topic| topic.partitions.len());
-    let count = count.sum();
-    let codes = match join(call, &request).await {
-        Ok(joined) => commit(call, &request, joined).await,
-        Err(code) => vec![code; count],
+    let rights = call.rights();
+    let allowed = rights.transactional_id(request.transactional_id);
+    let codes = match allowed.and_then(|()| rights.group(request.group_id)) {
+        Err(denied) => refused(&request, |_| denied.code()),
+        Ok(()) => match join(call, &request).await {
+            Ok(joined) => commit(call, &request, joined).await,
+            Err(code) => refused(&request, |topic| check(call, topic).err().unwrap_or(code)),
+        },
     };
     let mut codes = codes.into_iter();
     let topics = request.topics.iter().map(|topic| {
@@ -56,6 +59,28 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         topics: topics.collect(),
         ..Default::default()
     }))
+}
+
+/// One code per partition.
+fn refused(
+    request: &TxnOffsetCommitRequest<'_>,
+    code: impl Fn(&TxnOffsetCommitRequestTopic<'_>) -> ErrorCode,
+) -> Vec<ErrorCode> {
+    let topics = request.topics.iter();
+    let codes = topics.flat_map(|topic| std::iter::repeat_n(code(&topic), topic.partitions.len()));
+    codes.collect()
+}
+
+/// Whether the ACLs allow the topic.
+fn check<R: Runtime>(
+    call: &Call<R>,
+    topic: &TxnOffsetCommitRequestTopic<'_>,
+) -> Result<(), ErrorCode> {
+    let allowed = match call.version {
+        IDS_VERSION_MIN.. => call.rights().topic_id(topic.topic_id),
+        _ => call.rights().topic(topic.name),
+    };
+    allowed.map_err(ErrorCode::from)
 }
 
 /// What counts as verified if the transaction's coordinator agrees. The partition is asked before that coordinator, so
@@ -140,6 +165,10 @@ async fn commit<R: Runtime>(
     let mut outcomes = Vec::new();
     let mut topics = Vec::new();
     for topic in request.topics.iter() {
+        if let Err(code) = check(call, &topic) {
+            outcomes.extend(std::iter::repeat_n(Some(code), topic.partitions.len()));
+            continue;
+        }
         let found = call.context.broker.image(|image| {
             let found = match call.version {
                 IDS_VERSION_MIN.. => image.topic(topic.topic_id),

@@ -64,7 +64,7 @@ fn part<R: Runtime>(
     index: i32,
 ) -> Result<MarkerPart, Fault> {
     Ok(MarkerPart {
-        key: key_of(&call.context, topic, index)?,
+        key: key_of(call, topic, index)?,
         producer: ProducerId(marker.producer_id),
         epoch: ProducerEpoch(marker.producer_epoch),
         marker: EndMarker {

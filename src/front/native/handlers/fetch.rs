@@ -71,7 +71,9 @@ async fn run<R: Runtime>(
     let memory = call.context.memory();
     let account = call.session.account();
     read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
-    let (found, credit) = read.run(&memory, patience.wait_max).await;
+    let (found, credit) = read
+        .run_for(&call.rights(), &memory, patience.wait_max)
+        .await;
     if account.is_limited() {
         let bytes: u64 = found.iter().flatten().map(Fetched::bytes).sum();
         account.charge(

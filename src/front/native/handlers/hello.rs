@@ -1,7 +1,7 @@
 //! Hello: who this is, what it speaks, and where each partition is. Also the answer to what is not
 //! spoken.
 
-use corelog_cluster::is_internal;
+use corelog_cluster::{ResourceType, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
@@ -26,9 +26,10 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         software = hello.software.as_str(),
         "hello"
     );
-    let context = &call.context;
+    let (context, rights) = (&call.context, call.rights());
     let ids: Vec<_> = context.broker.image(|image| {
         let topics = image.topics().filter(|topic| !is_internal(&topic.name));
+        let topics = topics.filter(|topic| rights.sees(image, ResourceType::Topic, &topic.name));
         topics.map(|topic| topic.id).collect()
     });
     let mut map = Map::default();

@@ -9,14 +9,23 @@ use crate::operation::code;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     call.view()?.read::<InitProducerRequest>()?;
-    let response = match call.context.broker.producer_id().await {
+    let given = match call.rights().producer_id() {
+        Ok(()) => call
+            .context
+            .broker
+            .producer_id()
+            .await
+            .map_err(|error| code(&error)),
+        Err(denied) => Err(denied.code()),
+    };
+    let response = match given {
         Ok((id, epoch)) => InitProducerResponse {
             error: 0,
             id: id.0,
             epoch: epoch.0,
         },
-        Err(error) => InitProducerResponse {
-            error: code(&error).0,
+        Err(code) => InitProducerResponse {
+            error: code.0,
             id: -1,
             epoch: -1,
         },

@@ -40,12 +40,16 @@ async fn find<R: Runtime>(
     parts: &[ArchivedListPart],
     isolation: Isolation,
 ) -> Vec<Listed> {
-    let asked: Vec<Option<OffsetPart>> = parts.iter().map(|p| part(p, isolation)).collect();
+    let asked = parts.iter().map(|asked| {
+        call.rights().topic_id(TopicId(asked.topic))?;
+        part(asked, isolation).ok_or(ErrorCode::INVALID_REQUEST)
+    });
+    let asked: Vec<Result<OffsetPart, ErrorCode>> = asked.collect();
     let good = asked.iter().flatten().copied().collect();
     let mut found = call.context.broker.list_offsets(good).await.into_iter();
     let parts = asked.iter().map(|part| match part {
-        Some(_) => listed(found.next().unwrap_or(Err(Error::Stopping))),
-        None => failed(ErrorCode::INVALID_REQUEST),
+        Ok(_) => listed(found.next().unwrap_or(Err(Error::Stopping))),
+        Err(code) => failed(*code),
     });
     parts.collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::TopicId;
 use corelog_broker::{Acks, Error, ProduceRequest, Produced};
-use corelog_rt::{Credits, Runtime};
+use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::ArchivedProducePart;
 use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, v1, v2};
@@ -134,14 +134,13 @@ impl Plan {
         let mut known: Option<([u8; 16], Result<Rules, Refusal>)> = None;
         for part in asked.parts {
             if known.as_ref().is_none_or(|(topic, _)| *topic != part.topic) {
-                let context = &call.context;
                 let topic = TopicRef::Id(TopicId(part.topic));
-                let cap = context.payload_bytes_max;
-                let rules = Rules::of(&context.broker, topic, Zstd::Taken, cap);
+                let cap = call.context.payload_bytes_max;
+                let rules = Rules::of(&call.rights(), topic, Zstd::Taken, cap);
                 known = Some((part.topic, rules));
             }
             let Some((_, rules)) = &known else { continue };
-            plan.check(rules, part, call.payload(), &call.context.budget.records);
+            plan.check(call, rules, part);
             turn.next(rt).await;
         }
         Ok(plan)
@@ -160,13 +159,13 @@ impl Plan {
         }
     }
 
-    fn check(
+    fn check<R: Runtime>(
         &mut self,
+        call: &Call<R>,
         rules: &Result<Rules, Refusal>,
         part: &ArchivedProducePart,
-        payload: &[u8],
-        records: &Credits,
     ) {
+        let (payload, records) = (call.payload(), &call.context.budget.records);
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
         let place = Place {
@@ -175,9 +174,10 @@ impl Plan {
         };
         // The places were checked against the payload's length.
         let bytes = payload.get(range).unwrap_or_default();
-        let checked = match rules {
-            Ok(rules) => self.batches.accept(rules, place, bytes, records),
-            Err(refusal) => Err(refusal.clone()),
+        let checked = match (call.rights().batch(None, bytes), rules) {
+            (Err(denied), _) => Err(denied.code().into()),
+            (Ok(()), Ok(rules)) => self.batches.accept(rules, place, bytes, records),
+            (Ok(()), Err(refusal)) => Err(refusal.clone()),
         };
         self.answers
             .push(checked.map_err(|refusal| refusal.fault.code));

@@ -11,14 +11,14 @@ use corelog_rt::{Credit, Runtime};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::Outbound;
 use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequest};
-use corelog_wire::native::{FLAG_MORE, v1, v2};
+use corelog_wire::native::{FLAG_MORE, Header, v1, v2};
 use futures_lite::future::or;
 
-use super::super::call::{Call, Malformed, response};
+use super::super::call::{Call, Malformed, response, rights};
 use super::super::context::Context;
 use super::super::subscriptions::{Place, Subscriptions};
 use super::fetch::{Payload, isolation, older, part};
-use crate::connection::{Aside, Pushes, Response};
+use crate::connection::{Aside, Pushes, Response, Session};
 use crate::operation::{Pacer, Read, Throttle};
 
 /// Which version the frames have.
@@ -73,6 +73,9 @@ pub(in super::super) fn begin<R: Runtime>(
     let stream = Subscription {
         pacer: Pacer::new(throttle),
         context: Rc::clone(&call.context),
+        session: call.session.clone(),
+        header: call.header,
+        judged: None,
         pushes,
         place,
         version,
@@ -140,6 +143,11 @@ fn followed(parts: &[ArchivedFetchPart]) -> Vec<Followed> {
 
 struct Subscription<R: Runtime> {
     context: Rc<Context<R>>,
+    session: Session,
+    /// Of the Subscribe.
+    header: Header,
+    /// The revision of the ACLs that allows the parts. None at first, and if ACLs are not enforced.
+    judged: Option<u64>,
     pushes: Pushes,
     pacer: Pacer<R>,
     place: Place,
@@ -160,13 +168,55 @@ impl<R: Runtime> Subscription<R> {
     /// Pushes until every part has ended, or the client wants no more.
     async fn run(mut self) {
         while !self.asked.parts.is_empty() {
-            match or(self.unwanted(), self.next()).await {
+            if self.judge_again() {
+                continue;
+            }
+            match or(self.unwanted(), or(self.next(), self.acls_changed())).await {
+                // It is read again, as far as the new ACLs allow.
+                Next::Found(..) if self.revision() != self.judged => {}
                 Next::Found(found, credit) => self.push(found, credit),
                 Next::Silence => self.send(FLAG_MORE, Vec::new(), Payload::default(), None),
                 Next::Unwanted => break,
             }
         }
         self.send(0, Vec::new(), Payload::default(), None);
+    }
+
+    fn revision(&self) -> Option<u64> {
+        rights(&self.context, &self.session, &self.header).revision()
+    }
+
+    /// Ends the parts that the client may not read. False if the ACLs are as they were the last time.
+    fn judge_again(&mut self) -> bool {
+        let rights = rights(&self.context, &self.session, &self.header);
+        let revision = rights.revision();
+        if std::mem::replace(&mut self.judged, revision) == revision {
+            return false;
+        }
+        rights.session.grants(|grants| grants.begin_request());
+        let (mut ended, mut payload) = (Vec::new(), Payload::default());
+        self.asked.parts.retain(|followed| {
+            let Err(denied) = rights.topic_id(followed.part.key.topic) else {
+                return true;
+            };
+            ended.push(v2::Sent {
+                part: followed.place,
+                fetched: payload.take(Err(denied.of_topic())),
+            });
+            false
+        });
+        if !ended.is_empty() {
+            self.send(FLAG_MORE, ended, payload, None);
+        }
+        true
+    }
+
+    /// The wait starts again afterwards, so the client hears that the subscription lives.
+    async fn acls_changed(&self) -> Next {
+        rights(&self.context, &self.session, &self.header)
+            .changed(self.judged)
+            .await;
+        Next::Silence
     }
 
     async fn unwanted(&self) -> Next {

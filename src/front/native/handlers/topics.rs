@@ -25,6 +25,10 @@ pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply
     let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<CreateTopicRequest>()?;
+    if let Err(denied) = call.rights().topic(&request.name) {
+        let (error, message) = told(Some(denied));
+        return Ok(call.reply(&CreateTopicResponse { error, message }));
+    }
     let configs = request.configs.iter();
     let configs = configs.map(|c| {
         (
@@ -62,6 +66,10 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
     let name = request.name.as_str();
     // The name may have been given to a topic through another node just now.
     broker.catch_up_metadata().await;
+    if let Err(denied) = call.rights().topic(name) {
+        let (error, message) = told(Some(denied));
+        return Ok(call.reply(&DeleteTopicResponse { error, message }));
+    }
     let failed = match broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
         None => Some(Error::UnknownPartition.into()),
         Some(id) => change(call, id, Excess::Refused, AdminRequest::DeleteTopics, done).await,
@@ -76,8 +84,10 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     let request = view.read::<DescribeTopicRequest>()?;
     // A change that another node has acknowledged holds here too.
     call.context.broker.catch_up_metadata().await;
+    let denied = call.rights().topic(&request.name).err();
     let described = call.context.broker.image(|image| {
-        let topic = image.topic_named(request.name.as_str())?;
+        let topic = image.topic_named(request.name.as_str());
+        let topic = topic.filter(|_| denied.is_none())?;
         let configs = image.describe_topic(topic).into_iter();
         let configs = configs.map(|config| Described {
             name: config.name.to_owned(),
@@ -86,7 +96,10 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
         });
         Some((replicas(topic), configs.collect()))
     });
-    let (error, message) = told(described.is_none().then(|| Error::UnknownPartition.into()));
+    let (error, message) = match denied {
+        Some(denied) => told(Some(denied)),
+        None => told(described.is_none().then_some(Error::UnknownPartition)),
+    };
     let (replicas, configs) = described.unwrap_or_default();
     let response = DescribeTopicResponse {
         error,
@@ -109,7 +122,14 @@ async fn change<R: Runtime, M: Mutation, T>(
     let mutations = Mutations::admit(broker, call.session.account(), &mut parts, excess);
     let outcomes: Vec<Result<T, Fault>> = match parts {
         [Ok(mutation)] => {
-            let outcomes = admin(broker, request(vec![mutation]), WAIT_MAX, 1, outcomes).await;
+            let outcomes = admin(
+                &call.rights(),
+                request(vec![mutation]),
+                WAIT_MAX,
+                1,
+                outcomes,
+            )
+            .await;
             outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()
         }
         [Err(fault)] => vec![Err(fault)],
@@ -125,8 +145,8 @@ fn replicas(topic: &Topic) -> i16 {
     i16::try_from(fewest.unwrap_or(0)).unwrap_or(i16::MAX)
 }
 
-fn told(failed: Option<Fault>) -> (i16, String) {
-    match failed {
+fn told(failed: Option<impl Into<Fault>>) -> (i16, String) {
+    match failed.map(Into::<Fault>::into) {
         None => (0, String::new()),
         Some(fault) => (fault.code.0, fault.message.unwrap_or_default()),
     }

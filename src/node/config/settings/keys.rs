@@ -343,6 +343,38 @@ pub const KEYS: &[Key] = &[
         "file with ssl.truststore.password, likewise (none)"
     ),
     key!(
+        "acl.enforce",
+        "allow nothing without an ACL, even if no listener authenticates (true if one does)",
+        |s, v| {
+            s.authorization.enforce = Some(flag(v)?);
+            Ok(())
+        }
+    ),
+    key!(
+        "acl.super_users",
+        "principals that need no ACL: User:NAME;User:NAME;… (none)",
+        |s, v| {
+            s.authorization.super_users = authorization::super_users(v)?;
+            Ok(())
+        }
+    ),
+    key!(
+        "audit.file",
+        "the audit log, or off (audit.log in the data directory if ACLs are enforced, else off)",
+        |s, v| {
+            s.authorization.audit_file = authorization::audit_file(v)?;
+            Ok(())
+        }
+    ),
+    key!(
+        "audit.file_bytes",
+        "the audit log is rotated at this size, and 4 older files are kept (64 MiB)",
+        |s, v| {
+            s.authorization.audit_file_bytes_max = bytes(v, 1 << 20)?;
+            Ok(())
+        }
+    ),
+    key!(
         "log.journal_file_bytes",
         "a journal file (256 MiB)",
         |s, v| {

@@ -1,0 +1,22 @@
+//! The operations that each call needs. They are those of the same request in Kafka's protocol.
+
+use corelog_cluster::AclOperation::{
+    Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
+};
+use corelog_wire::native::Api;
+
+use crate::access::Needs;
+
+pub(super) fn of(api: Api) -> Needs {
+    match api {
+        Api::Hello | Api::Metadata | Api::ListOffsets => Needs::on_topic(Describe),
+        Api::CreateTopic => Needs::CREATE,
+        Api::DeleteTopic => Needs::on_topic(Delete).or_cluster(Delete),
+        Api::DescribeTopic => Needs::on_topic(DescribeConfigs),
+        Api::InitProducer => Needs::on_cluster(IdempotentWrite),
+        Api::Produce => Needs::on_topic(Write),
+        Api::Fetch | Api::Subscribe => Needs::on_topic(Read),
+        // They name only a subscription of their own connection.
+        Api::Credit | Api::Unsubscribe => Needs::NOTHING,
+    }
+}

@@ -1,0 +1,248 @@
+//! One line for each change of the metadata that a client has asked for: in the node's log, and in the audit log.
+
+use std::fmt::Write;
+
+use corelog_broker::{AdminRequest, Error, Outcomes};
+use corelog_cluster::{
+    ConfigChange, ConfigOperation, ConfigResource, ConfigType, Image, NodeState, PolicyRequest,
+    QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
+};
+use corelog_rt::Runtime;
+
+use super::rights::Rights;
+use crate::audit::{Event, Line, Outcome, text};
+
+/// Changes that are on their way to the controller, one sentence per part of the request.
+///
+/// A client may close its connection before the answer. The change happens all the same, so a drop writes the lines too.
+pub(crate) struct Changes<'a, R: Runtime> {
+    rights: &'a Rights<'a, R>,
+    sentences: Vec<String>,
+}
+
+impl<'a, R: Runtime> Changes<'a, R> {
+    pub(crate) fn new(rights: &'a Rights<'a, R>, sentences: Vec<String>) -> Self {
+        Self { rights, sentences }
+    }
+
+    /// The outcomes are in the order of the sentences. A part that was refused has changed nothing, and gets no line.
+    pub(crate) fn end<T>(mut self, outcomes: &Outcomes<T>) {
+        let sentences = std::mem::take(&mut self.sentences);
+        for (sentence, outcome) in sentences.iter().zip(outcomes) {
+            match outcome {
+                Ok(_) => self.tell(sentence, Outcome::Done),
+                Err(Error::TimedOut | Error::Stopping) => self.tell(sentence, Outcome::Unknown),
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn tell(&self, sentence: &str, outcome: Outcome) {
+        let (rights, change) = (self.rights, text(sentence));
+        let doubt = match outcome {
+            Outcome::Done => "",
+            Outcome::Unknown => "asked for, and not confirmed: ",
+        };
+        tracing::info!(
+            principal = text(rights.session.principal().as_str()),
+            address = %rights.session.peer(),
+            client_id = text(&rights.origin.client(rights.session)),
+            "{doubt}{}",
+            printable(&change)
+        );
+        rights.access.audit().put(|| Line {
+            change: Some(change),
+            outcome: Some(outcome),
+            ..rights.line(Event::Change)
+        });
+    }
+}
+
+impl<R: Runtime> Drop for Changes<'_, R> {
+    fn drop(&mut self) {
+        for sentence in &self.sentences {
+            self.tell(sentence, Outcome::Unknown);
+        }
+    }
+}
+
+/// A client's text can neither start a line of the log nor steer a terminal.
+fn printable(sentence: &str) -> String {
+    let mut shown = String::new();
+    for character in sentence.chars() {
+        match character {
+            '"' | '\'' | '\\' => shown.push(character),
+            _ => shown.extend(character.escape_debug()),
+        }
+    }
+    shown
+}
+
+/// There are none for a request that only validates.
+pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<String> {
+    match request {
+        AdminRequest::CreateTopics {
+            topics,
+            validate_only: false,
+        } => topics.iter().map(created).collect(),
+        AdminRequest::DeleteTopics(ids) => each(ids, |id| match image.topic(*id) {
+            Some(topic) => format!("deleted topic {}", topic.name),
+            None => format!("deleted the topic with the id {id}"),
+        }),
+        AdminRequest::AddPartitions {
+            topics,
+            validate_only: false,
+        } => each(topics, |new| {
+            format!("raised topic {} to {} partitions", new.topic, new.total)
+        }),
+        AdminRequest::AlterConfigs {
+            resources,
+            replace,
+            validate_only: false,
+        } => each(resources, |(resource, changes)| {
+            let verb = if *replace { "replaced" } else { "changed" };
+            let changes = each(changes, config).join(", ");
+            format!("{verb} the configs of {}: {changes}", owner(resource))
+        }),
+        AdminRequest::Reassign { partitions, .. } => each(partitions, reassigned),
+        AdminRequest::SetCopies(topics) => each(topics, |(topic, count)| {
+            format!("set the replication factor of topic {topic} to {count}")
+        }),
+        AdminRequest::SetNodeState { node, state } => vec![match state {
+            NodeState::Active => format!("undrained node {node}"),
+            NodeState::Draining => format!("started to drain node {node}"),
+            NodeState::Leaving => format!("started to remove node {node}"),
+        }],
+        AdminRequest::Finalize {
+            level,
+            validate_only: false,
+        } => vec![format!("finalized feature level {level}")],
+        AdminRequest::Policy(request) => of_policy(request),
+        // Nodes ask for all others, never clients.
+        _ => Vec::new(),
+    }
+}
+
+/// No sentence has a credential.
+fn of_policy(request: &PolicyRequest) -> Vec<String> {
+    match request {
+        PolicyRequest::AlterUsers(changes) => each(changes, user),
+        PolicyRequest::CreateAcls(acls) => each(acls, |acl| format!("created the ACL: {acl}")),
+        PolicyRequest::DeleteAcls(acls) => each(acls, |acl| format!("deleted the ACL: {acl}")),
+        PolicyRequest::AlterQuotas {
+            changes,
+            validate_only: false,
+        } => each(changes, quota),
+        PolicyRequest::AlterQuotas { .. }
+        | PolicyRequest::FirstUser { .. }
+        | PolicyRequest::SetEntry { .. } => Vec::new(),
+    }
+}
+
+fn each<T>(parts: &[T], sentence: impl Fn(&T) -> String) -> Vec<String> {
+    parts.iter().map(sentence).collect()
+}
+
+fn created(topic: &TopicSpec) -> String {
+    let mut sentence = format!("created topic {}", topic.name);
+    let counts = [
+        ("partitions", topic.partitions),
+        ("replicas", topic.replication.into()),
+    ];
+    for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        let _ = write!(sentence, ", {name}={count}");
+    }
+    for (name, value) in &topic.configs {
+        let _ = write!(sentence, ", {name}={}", shown(name, value.as_deref()));
+    }
+    sentence
+}
+
+fn owner(resource: &ConfigResource) -> String {
+    match resource {
+        ConfigResource::Topic(name) => format!("topic {name}"),
+        ConfigResource::Brokers => "all brokers".into(),
+        ConfigResource::Broker(node) => format!("broker {node}"),
+        ConfigResource::Group(name) => format!("group {name}"),
+    }
+}
+
+fn config(change: &ConfigChange) -> String {
+    let (name, value) = (&change.name, shown(&change.name, change.value.as_deref()));
+    match change.operation {
+        ConfigOperation::Set => format!("{name}={value}"),
+        ConfigOperation::Delete => format!("{name} removed"),
+        ConfigOperation::Append => format!("{name}+={value}"),
+        ConfigOperation::Subtract => format!("{name}-={value}"),
+    }
+}
+
+/// Only values of known configs are shown. A request that is not confirmed may have had a password under any other name.
+fn shown<'v>(name: &str, value: Option<&'v str>) -> &'v str {
+    let tables = [
+        corelog_cluster::topic_definitions(),
+        corelog_cluster::group_definitions(),
+        broker_definitions(),
+    ];
+    let mut known = tables.into_iter().flatten();
+    match known.any(|config| config.name == name && config.kind != ConfigType::Password) {
+        true => value.unwrap_or_default(),
+        false => "[hidden]",
+    }
+}
+
+fn reassigned(reassignment: &Reassignment) -> String {
+    let partition = format!("{}-{}", reassignment.topic, reassignment.partition.0);
+    match &reassignment.nodes {
+        Some(nodes) => {
+            let nodes = each(nodes, ToString::to_string).join(", ");
+            format!("started to reassign partition {partition} to nodes {nodes}")
+        }
+        None => format!("cancelled the reassignment of partition {partition}"),
+    }
+}
+
+fn user(change: &UserChange) -> String {
+    let set = change.set.iter();
+    let set = set.map(|credential| format!("{} set", credential.mechanism().name()));
+    let deleted = change.delete.iter();
+    let deleted = deleted.map(|mechanism| format!("{} removed", mechanism.name()));
+    let all: Vec<String> = set.chain(deleted).collect();
+    format!(
+        "changed the credentials of user {}: {}",
+        change.name,
+        all.join(", ")
+    )
+}
+
+fn quota(change: &QuotaChange) -> String {
+    let values = each(&change.values, |(kind, value)| match value {
+        Some(value) => format!("{}={value}", kind.key()),
+        None => format!("{} removed", kind.key()),
+    });
+    format!(
+        "changed the quotas of {}: {}",
+        change.entity,
+        values.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clients_text_stays_one_line_and_unknown_values_are_hidden() {
+        let shown = printable("group \"ä\"\nERROR \u{1b}[2J\u{2028}");
+        assert_eq!(shown, r#"group "ä"\nERROR \u{1b}[2J\u{2028}"#);
+        let set = |name: &str| {
+            config(&ConfigChange {
+                name: name.into(),
+                operation: ConfigOperation::Set,
+                value: Some("5".into()),
+            })
+        };
+        assert_eq!(set("retention.ms"), "retention.ms=5");
+        assert_eq!(set("ssl.key.password"), "ssl.key.password=[hidden]");
+    }
+}

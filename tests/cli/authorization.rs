@@ -1,0 +1,75 @@
+//! A real process that enforces ACLs: its settings, its audit log, and who has changed what in its log.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+/// Runs commands against one start of a broker. Gives how they ended, and the broker's log.
+fn session(dir: &Path, settings: &[&str], commands: &[&[&str]]) -> (Vec<Ended>, String) {
+    let (address, path) = (free_address(), dir.join("stderr"));
+    let log = fs::File::create(&path).unwrap();
+    let settings = settings.iter().flat_map(|setting| ["-s", setting]);
+    let serve = Serve::new(BINARY).kafka(&address).args(settings);
+    let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE").stderr(log));
+    let mut process = serve.data(dir.join("data")).start();
+    let ended = commands.iter().map(|command| run(&address, command, "v\n"));
+    let ended = ended.collect();
+    assert!(process.stop());
+    (ended, fs::read_to_string(path).unwrap())
+}
+
+#[test]
+fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
+    let dir = scratch();
+    let audit = dir.path().join("data/audit.log");
+    let (create, produce) = (
+        &["topic", "create", "orders"][..],
+        &["produce", "orders"][..],
+    );
+    let (delete, health) = (
+        &["topic", "delete", "orders"][..],
+        &["cluster", "health"][..],
+    );
+
+    let (ended, log) = session(dir.path(), &[], &[create]);
+    assert_eq!(ended[0].0, 0, "{ended:?}");
+    let line = log
+        .lines()
+        .find(|line| line.contains("created topic orders"));
+    let line = line.expect(&log);
+    for part in ["INFO", "User:ANONYMOUS", "127.0.0.1:", "client_id"] {
+        assert!(line.contains(part), "{line}");
+    }
+    assert!(!audit.exists());
+
+    let others = ["acl.enforce=true", "acl.super_users=User:other"];
+    let (ended, _) = session(dir.path(), &others, &[produce, delete, health]);
+    assert!(ended.iter().all(|(code, ..)| *code != 0), "{ended:?}");
+    assert!(ended[2].2.contains("Describe on the cluster"), "{ended:?}");
+
+    let own = ["acl.enforce=true", "acl.super_users=User:ANONYMOUS"];
+    let (ended, _) = session(dir.path(), &own, &[produce, delete]);
+    assert!(ended[0].1.contains("at offset 0"), "{ended:?}");
+    assert_eq!(ended[1].0, 0, "{ended:?}");
+
+    assert_eq!(
+        fs::metadata(&audit).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
+    let text = fs::read_to_string(audit).unwrap();
+    let lines: Vec<Value> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let has = |pairs: &[(&str, &str)]| {
+        let fits = |line: &Value| pairs.iter().all(|(key, value)| line[key] == *value);
+        assert!(lines.iter().any(fits), "{pairs:?}: {text}");
+    };
+    has(&[("resource", "orders"), ("verdict", "refused")]);
+    has(&[
+        ("api", "Produce"),
+        ("verdict", "allowed"),
+        ("rule", "super user"),
+    ]);
+    has(&[("change", "deleted topic orders"), ("outcome", "done")]);
+}
