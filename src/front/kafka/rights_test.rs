@@ -121,9 +121,9 @@ async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), mi
             assert!(!told.contains(hidden), "{what}");
             continue;
         }
-        let expected = code(case, right).to_string();
-        assert!(told.contains(&expected), "{what}");
-        assert!(!told.replace(&expected, "").contains(REFUSED), "{what}");
+        let expected = code(case, right).name().unwrap();
+        assert!(told.contains(expected), "{what}");
+        assert!(!told.replace(expected, "").contains(REFUSED), "{what}");
         let sent = (case.encode)(version).concat();
         let was_sent = |bytes: &[u8]| sent.windows(bytes.len()).any(|window| window == bytes);
         for (name, id) in [(topics.name, topics.id), ("doomed", topics.doomed)] {
