@@ -303,6 +303,7 @@ impl World {
                 member.owned.clear();
             }
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+                viewer: None,
                 group: "c".to_owned(),
                 client: Client::default(),
                 member: member.id.clone(),

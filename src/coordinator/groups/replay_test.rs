@@ -180,6 +180,7 @@ impl Life {
         if !member.is_classic {
             let whole = whole || member.epoch == 0;
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
+                viewer: None,
                 group: member.group.to_owned(),
                 client,
                 member: member.id.clone(),

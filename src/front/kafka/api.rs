@@ -24,7 +24,7 @@ use crate::operation::Throttle;
 use crate::quota::Admission;
 
 /// What begins to answer a call.
-type Start<R> = fn(Call<R>) -> Task<Started>;
+pub(super) type Start<R> = fn(Call<R>) -> Task<Started>;
 
 /// One API. It says nothing of the runtime: who only looks it up builds none of the handlers.
 #[derive(Debug)]

@@ -5,6 +5,7 @@
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{self as wire, ErrorCode};
 
+use super::api::Start;
 use super::call::{Call, Malformed};
 use crate::connection::{Reply, Started, Task};
 
@@ -18,7 +19,7 @@ pub(super) type Refusal<R> = fn(&Call<R>, &str) -> Result<Reply, Malformed>;
 /// Starts a call on a node that enforces ACLs.
 pub(super) fn pass<R: Runtime>(
     call: Call<R>,
-    start: fn(Call<R>) -> Task<Started>,
+    start: Start<R>,
     refusal: Option<Refusal<R>>,
 ) -> Task<Started> {
     call.session.grants(|grants| grants.begin_request());

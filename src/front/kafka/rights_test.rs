@@ -136,6 +136,7 @@ async fn check_refused(node: &Guarded, topics: Topics, cases: (&Case, &Case), mi
         let is_line = |line: &serde_json::Value| {
             let (operation, _, name) = right;
             line["verdict"] == "refused"
+                && line["api"] == format!("{:?}", case.key)
                 && line["operation"] == operation.name()
                 && line["resource"] == name
         };
@@ -191,9 +192,9 @@ fn every_api_needs_exactly_what_kafka_does() {
                 node.allow_only(&case.needs[..missing]).await;
                 check_refused(&node, topics, (case, absent), missing).await;
                 // No other operation stands in for it.
-                let denied = [*right, absent.needs[missing]]
-                    .into_iter()
-                    .chain(case.instead);
+                let twins = cases.iter().filter(|other| other.key == case.key);
+                let instead = twins.filter_map(|other| other.instead);
+                let denied = [*right, absent.needs[missing]].into_iter().chain(instead);
                 node.allow_all_but(&denied.collect::<Vec<_>>()).await;
                 check_refused(&node, topics, (case, absent), missing).await;
             }
