@@ -87,7 +87,7 @@ pub(crate) struct Flags {
     /// Never park an idle core, for hosts that run nothing else.
     #[arg(long)]
     spin: bool,
-    /// Serve other hosts although there is no authentication.
+    /// Serve other hosts also without TLS and authentication.
     #[arg(long)]
     insecure: bool,
     /// Any other setting, such as -s log.journal_file_bytes=64MiB or -s broker.num.partitions=3.

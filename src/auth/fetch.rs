@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corelog_tls::{ClientOptions, Connector};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{ACCEPT, HOST};
 use hyper::http::request::Builder;
@@ -20,7 +21,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::ClientConfig;
 
 use crate::error::Error;
 
@@ -168,23 +169,13 @@ impl Web {
         }
         let config = match tls {
             Some(config) => config,
-            None => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                let provider =
-                    Arc::new(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider());
-                Arc::new(
-                    ClientConfig::builder_with_provider(provider)
-                        .with_safe_default_protocol_versions()
-                        .map_err(words)?
-                        .with_root_certificates(roots)
-                        .with_no_client_auth(),
-                )
-            }
+            None => Connector::new(&ClientOptions::default())
+                .map_err(words)?
+                .config(),
         };
-        let name = self.host.clone().try_into().map_err(words)?;
+        let name = corelog_tls::server_name(&self.host).map_err(words)?;
         let stream = TlsConnector::from(config).connect(name, socket).await;
-        let stream = stream.map_err(words)?;
+        let stream = stream.map_err(|error| corelog_tls::explain(&error))?;
         exchange(Box::new(stream), request).await
     }
 }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use corelog_tls::testing::TestAuthority;
+use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
 
 use crate::fetch::DOCUMENT_BYTES_MAX;
 use crate::*;
@@ -120,6 +123,36 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
         endpoint(url).fetch().await.unwrap().value.expose_secret(),
         "a.b.c"
     );
+}
+
+#[tokio::test]
+async fn https_needs_a_certificate_of_a_trusted_authority() {
+    let (ours, other) = (TestAuthority::new("ours"), TestAuthority::new("other"));
+    let identity = ours.issue("issuer", &["127.0.0.1"]).identity();
+    let config = Acceptor::new(&ServerOptions::new(identity))
+        .unwrap()
+        .config()
+        .unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url: Url = format!("https://{}", listener.local_addr().unwrap())
+        .parse()
+        .unwrap();
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            if let Ok(stream) = TlsAcceptor::from(config.clone()).accept(socket).await {
+                answer(stream, "\r\n\r\n", "200 OK", "keys").await;
+            }
+        }
+    });
+    let trusting = |authority: &TestAuthority| {
+        let options = ClientOptions {
+            trust: Some(authority.trust()),
+            ..ClientOptions::default()
+        };
+        Some(Connector::new(&options).unwrap().config())
+    };
+    assert!(url.get(trusting(&other)).await.is_err());
+    assert_eq!(url.get(trusting(&ours)).await.unwrap(), "keys");
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod client;
 mod credential;
 mod error;
 mod fetch;
+mod http_header;
 mod jaas;
 mod jwt;
 mod key_set;
@@ -34,6 +35,7 @@ pub use credential::{
 };
 pub use error::{Error, ErrorKind};
 pub use fetch::Url;
+pub use http_header::Authorization;
 pub use jaas::{Jaas, LoginModule};
 pub use jwt::{TokenRules, TokenVerifier};
 pub use key_set::KeySet;

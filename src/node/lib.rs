@@ -18,6 +18,7 @@ mod data_dir;
 mod end;
 mod figures;
 mod host;
+mod logins;
 mod membership;
 mod metrics_listener;
 mod offline;

@@ -11,6 +11,7 @@ use crate::data_dir::identity::check_id;
 use crate::data_dir::member::Member;
 use crate::host::checks::{check_ports, place_cores};
 use crate::host::peer_address::{Match, find_among};
+use crate::logins::Logins;
 use crate::security::start::source;
 
 /// Whether `serve` would get past its own checks with these settings.
@@ -22,6 +23,7 @@ pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
     let mut checked = vec![
         check_folder(data),
         check_owner(data),
+        Logins::check(settings).await,
         check_id(data, settings.node_id),
         Certificates::load(&mut settings.clone()).map(drop),
     ];

@@ -42,9 +42,11 @@ use crate::host::checks::{
 };
 use crate::host::latency::LatencyHold;
 use crate::host::memory::Limits;
+use crate::host::panics::tell_panics;
 use crate::host::peer_address::{PeerAddress, by_default};
 use crate::host::signals::Signals;
 use crate::host::{default_ports, systemd};
+use crate::logins::Logins;
 use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
 use crate::membership::monitor::{Introductions, monitor};
@@ -91,19 +93,6 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     served
 }
 
-/// Where nothing unwinds, a panic ends the process before anybody else could say so.
-fn tell_panics() {
-    if cfg!(panic = "abort") {
-        let print = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            print(panic);
-            let thread = std::thread::current();
-            let name = thread.name().unwrap_or("without a name");
-            tracing::error!(thread = name, "a panic ends the process");
-        }));
-    }
-}
-
 async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let started = Instant::now();
     let mut signals = Signals::new()?;
@@ -114,7 +103,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let security = signals.unless(security).await??;
     let names = bootstrap::names(&settings, &past)?;
     let certificates = Certificates::load(&mut settings)?;
-    let board = Arc::new(Board::new());
+    let (logins, board) = Logins::start(&settings).await?;
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
     let early = match discovery::seeks(&past, &names) {
         true => Some(open_http(&settings, &board).await?),
@@ -142,6 +131,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     certificates.watch(settings, plan.findings.clone()).await?;
     let others = cores_of_others(settings, identity, &member, cores);
     let others = signals.unless(others).await??;
+    plan.logins = logins;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
     plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
     let mut supervisor = Supervisor::start(plan, settings.runtime, &cpus, options)?;
@@ -274,6 +264,7 @@ async fn hold_all(
 ) -> Result<(Option<PeerAddress>, Vec<HeldPort>), String> {
     let asked = Instant::now();
     let listen = own.as_ref().map(|own| own.listen);
+    settings.check_found_peers_address(listen)?;
     let mut ports = hold_ports(settings, listen, cores).await?;
     let (None, Some(default)) = (&own, by_default(settings, cores)) else {
         return Ok((own, ports));
@@ -471,6 +462,7 @@ fn plan(
         log,
         door,
         tls: settings.tls_listeners()?,
+        logins: Logins::default(),
         listeners,
         native,
         recovered_bytes: AtomicU64::new(0),

@@ -14,6 +14,7 @@ mod joining;
 mod kafka_cluster;
 mod lagging;
 mod logging;
+mod logins;
 mod lost;
 mod lost_state;
 mod members;

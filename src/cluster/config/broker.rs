@@ -915,7 +915,7 @@ static DEFINITIONS: &[Definition] = &[
         "sasl.enabled.mechanisms",
         List,
         Some(""),
-        "None: there is no authentication yet.",
+        "Not told here: a listener names its mechanisms in the SASL handshake.",
     ),
     told(
         "security.inter.broker.protocol",

@@ -61,20 +61,32 @@ impl<R: Runtime> Connection<R> {
     }
 
     async fn read(&self, mut frames: Frames<MaybeTls<R::Stream>>) {
-        or(
-            async {
-                let ended = self.read_frames(&mut frames).await;
-                self.note(&ended);
-                self.lane.end(End::Gone);
-            },
-            async {
-                self.lane.ended().await;
-            },
-        )
-        .await;
+        let expelled = async {
+            self.service.expelled().await;
+            self.lane.end(End::Drained);
+        };
+        let read = async {
+            let ended = self.read_frames(&mut frames).await;
+            self.note(&ended);
+            self.lane.end(End::Gone);
+        };
+        let ended = async {
+            self.lane.ended().await;
+        };
+        or(or(expelled, read), ended).await;
     }
 
     async fn read_frames(&self, frames: &mut Frames<MaybeTls<R::Stream>>) -> Ended {
+        while let Some(framing) = self.service.login_framing().await {
+            match frames.next_of_login(framing).await {
+                Ok(frame) => {
+                    self.counters.with(|c| c.received(frame.bytes.len() as u64));
+                    self.lane.push(frame);
+                }
+                Err(ended) => return ended,
+            }
+            self.lane.all_sent().await;
+        }
         loop {
             self.lane.may_read().await;
             self.unmuted().await;

@@ -8,10 +8,10 @@
 use std::io;
 
 use bytes::BytesMut;
-use corelog_rt::{Credits, Stream};
+use corelog_rt::{Credit, Credits, Stream};
 
 use super::lane::Lane;
-use super::options::{CHUNK_BYTES, OWN_FRAME_BYTES};
+use super::options::{CHUNK_BYTES, LOGIN_FRAME_BYTES_MAX, OWN_FRAME_BYTES};
 use super::service::Frame;
 
 /// How a protocol's frames are told apart.
@@ -93,7 +93,7 @@ impl<S: Stream> Frames<S> {
     }
 
     pub(crate) async fn next(&mut self) -> Result<Frame, Ended> {
-        let bytes = self.length().await?;
+        let bytes = self.length(self.framing).await?;
         let credit = match self.own.try_take(u64::from(bytes)) {
             Some(credit) => credit,
             None => {
@@ -111,6 +111,18 @@ impl<S: Stream> Frames<S> {
                 credit
             }
         };
+        self.body(bytes, credit).await
+    }
+
+    /// A frame of a client that has not logged in. It takes nothing from the pool.
+    pub(crate) async fn next_of_login(&mut self, framing: Framing) -> Result<Frame, Ended> {
+        let bytes = self.length(framing).await?;
+        let credit = Credits::new(LOGIN_FRAME_BYTES_MAX as u64).try_take(bytes.into());
+        let large = || Ended::Refused(format!("a request of {bytes} bytes before the login"));
+        self.body(bytes, credit.ok_or_else(large)?).await
+    }
+
+    async fn body(&mut self, bytes: u32, credit: Credit) -> Result<Frame, Ended> {
         let bytes = bytes as usize;
         let mut frame = BytesMut::with_capacity(bytes);
         let here = self.unread().len().min(bytes);
@@ -133,16 +145,16 @@ impl<S: Stream> Frames<S> {
     }
 
     /// Reads the next frame's length, which is within bounds.
-    async fn length(&mut self) -> Result<u32, Ended> {
+    async fn length(&mut self, framing: Framing) -> Result<u32, Ended> {
         loop {
-            let prefix_bytes = self.framing.prefix_bytes;
+            let prefix_bytes = framing.prefix_bytes;
             if let Some(prefix) = self.unread().get(..prefix_bytes) {
-                let length = (self.framing.measure)(prefix, self.bytes_max);
+                let length = (framing.measure)(prefix, self.bytes_max);
                 let length = length.map_err(|why| match corelog_tls::starts_handshake(prefix) {
                     true => Ended::Tls,
                     false => Ended::Refused(why),
                 })?;
-                if self.framing.prefix == Prefix::Dropped {
+                if framing.prefix == Prefix::Dropped {
                     self.position += prefix_bytes;
                 }
                 return Ok(length);

@@ -32,6 +32,7 @@ pub(crate) use door::Services;
 pub use door::{Counters, Door};
 pub(crate) use frames::{Framing, Prefix};
 pub use meter::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
+pub(crate) use options::LOGIN_FRAME_BYTES_MAX;
 pub use options::Options;
 pub(crate) use pushes::Pushes;
 pub(crate) use service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};

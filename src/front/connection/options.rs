@@ -1,9 +1,11 @@
 //! What the listener is given at start, and the bounds that are no options.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::Access;
 use crate::quota::Ledger;
+use crate::sasl::Sasl;
 use crate::status::Desk;
 use crate::tls::ListenerTls;
 
@@ -11,6 +13,9 @@ use crate::tls::ListenerTls;
 /// received, half holds small frames, so that these need nothing from the pool.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 pub(crate) const OWN_FRAME_BYTES: u64 = 32 << 10;
+
+/// A frame before the login. It is the connection's own memory, in the place of what a poll may take later.
+pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// Requests of one connection that were read and whose response has not left. librdkafka sends
 /// without a limit of its own; above this, reading stops.
@@ -82,6 +87,8 @@ pub struct Options {
     pub tls: Option<ListenerTls>,
     /// What clients have used of their quotas. The listeners of all cores of a node get clones of one.
     pub ledger: Ledger,
+    /// None for a listener without logins.
+    pub sasl: Option<Arc<Sasl>>,
 }
 
 impl Default for Options {
@@ -97,6 +104,7 @@ impl Default for Options {
             send_wait: Duration::from_secs(30),
             tls: None,
             ledger: Ledger::default(),
+            sasl: None,
         }
     }
 }

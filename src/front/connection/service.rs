@@ -1,6 +1,6 @@
 //! The boundary between a connection and what its requests mean.
 
-use std::future::{Future, ready};
+use std::future::{Future, pending, ready};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::Monotonic;
 use corelog_rt::Credit;
 
+use super::frames::Framing;
 use super::meter::ApiId;
 use super::pushes::Pushes;
 use crate::quota::Admission;
@@ -127,6 +128,17 @@ pub(crate) trait Service: 'static {
     /// Does a request of [`Order::Aside`], at once. A protocol without streams has none.
     fn aside(&self, _frame: Frame, _pushes: Pushes) -> Aside {
         Aside::Reply(Reply::Close)
+    }
+
+    /// How the next frame is told apart, as long as the client has to log in. Such frames are small, and each is answered
+    /// before the next is read. After the first None, nobody asks again.
+    fn login_framing(&self) -> Task<Option<Framing>> {
+        Box::pin(ready(None))
+    }
+
+    /// Ends when the client may not stay. What is finished by then is sent, and the connection is closed.
+    fn expelled(&self) -> Task<()> {
+        Box::pin(pending())
     }
 
     /// The connection has ended: gives back what it held elsewhere. May be cut short.

@@ -23,7 +23,6 @@ struct Inner {
     grants: RefCell<Grants>,
 }
 
-#[allow(dead_code)]
 impl Session {
     pub(crate) fn new(peer: SocketAddr) -> Self {
         Self(Rc::new(Inner {

@@ -6,6 +6,7 @@ use corelog_metrics::Figures;
 use corelog_metrics::prometheus::Exposition;
 use tokio::sync::watch;
 
+use crate::login::HttpLogins;
 use crate::status::Desk;
 
 /// What the listener shows.
@@ -23,6 +24,7 @@ struct Shown {
     exposed: Option<String>,
     figures: watch::Sender<Arc<Figures>>,
     desk: Desk,
+    logins: Option<Arc<HttpLogins>>,
 }
 
 impl Board {
@@ -31,6 +33,15 @@ impl Board {
         let board = Self::default();
         board.set_unready(Some("starting".into()));
         board
+    }
+
+    /// Call it before the listener opens.
+    pub fn require_logins(&self, logins: Arc<HttpLogins>) {
+        self.with(|shown| shown.logins = Some(logins));
+    }
+
+    pub(super) fn logins(&self) -> Option<Arc<HttpLogins>> {
+        self.with(|shown| shown.logins.clone())
     }
 
     /// Why the broker does not serve, in words; None if it does.

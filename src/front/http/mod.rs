@@ -8,6 +8,7 @@
 
 mod board;
 mod guard;
+mod login;
 mod page;
 mod pipe;
 mod port;

@@ -18,6 +18,7 @@ use tokio::net::TcpListener;
 
 use super::board::Board;
 use super::guard::Guard;
+use super::login::{log_in, refused};
 use super::page::{self, Visit};
 use super::port::{Port, forbidden, open};
 
@@ -47,6 +48,11 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
             let service = service_fn(|mut asked: Request<Incoming>| async move {
                 if let Some(why) = peer.refusal(asked.uri().path()) {
                     return Ok(forbidden(why));
+                }
+                if let Some(logins) = board.logins()
+                    && let Err(refusal) = log_in(&logins, peer, &mut asked).await
+                {
+                    return Ok(refused(refusal));
                 }
                 asked.extensions_mut().insert(peer.clone());
                 route(board, asked, peer.address).await

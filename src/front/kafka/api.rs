@@ -135,6 +135,8 @@ table! {
         Needs::on_group(Describe);
     ListGroups 0..=5, Estimate::Image, whole!(handlers::list_groups::handle),
         Needs::on_group(Describe).or_cluster(Describe);
+    SaslHandshake 0..=1, Estimate::Frames(1), whole!(handlers::sasl::handshake),
+        Needs::NOTHING;
     ApiVersions 0..=5, Estimate::Frames(1), whole!(handlers::api_versions::handle),
         Needs::NOTHING;
     CreateTopics 2..=7, Estimate::Frames(8), whole!(handlers::create_topics::handle),
@@ -173,6 +175,8 @@ table! {
         Needs::on_cluster(Alter) => alter_log_dirs;
     DescribeLogDirs 1..=5, Estimate::Image, current!(handlers::describe_log_dirs::handle),
         Needs::on_cluster(Describe) => describe_log_dirs;
+    SaslAuthenticate 0..=2, Estimate::Frames(1), whole!(handlers::sasl::authenticate),
+        Needs::NOTHING;
     CreatePartitions 0..=3, Estimate::Frames(8), whole!(handlers::create_partitions::handle),
         Needs::on_topic(Alter);
     DeleteGroups 0..=3, Estimate::Frames(8), whole!(handlers::delete_groups::handle),

@@ -10,9 +10,11 @@ use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::Requests;
 use super::context::Context;
+use super::login::KafkaLogin;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
+use crate::login::{Guarded, Logins};
 
 /// Key, version and correlation id: no request is shorter.
 const FRAME_BYTES_MIN: u32 = 8;
@@ -33,6 +35,17 @@ pub(crate) const FRAMING: Framing = Framing {
         produce: || ApiId::kafka(ApiKey::Produce.number()),
         client_id: |frame| Some(RequestHeader::decode(frame).ok()?.0.client_id?.to_owned()),
     },
+};
+
+/// A bare token of a login may be shorter than any request.
+const LOGIN_FRAMING: Framing = Framing {
+    measure: |prefix, _| {
+        let length = prefix.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
+        length
+            .filter(|length| *length > 0)
+            .ok_or_else(|| "an empty request".into())
+    },
+    ..FRAMING
 };
 
 fn measure(prefix: &[u8], bytes_max: u32) -> Result<u32, String> {
@@ -67,6 +80,7 @@ pub async fn open<R: Runtime>(
 ) -> io::Result<Door<R>> {
     let rt = broker.runtime().clone();
     let address = listener.at;
+    let logins = Logins::start(&broker, &listener.name, &options);
     let context = Rc::new(Context {
         access: options.access.clone(),
         broker,
@@ -80,7 +94,9 @@ pub async fn open<R: Runtime>(
         request_bytes_max: options.request_bytes_max,
         listener,
     });
-    let services: Services =
-        Box::new(move |session| Box::new(Requests::new(Rc::clone(&context), session)));
+    let services: Services = Box::new(move |session| {
+        let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
+        Guarded::<R, KafkaLogin>::around(handlers, logins.as_ref(), session, LOGIN_FRAMING)
+    });
     Door::listen(rt, address, options, budget, FRAMING, services).await
 }

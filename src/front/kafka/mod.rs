@@ -11,6 +11,7 @@ mod context;
 mod door;
 mod error;
 mod handlers;
+mod login;
 mod quotas;
 pub mod recovering;
 mod sessions;
@@ -19,6 +20,8 @@ mod stranded;
 
 #[cfg(test)]
 pub(crate) mod client;
+#[cfg(test)]
+mod login_test;
 #[cfg(test)]
 mod protocol_test;
 #[cfg(test)]

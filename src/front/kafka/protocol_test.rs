@@ -27,7 +27,7 @@ fn raw(key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<Bytes> {
 }
 
 /// Number, first and last version of what clients are told.
-const PROMISED: [(i16, i16, i16); 63] = [
+const PROMISED: [(i16, i16, i16); 65] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -41,6 +41,7 @@ const PROMISED: [(i16, i16, i16); 63] = [
     (14, 0, 5),
     (15, 0, 6),
     (16, 0, 5),
+    (17, 0, 1),
     (18, 0, 5),
     (19, 2, 7),
     (20, 1, 6),
@@ -59,6 +60,7 @@ const PROMISED: [(i16, i16, i16); 63] = [
     (33, 0, 2),
     (34, 1, 2),
     (35, 1, 5),
+    (36, 0, 2),
     (37, 0, 3),
     (42, 0, 3),
     (43, 0, 2),

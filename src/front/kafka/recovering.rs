@@ -145,7 +145,11 @@ fn produce(head: Head, body: &[u8]) -> Option<Vec<Bytes>> {
     encode(ApiKey::Produce, head, &response)
 }
 
-fn encode<'m>(key: ApiKey, head: Head, message: &impl Message<'m>) -> Option<Vec<Bytes>> {
+pub(super) fn encode<'m>(
+    key: ApiKey,
+    head: Head,
+    message: &impl Message<'m>,
+) -> Option<Vec<Bytes>> {
     let mut encoder = Encoder::answer(key, head.version, head.correlation_id);
     message.encode(head.version, &mut encoder);
     encoder.finish().ok()

@@ -168,7 +168,7 @@ impl<R: Runtime> Caller<R> {
     }
 }
 
-fn reply(correlation: u64, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
+pub(super) fn reply(correlation: u64, message: &impl Outbound, payload: Vec<Bytes>) -> Reply {
     match response(correlation, 0, message, payload) {
         Ok(response) => Reply::Send(response),
         Err(error) => {

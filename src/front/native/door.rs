@@ -9,8 +9,10 @@ use corelog_rt::Runtime;
 use corelog_wire::native::{Api, Header, Limits, META_BYTES_MAX, PREFIX_BYTES, View, v1};
 
 use super::context::{Address, Context, silence_max};
+use super::login::NativeLogin;
 use super::requests::{Requests, api_of};
 use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
+use crate::login::{Guarded, Logins};
 
 /// A header that tells the lengths of all else.
 pub(super) const FRAMING: Framing = Framing {
@@ -63,6 +65,7 @@ pub async fn open<R: Runtime>(
     budget: Budget,
 ) -> io::Result<Door<R>> {
     let rt = broker.runtime().clone();
+    let logins = Logins::start(&broker, "native", &options);
     let context = Rc::new(Context {
         access: options.access.clone(),
         broker,
@@ -72,7 +75,9 @@ pub async fn open<R: Runtime>(
         payload_bytes_max: options.request_bytes_max,
         silence_max: silence_max(options.idle_max),
     });
-    let services: Services =
-        Box::new(move |session| Box::new(Requests::new(Rc::clone(&context), session)));
+    let services: Services = Box::new(move |session| {
+        let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
+        Guarded::<R, NativeLogin>::around(handlers, logins.as_ref(), session, FRAMING)
+    });
     Door::listen(rt, address, options, budget, FRAMING, services).await
 }

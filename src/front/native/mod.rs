@@ -9,6 +9,7 @@ mod call;
 mod context;
 mod door;
 mod handlers;
+mod login;
 mod needs;
 mod recovering;
 mod requests;
@@ -18,6 +19,8 @@ mod subscriptions;
 pub(crate) mod client;
 #[cfg(test)]
 mod evolution_test;
+#[cfg(test)]
+mod login_test;
 #[cfg(test)]
 mod quota_test;
 #[cfg(test)]

@@ -110,6 +110,7 @@ impl<R: Runtime> Service for Requests<R> {
             (Some(Api::ListOffsets), 1) => whole!(call, list_offsets::handle_v1),
             (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle_v2),
             (Some(Api::Hello), 1) => whole!(call, hello::handle),
+            (Some(Api::Hello), 2) => whole!(call, hello::needless_login),
             (Some(Api::Metadata), 1) => whole!(call, metadata::handle),
             (Some(Api::CreateTopic), 1) => whole!(call, topics::create),
             (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),

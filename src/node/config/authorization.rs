@@ -58,11 +58,6 @@ impl Settings {
         self.authorization.enforce == Some(true) || self.authenticates()
     }
 
-    fn authenticates(&self) -> bool {
-        let has_sasl = self.endpoints().iter().any(|one| one.protocol.has_sasl());
-        has_sasl || self.checks_client_certificates()
-    }
-
     /// # Errors
     /// ACLs are turned off, and a listener authenticates.
     pub(super) fn check_authorization(&self) -> Result<(), String> {

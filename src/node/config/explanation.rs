@@ -8,6 +8,7 @@ use corelog_cluster::{DescribedConfig, Image, Local, Node, Record, broker_defini
 use super::sources::{BROKER, Sources};
 use crate::config::broker_configs::creates_topics;
 use crate::config::listeners::HostPort;
+use crate::config::sasl::{AUDIENCE, ISSUER, JAAS, JWKS_AUTHORITY, JWKS_URL, MECHANISMS};
 use crate::config::settings::SECRET;
 use crate::config::tls::tls_key;
 use crate::config::{KEYS, Key, Settings};
@@ -74,7 +75,7 @@ pub fn explain(sources: &mut Sources) -> Vec<Explained> {
     let of_listeners = sources
         .values
         .keys()
-        .filter(|name| name.starts_with("listener.name."));
+        .filter(|name| name.starts_with("listener.name.") || *name == JAAS);
     let own = own.chain(of_listeners.map(|name| row(name.clone(), None, None)));
     own.chain(kafkas).chain(idle).collect()
 }
@@ -97,6 +98,9 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
             .map(|dir| dir.path().display().to_string()),
         "protocol" | "kafka.protocol" | "native.protocol" | "http.protocol" => {
             settings.shown_protocol(key.name)
+        }
+        "sasl.admin_password_file" | MECHANISMS | JWKS_URL | JWKS_AUTHORITY | ISSUER | AUDIENCE => {
+            None
         }
         name if tls_key(name).is_some() => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),

@@ -7,6 +7,9 @@ use corelog_cluster::{broker_definitions, nearest};
 use super::authorization::{self, SUPER_USERS};
 use super::kafka_keys::{RULES, Treatment, rule};
 use crate::config::listeners::HostPort;
+use crate::config::sasl::JAAS;
+use crate::config::sasl_keys::{SaslKey, sasl_key};
+use crate::config::settings::KEYS;
 use crate::config::tls::{behind_listener, tls_key};
 
 /// What one of Kafka's settings means here.
@@ -16,8 +19,8 @@ pub(super) enum Meaning {
     Applied,
     /// A setting of corelog's own, and its value.
     Own(&'static str, String),
-    /// A setting of TLS, which has the same name here.
-    Tls,
+    /// A setting of TLS or SASL, which has the same name here.
+    Security,
     /// It asks for what is so anyway.
     Silent,
     /// No effect here, and why.
@@ -49,11 +52,14 @@ pub(super) fn meaning(name: &str, value: &str) -> Meaning {
         "log.dir" | "log.dirs" => return folder(value),
         ROLES => return roles(value),
         _ if tls_key(name).is_some() && value.is_empty() => return Meaning::Silent,
-        _ if tls_key(name).is_some() => return Meaning::Tls,
+        _ if tls_key(name).is_some() => return Meaning::Security,
         _ => {}
     }
     if let Some(meaning) = authorization::meaning(name, value) {
         return meaning;
+    }
+    if let Some(key) = sasl_key(name, value) {
+        return of_sasl(key, value);
     }
     let name = behind_listener(name).map_or(name, |(_, rest)| rest);
     let definition = broker_definitions().iter().find(|d| d.name == name);
@@ -78,13 +84,36 @@ pub(super) fn meaning(name: &str, value: &str) -> Meaning {
     }
 }
 
+fn of_sasl(key: SaslKey, value: &str) -> Meaning {
+    match key {
+        SaslKey::Applied {
+            listener: None,
+            name,
+        } if name != JAAS => Meaning::Own(name, value.to_owned()),
+        SaslKey::Applied { .. } => Meaning::Security,
+        SaslKey::Silent => Meaning::Silent,
+        SaslKey::Idle(why) => Meaning::Idle(why.to_owned()),
+        SaslKey::Refused(why) => Meaning::Refused(why.to_owned()),
+    }
+}
+
 fn is_word(value: &str, word: Option<&str>) -> bool {
     word.is_some_and(|word| word.eq_ignore_ascii_case(value))
 }
 
 /// Whether Kafka knows the name.
 pub(super) fn is_kafkas(name: &str) -> bool {
-    let is_told = LISTENERS.contains(&name) || [ROLES, SUPER_USERS].contains(&name);
+    // Some of corelog's own only start as Kafka's do.
+    if ["sasl.", "security."]
+        .iter()
+        .any(|section| name.starts_with(section))
+        && KEYS.iter().any(|key| key.name == name)
+    {
+        return false;
+    }
+    let is_told = LISTENERS.contains(&name)
+        || [ROLES, SUPER_USERS].contains(&name)
+        || sasl_key(name, "").is_some();
     is_told || rule(name).is_some() || broker_definitions().iter().any(|d| d.name == name)
 }
 

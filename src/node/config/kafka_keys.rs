@@ -62,7 +62,10 @@ const LEVEL: &str = "corelog chooses the compression level itself";
 const ONE_FOLDER: &str = "there is one data directory";
 const TLS_KEYS: &str = "there is no such setting of TLS here: docs/tls.md lists them";
 const SAFE_TLS: &str = "TLS uses only safe algorithms";
-const NO_SASL: &str = "there is no SASL yet: keep the broker in a private network";
+const SASL_KEYS: &str = "there is no such setting of SASL here: docs/authentication.md lists them";
+const USERS: &str =
+    "create users with `corelog user create`, and the first one with sasl.admin_password_file";
+const BY_CERTIFICATES: &str = "nodes authenticate each other by certificates";
 const NO_CLASSES: &str = "corelog runs no Java classes: leave it out if you can do without";
 const LISTEN: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
 const ADVERTISE: &str = "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
@@ -92,29 +95,24 @@ pub(super) static RULES: &[Rule] = &[
     idle("broker.id.generation.enable", "use --node-id"),
     idle("broker.session.timeout.ms", BY_ITSELF),
     refused("certificate.", TLS_KEYS),
-    refused("client.passwords", NO_SASL),
+    refused("client.passwords", USERS),
     refused("client.quota.callback.class", NO_CLASSES),
-    refused("client.users", NO_SASL),
+    refused("client.users", USERS),
     idle("compression.gzip.level", LEVEL),
     idle("compression.lz4.level", LEVEL),
     idle("compression.zstd.level", LEVEL),
     refused("config.providers", "write the values themselves"),
     idle("confluent.", "it is Confluent's"),
-    idle(
-        "connection.failed.authentication.delay.ms",
-        "there is no authentication yet",
-    ),
-    idle(
-        "connections.max.reauth.ms",
-        "there is no authentication yet",
-    ),
     idle("control.plane.listener.name", CONTROLLER),
     idle("controlled.shutdown.", BY_ITSELF),
     idle("controller.", CONTROLLER),
     idle("cordoned.log.dirs", "set it while the broker runs"),
     refused("create.topic.policy.class.name", NO_CLASSES),
     idle("create.topics", "use corelog topic create"),
-    refused("delegation.token.", NO_SASL),
+    refused(
+        "delegation.token.",
+        "there are no delegation tokens: use SCRAM or OAUTHBEARER",
+    ),
     idle(
         "delete.records.purgatory.purge.interval.requests",
         BY_ITSELF,
@@ -135,12 +133,15 @@ pub(super) static RULES: &[Rule] = &[
         "brokers have ports of their own",
     ),
     idle("inter.broker.protocol.version", FORMATS),
-    refused("inter.broker.password", NO_SASL),
-    refused("inter.broker.user", NO_SASL),
+    idle("inter.broker.password", BY_CERTIFICATES),
+    idle("inter.broker.user", BY_CERTIFICATES),
     idle("internal.", BY_ITSELF),
     idle("kafka.metrics.", METRICS),
     idle("leader.imbalance.", BY_ITSELF),
-    refused("listener.name.", NO_SASL),
+    refused(
+        "listener.name.",
+        "a listener has only settings of TLS and SASL of its own: docs/tls.md and docs/authentication.md list them",
+    ),
     idle("log.cleaner.dedupe.buffer.size", COMPACTION),
     unless(
         "true",
@@ -216,8 +217,11 @@ pub(super) static RULES: &[Rule] = &[
     idle("replication.quota.", REPLICATION),
     idle("request.timeout.ms", BY_ITSELF),
     idle("reserved.broker.max.id", "use --node-id"),
-    refused("sasl.", NO_SASL),
-    refused("security.", NO_SASL),
+    refused("sasl.", SASL_KEYS),
+    refused(
+        "security.",
+        "name the protocol of each listener in listener.security.protocol.map",
+    ),
     unless(
         "PLAINTEXT",
         idle(

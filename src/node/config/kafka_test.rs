@@ -50,8 +50,11 @@ fn settings_that_people_bring() {
         Meaning::Refused(found) => assert!(found.contains(why), "{name}: {found}"),
         other => panic!("{name}: {other:?}"),
     };
-    assert_eq!(meaning("ssl.keystore.location", "/a.jks"), Meaning::Tls);
-    refused("sasl.enabled.mechanisms", "PLAIN", "no SASL");
+    assert_eq!(
+        meaning("ssl.keystore.location", "/a.jks"),
+        Meaning::Security
+    );
+    refused("sasl.kerberos.service.name", "kafka", "Kerberos");
     refused(
         "authorizer.class.name",
         "kafka.security.Authorizer",

@@ -6,6 +6,7 @@
 mod authorization;
 pub(crate) mod broker_configs;
 mod explanation;
+mod exposure;
 mod file_format;
 mod kafka;
 mod kafka_keys;
@@ -13,6 +14,8 @@ pub(crate) mod listeners;
 pub(crate) mod peer_name;
 pub(crate) mod protocols;
 mod quorum;
+pub(crate) mod sasl;
+mod sasl_keys;
 mod security_dir;
 pub(crate) mod settings;
 mod sources;

@@ -87,12 +87,16 @@ impl Protocols {
 }
 
 /// The protocol of a listener that no setting gives one.
-fn default_protocol(
-    _settings: &Settings,
-    _kind: ListenerKind,
-    _at: Option<SocketAddr>,
-) -> Protocol {
-    Protocol::Plaintext
+///
+/// `--insecure` keeps listeners as they were, also on a node that has got a certificate since. HTTP on loopback has no
+/// TLS, so that a browser and Prometheus on this machine need no trust store.
+fn default_protocol(settings: &Settings, kind: ListenerKind, at: Option<SocketAddr>) -> Protocol {
+    match kind {
+        _ if settings.insecure || !settings.is_secure() => Protocol::Plaintext,
+        ListenerKind::Http if at.is_some_and(|at| at.ip().is_loopback()) => Protocol::Plaintext,
+        ListenerKind::Http => Protocol::Ssl,
+        ListenerKind::Kafka | ListenerKind::Native => Protocol::SaslSsl,
+    }
 }
 
 impl Settings {
@@ -154,12 +158,6 @@ impl Settings {
     pub(super) fn check_protocols(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         let (endpoints, places) = (self.endpoints(), self.kafka_places());
-        if let Some(one) = endpoints.iter().find(|one| one.protocol.has_sasl()) {
-            let Endpoint { name, protocol, .. } = one;
-            wrong.push(format!(
-                "{name} asks for {protocol}, and there is no SASL yet"
-            ));
-        }
         if let (Some(told), Some(first)) = (self.only_advertised_name(), endpoints.first())
             && let Some(promised) = self.protocols.of_name(told)
             && ![Protocol::Plaintext, first.protocol].contains(&promised)

@@ -19,8 +19,10 @@ use corelog_rt::RuntimeKind;
 use crate::config::authorization::{self, Authorization};
 use crate::config::broker_configs::configured;
 use crate::config::listeners::{HostPort, listeners};
-use crate::config::peer_name::{PeerName, list, names};
+use crate::config::peer_name::{PeerName, names};
 use crate::config::protocols::Protocols;
+use crate::config::sasl::{self, SaslSettings};
+use crate::config::sasl_keys::{SaslKey, sasl_key};
 use crate::config::security_dir::SecuritySettings;
 use crate::config::tls::{TlsSettings, tls_key};
 use crate::config::values::{bytes, core_choice, flag, folder, host, number, seconds};
@@ -38,7 +40,7 @@ pub struct Settings {
     pub runtime: RuntimeKind,
     pub spin: bool,
     pub latency: LatencyChoice,
-    /// Serve other hosts although there is no authentication.
+    /// Serve other hosts also without TLS and authentication.
     pub insecure: bool,
     /// The nodes that form a cluster with this one, and itself. Empty for a cluster of one.
     pub join: Vec<PeerName>,
@@ -57,6 +59,7 @@ pub struct Settings {
     pub(crate) kafka_advertise: Vec<HostPort>,
     pub(crate) protocols: Protocols,
     pub(crate) tls: TlsSettings,
+    pub(crate) sasl: SaslSettings,
     /// Where core 0 listens for corelog's own protocol; core i listens at the port + i.
     pub native: Native,
     /// Host that clients of it are told; the listen address if none.
@@ -137,6 +140,7 @@ impl Default for Settings {
             kafka_advertise: Vec::new(),
             protocols: Protocols::default(),
             tls: TlsSettings::default(),
+            sasl: SaslSettings::default(),
             native: Native::Beside,
             native_advertise: None,
             connections_max: 16_384,
@@ -161,7 +165,7 @@ const TOKEN: &str = "security.token";
 
 /// Whether the key's value is never repeated.
 pub(crate) fn is_secret(name: &str) -> bool {
-    [SECRET, TOKEN].contains(&name)
+    [SECRET, TOKEN].contains(&name) || name.ends_with(sasl::JAAS)
 }
 
 impl Settings {
@@ -185,6 +189,14 @@ impl Settings {
             let set = self.tls.set(listener, key, value);
             return set.map_err(|why| format!("{name} {why}"));
         }
+        if let Some(SaslKey::Applied {
+            listener,
+            name: own,
+        }) = sasl_key(name, value)
+        {
+            let set = self.sasl.layer(listener).set(own, value.trim());
+            return set.map_err(|why| format!("{name} {why}"));
+        }
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
             let near = nearest(name, KEYS.iter().map(|key| key.name));
             let hint = near.map_or(String::new(), |known| format!(": did you mean {known}?"));
@@ -194,7 +206,8 @@ impl Settings {
         if trimmed.is_empty() {
             return Err(format!("{name} has no value: give it one, or leave it out"));
         }
-        if is_secret(name) {
+        // A URL that is refused may hold a password.
+        if is_secret(name) || name == sasl::JWKS_URL {
             return (key.set)(self, value).map_err(|why| format!("{name} {why}"));
         }
         (key.set)(self, trimmed).map_err(|why| format!("{name} = {trimmed:?} {why}"))
@@ -231,33 +244,12 @@ impl Settings {
                     .into(),
             );
         }
-        let others = self.join.iter().find(|name| !name.is_loopback());
         wrong.extend(self.check_security_dir().err());
-        if let Some(other) = others
-            && !self.insecure
-        {
-            wrong.push(self.refuse_join(other, resolves));
-        }
         if self.peers_listen.is_some_and(|peers| peers.port() == 0) {
             wrong.push("peers.listen needs a port that other nodes can be told".into());
         }
-        let places = self.kafka_places();
-        let kafka = places.iter().filter_map(|place| place.resolve().ok());
-        let all = kafka.chain([self.http_listen]).chain(native);
-        let all = all.chain(self.peers_listen);
-        let open: Vec<String> = all
-            .filter(|at| !at.ip().is_loopback())
-            .map(|at| at.to_string())
-            .collect();
-        if !open.is_empty() && others.is_none() && !self.insecure {
-            let serve = if open.len() == 1 { "serves" } else { "serve" };
-            wrong.push(format!(
-                "{} {serve} other hosts, and there is no authentication yet: \
-                 bind to 127.0.0.1, or accept the risk with --insecure",
-                open.join(" and ")
-            ));
-        }
         wrong.extend(self.check_authorization().err());
+        wrong.extend(self.exposures(resolves));
         if let Err(why) = configured(self) {
             wrong.push(why);
         }
@@ -271,29 +263,6 @@ impl Settings {
         match wrong.is_empty() {
             true => Ok(()),
             false => Err(wrong.join("\n")),
-        }
-    }
-
-    /// Why `join` is refused without `insecure`. `other` is a name in it that doesn't say that it is this machine.
-    fn refuse_join(
-        &self,
-        other: &PeerName,
-        resolves: impl Fn(&str) -> Result<(), String>,
-    ) -> String {
-        let mut others = self.join.iter().filter(|name| !name.is_loopback());
-        // The first one is enough: each look-up may wait for a silent name server.
-        match others.find_map(|name| Some((name, resolves(&name.host).err()?))) {
-            Some((name, why)) => format!(
-                "--join names {name} ({why}): correct the name, or give an address. If it is another \
-                 machine's and will resolve later, the node can wait for it. That needs --insecure and a \
-                 private network, because there is no authentication yet"
-            ),
-            None => format!(
-                "with --join {}, nodes and clients reach each other over the network ({other}), and \
-                 there is no authentication yet: keep to a private network, and accept the risk with \
-                 --insecure",
-                list(&self.join)
-            ),
         }
     }
 
@@ -356,6 +325,7 @@ impl Settings {
         }
         doubts.extend(self.beyond_one_broker());
         doubts.extend(self.two_replicas());
+        doubts.extend(self.doubts_of_logins());
         doubts
     }
 

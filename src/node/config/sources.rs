@@ -232,7 +232,7 @@ impl Sources {
                 }
                 Meaning::Applied => self.set(&format!("{BROKER}{}", pair.name), &pair),
                 Meaning::Own(name, value) => self.set(name, &Pair { value, ..pair }),
-                Meaning::Tls => self.set(&pair.name, &pair),
+                Meaning::Security => self.set(&pair.name, &pair),
                 Meaning::Silent => {}
                 Meaning::Idle(why) => self.note(pair, why),
                 Meaning::Refused(why) => {
@@ -378,6 +378,8 @@ impl Sources {
         let of_cluster = self.of_cluster.unwrap_or_default();
         let mut wrong = self.wrong;
         let mut settings = self.settings;
+        let between_nodes = self.kafka.get("security.inter.broker.protocol");
+        settings.sasl.between_nodes = between_nodes.and_then(|protocol| protocol.parse().ok());
         settings.resolve_listeners();
         if let Err(why) = settings.check_with(|host| first_address(host).map(drop)) {
             wrong.extend(why.lines().map(str::to_owned));

@@ -94,11 +94,11 @@ fn the_variables_of_a_compose_file_name_the_cluster() {
 #[test]
 fn all_that_is_refused_is_told_at_once() {
     let text =
-        "ssl.keystore.location=/a\nsasl.enabled.mechanisms=PLAIN\nport=9092\nnum.partitions=x\n";
+        "ssl.keystore.location=/a\nsasl.kerberos.service.name=k\nport=9092\nnum.partitions=x\n";
     let lines = refused(sources(text, &[], &["nonsense"]));
     assert_eq!(lines.len(), 5, "{lines:?}");
     assert!(
-        lines[0].contains("line 2: sasl.enabled.mechanisms: there is no SASL"),
+        lines[0].contains("line 2: sasl.kerberos.service.name: Kerberos"),
         "{lines:?}"
     );
 }

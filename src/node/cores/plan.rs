@@ -13,6 +13,7 @@ use corelog_peers::Quorum;
 
 use crate::config::tls::TlsListeners;
 use crate::cores::findings::Reporter;
+use crate::logins::Logins;
 use crate::membership::metadata_link::CoreEnd;
 use crate::membership::monitor::Context;
 use crate::membership::staleness::Staleness;
@@ -43,6 +44,7 @@ pub(crate) struct Plan {
     pub(crate) log: corelog_log::Options,
     pub(crate) door: corelog_front::Options,
     pub(crate) tls: TlsListeners,
+    pub(crate) logins: Logins,
     /// For Kafka's protocol; at least one.
     pub(crate) listeners: Vec<Listener>,
     /// Where each core listens for the native protocol, and what its clients are told; none if it

@@ -122,6 +122,7 @@ impl<R: Runtime> Listeners<R> {
     async fn open(broker: &Broker<R>, plan: &Plan) -> Result<Self, String> {
         let options = |kind, name: &str| corelog_front::Options {
             tls: plan.tls.of(kind, name),
+            sasl: plan.logins.of(kind, name),
             ..plan.door.clone()
         };
         let budget = Budget::new(&plan.door);
@@ -295,6 +296,9 @@ async fn await_metadata<R: Runtime>(
         plan.door.desk.iter().for_each(|desk| desk.attach(broker));
         register(broker, plan).await?;
         run_on_core(broker, &plan.core_end);
+        plan.logins
+            .run_on_core(broker, plan.door.access.audit())
+            .await;
         if let Some(acls) = &plan.anonymous_acls {
             acls.run_on_core(broker);
         }

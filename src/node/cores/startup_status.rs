@@ -83,7 +83,14 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
     }
     tokio::time::sleep(ANSWER_AFTER).await;
     let wait = plan.door.frame_wait;
-    for door in &plan.listeners {
+    // The users are in the metadata, which is not read yet. Clients take a failed login for final, but not a refused
+    // connection.
+    let is_open = |kind, name: &str| plan.logins.of(kind, name).is_none();
+    for door in plan
+        .listeners
+        .iter()
+        .filter(|door| is_open(ListenerKind::Kafka, &door.name))
+    {
         let recovering = kafka::recovering::Recovering {
             cluster: plan.cluster,
             node: Node {
@@ -100,7 +107,9 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
             Err(e) => tracing::warn!("listen on {}: {e}", door.at),
         }
     }
-    if let Some((listens, address)) = &plan.native {
+    if let Some((listens, address)) = &plan.native
+        && is_open(ListenerKind::Native, NATIVE)
+    {
         let recovering = native::Recovering {
             cluster: plan.cluster,
             node: plan.node.id,

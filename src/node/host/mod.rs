@@ -7,6 +7,7 @@ mod default_route;
 pub(crate) mod latency;
 pub(crate) mod memory;
 pub(crate) mod own_names;
+pub(crate) mod panics;
 pub(crate) mod peer_address;
 pub(crate) mod resolver;
 pub(crate) mod signals;

@@ -186,7 +186,10 @@ pub(crate) async fn facing(
 /// Where a node listens for others if nobody has said so: beside Kafka's clients, so that nodes can join one that
 /// runs alone. They are told what clients are told.
 pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress> {
-    let listeners = settings.listeners().ok()?;
+    let listeners = settings
+        .listeners()
+        .ok()
+        .filter(|_| settings.may_offer_peers())?;
     let first = listeners.first()?;
     let wanted = SocketAddr::new(first.at.ip(), PEERS_PORT);
     let listen = default_ports::for_peers(settings, wanted, cores)?;

@@ -48,6 +48,7 @@ pub(super) mod produce;
 pub(super) mod produce_transaction;
 pub(super) mod reassignments;
 mod replicas;
+pub(super) mod sasl;
 pub(super) mod share_acknowledge;
 mod share_batches;
 pub(super) mod share_fetch;

@@ -5,6 +5,7 @@ use corelog_cluster::{ResourceType, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
+use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Api, ApiRange};
 
 use super::super::call::{Call, Malformed};
@@ -44,6 +45,29 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         ..answer(context)
     };
     Ok(call.reply(&response).holding(credit))
+}
+
+/// A login on a listener without SASL. Logins themselves are in `native/login.rs`.
+pub(in super::super) async fn needless_login<R: Runtime>(
+    call: &Call<R>,
+) -> Result<Reply, Malformed> {
+    call.view()?.read::<LoginRequest>()?;
+    Ok(call.reply(&no_login()))
+}
+
+pub(in super::super) fn no_login() -> LoginResponse {
+    let why = "no login is due: this listener has no SASL, or the client has logged in already";
+    login_response(ErrorCode::ILLEGAL_SASL_STATE, why)
+}
+
+pub(in super::super) fn login_response(error: ErrorCode, message: &str) -> LoginResponse {
+    LoginResponse {
+        error: error.0,
+        message: message.to_owned(),
+        token: Vec::new(),
+        mechanisms: Vec::new(),
+        lifetime_ms: 0,
+    }
 }
 
 /// Without topics.

@@ -43,6 +43,12 @@ macro_rules! ssl {
     };
 }
 
+macro_rules! sasl_key {
+    ($name:expr, $help:literal) => {
+        key!($name, $help, |s, v| s.sasl.all.set($name, v))
+    };
+}
+
 /// Every key but those of the section `broker`, which are Kafka's.
 pub const KEYS: &[Key] = &[
     key!("data", "data directory (corelog-data)", |s, v| {
@@ -87,7 +93,7 @@ pub const KEYS: &[Key] = &[
     ),
     key!(
         "insecure",
-        "serve other hosts without authentication (false)",
+        "serve other hosts also without TLS and authentication (false)",
         |s, v| {
             s.insecure = flag(v)?;
             Ok(())
@@ -157,6 +163,51 @@ pub const KEYS: &[Key] = &[
         "security.certificate_seconds",
         "lifetime of this node's certificate; it is renewed after half of it (90d)",
         |s, v| s.security.set_lifetime(v)
+    ),
+    key!(
+        "sasl.admin_password_file",
+        "file with the password of the user admin, who is created if the cluster has never had a user (admin.password in security.dir, if it is there)",
+        |s, v| {
+            s.sasl.admin_password_file = Some(folder(v)?);
+            Ok(())
+        }
+    ),
+    sasl_key!(
+        sasl::MECHANISMS,
+        "how clients may log in: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER (both of SCRAM; PLAIN with TLS; OAUTHBEARER with a key set)"
+    ),
+    sasl_key!(
+        sasl::SESSION,
+        "a client must log in again within this, 0 for never (0)"
+    ),
+    sasl_key!(
+        sasl::FAILURE_DELAY,
+        "a failed login is answered after this (100)"
+    ),
+    sasl_key!(
+        sasl::JWKS_URL,
+        "the key set that checks tokens: https://… or file:… (none)"
+    ),
+    sasl_key!(
+        sasl::JWKS_REFRESH,
+        "the key set is read again after this (3600000)"
+    ),
+    sasl_key!(
+        sasl::JWKS_AUTHORITY,
+        "certificate authorities of the key set's server (the host's)"
+    ),
+    sasl_key!(sasl::ISSUER, "the iss of every token (none)"),
+    sasl_key!(
+        sasl::AUDIENCE,
+        "a token must have one of these in aud (none)"
+    ),
+    sasl_key!(
+        sasl::PRINCIPAL_CLAIM,
+        "the claim of a token that names the user (sub)"
+    ),
+    sasl_key!(
+        sasl::CLOCK_SKEW,
+        "how far the clock of a token's issuer may differ (30)"
     ),
     key!(
         "kafka.listen",

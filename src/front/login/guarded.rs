@@ -1,0 +1,113 @@
+//! The only way from a connection to its handlers, on a listener with SASL.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_rt::Runtime;
+
+use super::listener::Logins;
+use super::state::Login;
+use crate::connection::{
+    Aside, Frame, Framing, Order, Pushes, Reply, Service, Session, Started, Task,
+};
+use crate::quota::Admission;
+
+/// How a protocol carries a login. One per connection.
+pub(crate) trait Dialect<R: Runtime>: Default + 'static {
+    /// Whether the broker sends without being asked. Then it can't wait for a request to end an expired session.
+    const HAS_STREAMS: bool;
+
+    fn route(&self, login: &Rc<Login<R>>, frame: Frame) -> Route;
+}
+
+pub(crate) enum Route {
+    /// To its handler, if the login is valid. Otherwise the connection is closed.
+    Handler(Frame),
+    /// To its handler, whatever the login: it tells nothing about the cluster.
+    Public(Frame),
+    Answer(Task<Reply>),
+}
+
+pub(crate) struct Guarded<R: Runtime, D> {
+    login: Rc<Login<R>>,
+    dialect: D,
+    /// Of the frames before the first login.
+    framing: Framing,
+    handlers: Box<dyn Service>,
+}
+
+impl<R: Runtime, D: Dialect<R>> Guarded<R, D> {
+    /// The handlers themselves if the listener has no logins.
+    pub(crate) fn around(
+        handlers: Box<dyn Service>,
+        logins: Option<&Rc<Logins<R>>>,
+        session: Session,
+        framing: Framing,
+    ) -> Box<dyn Service> {
+        let Some(logins) = logins else {
+            return handlers;
+        };
+        Box::new(Self {
+            login: Login::new(logins, session, D::HAS_STREAMS),
+            dialect: D::default(),
+            framing,
+            handlers,
+        })
+    }
+}
+
+impl<R: Runtime, D: Dialect<R>> Service for Guarded<R, D> {
+    fn order(&self, frame: &[u8]) -> Order {
+        match self.login.has_logged_in() {
+            true => self.handlers.order(frame),
+            false => Order::Alone,
+        }
+    }
+
+    fn charge(&self, frame: &[u8]) -> Admission {
+        self.handlers.charge(frame)
+    }
+
+    fn throttled_for(&self) -> Duration {
+        self.handlers.throttled_for()
+    }
+
+    fn start(&self, frame: Frame) -> Task<Started> {
+        match self.dialect.route(&self.login, frame) {
+            Route::Public(frame) => self.handlers.start(frame),
+            Route::Handler(frame) if self.login.is_valid() => self.handlers.start(frame),
+            Route::Handler(_) => {
+                self.login.turn_away();
+                Box::pin(async { Started::Done(Reply::Close) })
+            }
+            Route::Answer(answer) => Box::pin(async { Started::Done(answer.await) }),
+        }
+    }
+
+    fn aside(&self, frame: Frame, pushes: Pushes) -> Aside {
+        if self.login.is_valid() {
+            return self.handlers.aside(frame, pushes);
+        }
+        self.login.turn_away();
+        Aside::Reply(Reply::Close)
+    }
+
+    fn login_framing(&self) -> Task<Option<Framing>> {
+        let (login, framing) = (Rc::clone(&self.login), self.framing);
+        Box::pin(async move {
+            login.look_at_certificate().await;
+            (!login.has_logged_in()).then_some(framing)
+        })
+    }
+
+    fn expelled(&self) -> Task<()> {
+        Box::pin(self.login.expelled())
+    }
+
+    fn end(&self) -> Task<()> {
+        match self.login.has_logged_in() {
+            true => self.handlers.end(),
+            false => Box::pin(async {}),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Logins by HTTP's header.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use corelog_auth::Verifiers;
+use corelog_auth::testing::TestIssuer;
+use corelog_base::TimestampMs;
+use corelog_cluster::Image;
+
+use super::http::PLACES_PER_ADDRESS_MAX;
+use super::testing::{check, set_password};
+use super::{HttpLogins, HttpRefusal};
+
+/// `alice:secret` and `alice:wrong`.
+const RIGHT: &str = "Basic YWxpY2U6c2VjcmV0";
+const WRONG: &str = "Basic YWxpY2U6d3Jvbmc=";
+
+/// With the user alice, and after she has got another password.
+fn images() -> [Image; 2] {
+    let (sender, images) = std::sync::mpsc::channel();
+    check(
+        |_, _| {},
+        |node| async move {
+            sender.send(node.broker(0).image(Image::clone)).unwrap();
+            set_password(&node, "alice", Some("new")).await;
+            sender.send(node.broker(0).image(Image::clone)).unwrap();
+        },
+    );
+    [images.recv().unwrap(), images.recv().unwrap()]
+}
+
+fn logins() -> HttpLogins {
+    let tokens = Some(Arc::new(TestIssuer::new(1).verifier()));
+    HttpLogins::new(Verifiers {
+        tokens,
+        ..Verifiers::default()
+    })
+}
+
+async fn ask(logins: &HttpLogins, host: u8, header: &str) -> Result<String, HttpRefusal> {
+    let peer = SocketAddr::from(([10, 0, 0, host], 1));
+    let principal = logins.authenticate(peer, Some(header.as_bytes())).await?;
+    Ok(principal.name().to_owned())
+}
+
+#[tokio::test]
+async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
+    let (logins, [before, after]) = (logins(), images());
+    assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unavailable));
+    logins.set_users(&before);
+    let bearer = |expires| {
+        format!(
+            "Bearer {}",
+            TestIssuer::new(1).token("dave", TimestampMs(expires))
+        )
+    };
+    assert_eq!(ask(&logins, 1, RIGHT).await, Ok("alice".into()));
+    assert_eq!(ask(&logins, 1, &bearer(1 << 50)).await, Ok("dave".into()));
+    for wrong in [WRONG, &bearer(1000), "Digest x"] {
+        assert_eq!(ask(&logins, 1, wrong).await, Err(HttpRefusal::Unauthorized));
+    }
+    logins.set_users(&after);
+    assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unauthorized));
+}
+
+#[tokio::test]
+async fn guesses_of_one_address_are_limited_and_hold_up_no_other() {
+    let (logins, [image, _]) = (Arc::new(logins()), images());
+    logins.set_users(&image);
+    // All take their places before the first check ends.
+    let mut guesses = tokio::task::JoinSet::new();
+    for _ in 0..=PLACES_PER_ADDRESS_MAX {
+        let logins = Arc::clone(&logins);
+        guesses.spawn(async move { ask(&logins, 1, WRONG).await });
+    }
+    assert!(guesses.join_all().await.contains(&Err(HttpRefusal::Busy)));
+    assert_eq!(ask(&logins, 2, RIGHT).await, Ok("alice".into()));
+}

@@ -1,0 +1,9 @@
+//! What logins need from the node: each listener's settings, the key sets for tokens, and the first administrator.
+//!
+//! Files and key sets are read on the housekeeping thread. No login is checked here.
+
+mod first_admin;
+mod key_sets;
+mod setup;
+
+pub(crate) use setup::Logins;
