@@ -33,6 +33,7 @@ mod settings;
 mod shares;
 mod status;
 mod throttled;
+mod tls;
 mod typed;
 mod unheard;
 mod units;

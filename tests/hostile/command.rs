@@ -16,6 +16,9 @@ struct Arguments {
     /// As in `cargo test`: seconds instead of minutes.
     #[arg(long)]
     short: bool,
+    /// Run it within TLS.
+    #[arg(long)]
+    tls: bool,
     /// The broker to test.
     #[arg(long, env = "BINARY", default_value = "target/release/corelog")]
     binary: PathBuf,
@@ -38,6 +41,7 @@ enum Name {
     Fuzz,
     Partitions,
     Limits,
+    Handshakes,
 }
 
 impl Name {
@@ -52,6 +56,7 @@ impl Name {
             Self::Fuzz => scenarios::fuzz(plan).await,
             Self::Partitions => scenarios::partitions(plan).await,
             Self::Limits => scenarios::limits(plan).await,
+            Self::Handshakes => scenarios::handshakes(plan).await,
         }
     }
 }
@@ -64,6 +69,7 @@ async fn run(arguments: Arguments) -> Result<Report, String> {
         dir: arguments.dir.join(name),
         port: arguments.port,
         seed: arguments.seed,
+        tls: arguments.tls,
         size: match arguments.short {
             true => Size::Short,
             false => Size::Long,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use crate::Socket;
 
 /// The status and the body of a GET.
 ///
@@ -21,10 +21,8 @@ pub async fn get(port: u16, path: &str, wait: Duration) -> Result<(u16, String),
 }
 
 async fn ask(port: u16, path: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    let mut stream = Socket::connect(port).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    stream.write(request.as_bytes()).await?;
+    stream.read_text().await
 }

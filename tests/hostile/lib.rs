@@ -15,6 +15,7 @@ mod request;
 pub mod scenarios;
 mod socket;
 mod stage;
+mod tls;
 
 pub use healthy::{Healthy, Latency, Waits};
 pub use http::get;

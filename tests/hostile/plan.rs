@@ -24,6 +24,8 @@ pub struct Plan {
     pub port: u16,
     pub seed: u64,
     pub size: Size,
+    /// All listeners have TLS, and the attack runs within it.
+    pub tls: bool,
 }
 
 impl Plan {

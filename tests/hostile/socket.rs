@@ -6,15 +6,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_wire::kafka::{ApiKey, Encoder, Message, ResponseHeader};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::tls;
 
 /// Larger answers are none of the broker's.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
+trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+
+/// With TLS if its port has that.
 pub struct Socket {
-    stream: TcpStream,
+    stream: Box<dyn Io>,
     correlation: i32,
 }
 
@@ -28,12 +36,26 @@ impl Socket {
     pub async fn connect(port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect(address(port)).await?;
         stream.set_nodelay(true)?;
-        Ok(Self::over(stream))
+        Self::secured(stream, port).await
     }
 
-    fn over(stream: TcpStream) -> Self {
+    /// Without TLS, whatever the port has.
+    pub(crate) async fn bare(port: u16) -> io::Result<Self> {
+        TcpStream::connect(address(port)).await.map(Self::over)
+    }
+
+    async fn secured(stream: TcpStream, port: u16) -> io::Result<Self> {
+        let Some(connector) = tls::connector(port) else {
+            return Ok(Self::over(stream));
+        };
+        let name = corelog_tls::server_name(tls::HOST).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(connector.config());
+        connector.connect(name, stream).await.map(Self::over)
+    }
+
+    fn over(stream: impl Io + 'static) -> Self {
         Self {
-            stream,
+            stream: Box::new(stream),
             correlation: 0,
         }
     }
@@ -46,13 +68,14 @@ impl Socket {
     pub async fn narrow(port: u16) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(2048)?;
-        Ok(Self::over(socket.connect(address(port)).await?))
+        Self::secured(socket.connect(address(port)).await?, port).await
     }
 
     /// # Errors
     /// What the socket says.
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes).await
+        self.stream.write_all(bytes).await?;
+        self.stream.flush().await
     }
 
     /// Reads at most so many bytes; 0 if the broker has closed.
@@ -61,6 +84,12 @@ impl Socket {
     /// What the socket says.
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.read(buffer).await
+    }
+
+    pub(crate) async fn read_text(&mut self) -> io::Result<String> {
+        let mut text = String::new();
+        self.stream.read_to_string(&mut text).await?;
+        Ok(text)
     }
 
     /// The next frame without its length; None if the broker has closed.

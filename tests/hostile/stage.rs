@@ -36,6 +36,7 @@ pub(crate) fn setup(plan: &Plan, settings: Settings) -> Result<Setup, String> {
         ("log.disk_reserve_bytes", "64MiB".into()),
         ("native.listen", format!("127.0.0.1:{}", plan.port + 2)),
     ];
+    all.extend(crate::tls::prepare(plan)?);
     all.extend(settings);
     Ok(Setup {
         binary: plan.binary.clone(),
@@ -169,7 +170,7 @@ impl Stage {
 
     /// What the healthy client saw since the last time, held against bounds. If programs that have no part in
     /// this take most of the CPUs, everything may last longer by as much.
-    pub(crate) fn judge(&mut self, wait_max: Duration) {
+    pub(crate) fn judge(&mut self, wait_max: Duration) -> Latency {
         let (ran, waited) = self.process().turns().unwrap_or_default();
         let wait_max = match waited > ran {
             true => wait_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001)),
@@ -193,11 +194,12 @@ impl Stage {
             let is_seen = waits.count() > 0 || name == "metadata";
             report.require(is_seen, format_args!("no {name} at all"));
         }
-        let (failed, error) = (seen.failed, seen.error.unwrap_or_default());
+        let (failed, error) = (seen.failed, seen.error.clone().unwrap_or_default());
         report.require(
             failed == 0,
             format_args!("{failed} requests failed: {error}"),
         );
+        seen
     }
 
     /// The peak of memory since the last call, held against a bound above what the process had.

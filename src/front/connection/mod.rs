@@ -26,6 +26,8 @@ mod deadlines_test;
 mod shares_test;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tls_test;
 
 pub use budget::Budget;
 pub(crate) use door::Services;

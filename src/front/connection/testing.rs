@@ -372,6 +372,12 @@ impl Runtime for TestRuntime {
     fn space(&self, _: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
         no_files()
     }
+    fn crypto<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        self.compute(work)
+    }
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -15,12 +15,19 @@ use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
 use super::Recovering;
-use crate::socket::listen;
-use corelog_rt::Listener as _;
+use crate::socket::{connect, listen};
+use crate::{Housekeeping, ListenerTls};
+use corelog_rt::{Listener as _, Stream as _};
+use corelog_tls::testing::TestAuthority;
+use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions, is_alert, server_name};
 
 const WAIT: Duration = Duration::from_secs(1);
 
 fn with_door<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
+    with_tls(None, check);
+}
+
+fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce(SocketAddr) -> F) {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let any = "127.0.0.1:0".parse().expect("an address");
@@ -35,8 +42,9 @@ fn with_door<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
                 cores: 1,
                 ..Node::default()
             },
-            wait: WAIT,
-            tls: None,
+            // A handshake may take long on a busy machine.
+            wait: if tls.is_some() { 10 * WAIT } else { WAIT },
+            tls,
         };
         let door = tokio::spawn(recovering.answer(listener));
         check(address).await;
@@ -176,5 +184,35 @@ fn who_takes_too_long_is_closed() {
         let many = frame.repeat(1000);
         // Neither side's buffers hold the answers, so at some time nothing more is read.
         while stream.write_all(&many).await.is_ok() {}
+    });
+}
+
+#[test]
+fn a_listener_with_tls_has_it_meanwhile() {
+    let authority = TestAuthority::new("root");
+    let server = ServerOptions::new(authority.issue("broker", &["here"]).identity());
+    let client = ClientOptions {
+        trust: Some(authority.trust()),
+        ..ClientOptions::default()
+    };
+    let tls = ListenerTls::new("SSL", Acceptor::new(&server).unwrap(), None);
+    with_tls(Some(tls), |address| async move {
+        let mut encoder = Encoder::request(ApiKey::ApiVersions, 0, 11, None);
+        ApiVersionsRequest::default().encode(0, &mut encoder);
+        let request = encoder.finish().unwrap();
+        let buffer = || bytes::BytesMut::with_capacity(8);
+        let plain = connect(address).await.unwrap();
+        plain.send(vec![request.concat().into()]).await.unwrap();
+        assert!(is_alert(&plain.recv(buffer()).await.1));
+        let (connector, name) = (
+            Connector::new(&client).unwrap(),
+            server_name("here").unwrap(),
+        );
+        let socket = connect(address).await.unwrap();
+        let stream =
+            corelog_tls_stream::connect(&Housekeeping, &connector, name, socket, 60 * WAIT);
+        let stream = stream.await.unwrap();
+        stream.send(request).await.unwrap();
+        assert_eq!(stream.recv(buffer()).await.1[4..], 11_i32.to_be_bytes());
     });
 }

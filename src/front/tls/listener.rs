@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use corelog_base::{Principal, TimestampMs};
@@ -74,17 +75,29 @@ impl ListenerTls {
         wait: Duration,
         audit: &Audit,
     ) -> Option<Accepted<S>> {
-        let wait = wait.min(HANDSHAKE_WAIT_MAX);
+        let (wait, has_begun) = (wait.min(HANDSHAKE_WAIT_MAX), AtomicBool::new(false));
         // A connection that ends or waits before its first byte is a check of the port, and no failed handshake.
-        let silent = async {
+        let shaken = async {
+            let sniffed = sniff(socket.clone()).await.ok()?;
+            has_begun.store(true, Ordering::Relaxed);
+            self.accept_sniffed(host, sniffed, wait, audit).await
+        };
+        let late = async {
             host.pause(wait).await;
+            if has_begun.load(Ordering::Relaxed) {
+                let error = io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    format!("it has not ended within {wait:?}"),
+                );
+                self.note_failure(socket.peer_addr(), &error, host.wall_clock());
+            }
             None
         };
-        let Some(sniffed) = or(async { sniff(socket.clone()).await.ok() }, silent).await else {
+        let accepted = or(shaken, late).await;
+        if accepted.is_none() {
             socket.close();
-            return None;
-        };
-        self.accept_sniffed(host, sniffed, wait, audit).await
+        }
+        accepted
     }
 
     /// As [`ListenerTls::accept`], after the first byte.

@@ -3,6 +3,7 @@
 mod bombs;
 mod flood;
 mod fuzz;
+mod handshakes;
 mod hoarders;
 mod lengths;
 mod limits;
@@ -14,6 +15,7 @@ mod slow_readers;
 pub use bombs::bombs;
 pub use flood::flood;
 pub use fuzz::fuzz;
+pub use handshakes::handshakes;
 pub use hoarders::hoarders;
 pub use lengths::lengths;
 pub use limits::limits;

@@ -6,6 +6,7 @@ use std::path::Path;
 use corelog_faults::{binary, free_ports, remove};
 use corelog_hostile::{Plan, Report, Size, scenarios};
 
+/// A name that starts with `tls-` runs within TLS.
 fn check(name: &str, scenario: impl AsyncFnOnce(&Plan) -> Result<Report, String>) {
     let plan = Plan {
         binary: binary(),
@@ -13,6 +14,7 @@ fn check(name: &str, scenario: impl AsyncFnOnce(&Plan) -> Result<Report, String>
         port: free_ports(),
         seed: 1,
         size: Size::Short,
+        tls: name.starts_with("tls-"),
     };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(scenario(&plan)).unwrap();
@@ -64,4 +66,19 @@ fn a_thousand_partitions_are_made_and_started_again() {
 #[test]
 fn limits_of_the_host_are_respected() {
     check("limits", scenarios::limits);
+}
+
+#[test]
+fn handshakes_hold_up_nobody() {
+    check("tls-handshakes", scenarios::handshakes);
+}
+
+#[test]
+fn forged_lengths_within_tls_take_no_memory() {
+    check("tls-lengths", scenarios::lengths);
+}
+
+#[test]
+fn slow_consumers_within_tls_hold_up_nobody() {
+    check("tls-slow-readers", scenarios::slow_readers);
 }

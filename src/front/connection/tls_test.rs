@@ -1,0 +1,223 @@
+//! A listener with TLS, over sockets in memory and virtual time. Its service answers with the client's principal.
+
+use std::io::{Read, Write};
+
+use bytes::Bytes;
+use corelog_tls::rustls::ClientConnection;
+use corelog_tls::testing::TestAuthority;
+use corelog_tls::{
+    Acceptor, ClientAuth, ClientOptions, Connector, Identity, ServerOptions, is_alert, server_name,
+};
+
+use super::connection_test::SECOND;
+use super::testing::{Client, TestRuntime};
+use super::{
+    Budget, Door, Frame, Options, Order, Reply, Response, Service, Session, Started, Task,
+};
+use crate::tls::{ClientNames, ListenerTls};
+
+const REQUEST: &[u8] = b"\0\0\0\x0awho am i? ";
+
+struct Names(Session);
+
+impl Service for Names {
+    fn order(&self, _: &[u8]) -> Order {
+        Order::Alone
+    }
+
+    fn start(&self, _: Frame) -> Task<Started> {
+        let text = format!("{} {}", self.0.principal(), self.0.certificates().len());
+        let response = Response {
+            parts: vec![Bytes::from(text)],
+            credit: None,
+            throttle: std::time::Duration::ZERO,
+        };
+        Box::pin(async { Started::Done(Reply::Send(response)) })
+    }
+}
+
+struct Setup {
+    rt: TestRuntime,
+    door: Door<TestRuntime>,
+    authority: TestAuthority,
+}
+
+impl Setup {
+    fn new(client_auth: ClientAuth) -> Self {
+        let (rt, authority) = (TestRuntime::new(), TestAuthority::new("root"));
+        let server = ServerOptions {
+            client_auth,
+            trust: Some(authority.trust()),
+            ..ServerOptions::new(authority.issue("broker", &["broker"]).identity())
+        };
+        let names =
+            matches!(client_auth, ClientAuth::Requested | ClientAuth::Required).then(|| {
+                ClientNames {
+                    rules: "RULE:CN=app-(.*)/$1/".parse().unwrap(),
+                    is_required: client_auth == ClientAuth::Required,
+                }
+            });
+        let options = Options {
+            tls: Some(ListenerTls::new(
+                "SSL",
+                Acceptor::new(&server).unwrap(),
+                names,
+            )),
+            ..Options::default()
+        };
+        let (address, budget) = ("127.0.0.1:0".parse().unwrap(), Budget::new(&options));
+        let services = Box::new(|session| Box::new(Names(session)) as Box<dyn Service>);
+        let door = Door::listen(
+            rt.clone(),
+            address,
+            options,
+            budget,
+            crate::kafka::FRAMING,
+            services,
+        );
+        let door = futures_lite::future::block_on(door).unwrap();
+        Self {
+            rt,
+            door,
+            authority,
+        }
+    }
+
+    fn connect(&self, host: u8, identity: Option<Identity>) -> (Client, ClientConnection) {
+        let options = ClientOptions {
+            trust: Some(self.authority.trust()),
+            identity,
+            ..ClientOptions::default()
+        };
+        let config = Connector::new(&options).unwrap().config();
+        let tls = ClientConnection::new(config, server_name("broker").unwrap());
+        (self.rt.dial_from(host), tls.unwrap())
+    }
+
+    fn issue(&self, name: &str) -> Option<Identity> {
+        Some(self.authority.issue(name, &[]).identity())
+    }
+
+    fn drain(&self) {
+        let door = self.door.clone();
+        corelog_rt::Runtime::spawn(&self.rt, async move { door.drain().await });
+        self.rt.settle();
+    }
+}
+
+/// Carries records both ways until there are none. Gives the plain text, and whether its end was announced.
+fn exchange((client, tls): &mut (Client, ClientConnection)) -> (String, bool) {
+    loop {
+        let mut records = Vec::new();
+        while tls.write_tls(&mut records).unwrap() > 0 {}
+        client.send(&records);
+        let received = client.received();
+        let mut rest = &received[..];
+        while !rest.is_empty()
+            && tls.read_tls(&mut rest).unwrap() > 0
+            && tls.process_new_packets().is_ok()
+        {}
+        if received.is_empty() {
+            let mut text = Vec::new();
+            let is_ended = tls.reader().read_to_end(&mut text).is_ok();
+            return (String::from_utf8(text).unwrap(), is_ended);
+        }
+    }
+}
+
+/// None if the connection is closed.
+fn ask(connection: &mut (Client, ClientConnection)) -> Option<String> {
+    connection.1.writer().write_all(REQUEST).unwrap();
+    let (text, _) = exchange(connection);
+    assert_eq!(text.is_empty(), connection.0.is_closed(), "{text}");
+    Some(text).filter(|text| !text.is_empty())
+}
+
+#[test]
+fn only_a_verified_certificate_names_the_principal() {
+    let foreign = Some(
+        TestAuthority::new("root")
+            .issue("app-admin", &[])
+            .identity(),
+    );
+    let anonymous = Some("User:ANONYMOUS 0");
+    for (client_auth, expected) in [
+        (ClientAuth::None, [anonymous; 4]),
+        (
+            ClientAuth::Requested,
+            [Some("User:billing 1"), None, None, anonymous],
+        ),
+        (
+            ClientAuth::Required,
+            [Some("User:billing 1"), None, None, None],
+        ),
+        (
+            ClientAuth::Unchecked,
+            [
+                Some("User:ANONYMOUS 1"),
+                Some("User:ANONYMOUS 1"),
+                Some("User:ANONYMOUS 1"),
+                anonymous,
+            ],
+        ),
+    ] {
+        let setup = Setup::new(client_auth);
+        let identities = [
+            setup.issue("app-billing"),
+            setup.issue("no-rule"),
+            foreign.clone(),
+            None,
+        ];
+        let found = identities.map(|identity| ask(&mut setup.connect(0, identity)));
+        assert_eq!(
+            found.each_ref().map(Option::as_deref),
+            expected,
+            "{client_auth:?}"
+        );
+    }
+}
+
+#[test]
+fn a_plain_request_is_answered_with_an_alert() {
+    let setup = Setup::new(ClientAuth::None);
+    let client = setup.rt.dial();
+    client.send(REQUEST);
+    assert!(is_alert(&client.received()) && client.is_closed());
+    assert_eq!(setup.door.counters().connections_open, 0);
+}
+
+#[test]
+fn unfinished_handshakes_have_a_limit_per_address_and_a_deadline() {
+    let setup = Setup::new(ClientAuth::None);
+    let mut served = setup.connect(0, None);
+    assert!(ask(&mut served).is_some());
+    let unfinished: Vec<Client> = (0..513).map(|_| setup.rt.dial()).collect();
+    unfinished[1].send(&[0x16, 3, 1]);
+    let closed = || {
+        unfinished
+            .iter()
+            .filter(|client| client.is_closed())
+            .count()
+    };
+    assert!(closed() == 1 && unfinished[512].is_closed());
+    assert!(ask(&mut setup.connect(1, None)).is_some());
+    setup.rt.advance(9 * SECOND);
+    // A first byte that comes late gains no time.
+    unfinished[2].send(&[0x16]);
+    assert_eq!(closed(), 1);
+    setup.rt.advance(SECOND);
+    assert_eq!(closed(), 513);
+    assert!(ask(&mut setup.connect(0, None)).is_some() && ask(&mut served).is_some());
+}
+
+#[test]
+fn a_drain_ends_handshakes_at_once_and_announces_the_end_to_others() {
+    let setup = Setup::new(ClientAuth::None);
+    let mut served = setup.connect(0, None);
+    assert!(ask(&mut served).is_some());
+    let unfinished = setup.rt.dial();
+    setup.drain();
+    assert!(unfinished.is_closed() && served.0.is_closed());
+    assert_eq!(exchange(&mut served), (String::new(), true));
+    assert_eq!(setup.door.counters().connections_open, 0);
+}

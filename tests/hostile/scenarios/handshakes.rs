@@ -1,0 +1,154 @@
+//! TLS handshakes without end, handshakes that never end, and ones that are none.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use corelog_base::Random;
+use corelog_faults::pause;
+use corelog_fuzz::mutate;
+use corelog_tls::rustls::ClientConnection;
+use corelog_tls::server_name;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::{Latency, Plan, Report, Socket, Stage, tls};
+
+const LATENCY_MAX: Duration = Duration::from_secs(3);
+const ANSWER_WAIT: Duration = Duration::from_secs(30);
+const ATTACKERS: usize = 64;
+/// More than one address may have unfinished.
+const STALLED: usize = 600;
+const GROWTH_MAX: u64 = 192 << 20;
+
+/// Clients that are connected hardly notice a flood of handshakes, and a new one still gets in.
+///
+/// # Errors
+/// If the attack cannot be carried out.
+pub async fn handshakes(plan: &Plan) -> Result<Report, String> {
+    let plan = &Plan {
+        tls: true,
+        ..plan.clone()
+    };
+    let (phase, wait) = plan.pick((Duration::from_secs(1), 3), (Duration::from_secs(20), 10));
+    let settings = vec![
+        ("kafka.request_wait_seconds", wait.to_string()),
+        ("http.wait_seconds", wait.to_string()),
+    ];
+    let mut stage = Stage::open(plan, "handshakes", settings).await?;
+    let resident = stage.process().memory()?.resident;
+    let hello = Arc::new(hello(stage.port())?);
+    pause(phase).await;
+    let before = stage.judge(LATENCY_MAX);
+    let (port, bytes) = (stage.port(), Arc::clone(&hello));
+    let flooding = tokio::task::spawn_blocking(move || flood(port, &bytes, phase));
+    pause(phase / 2).await;
+    // HTTP shakes hands on the same thread.
+    let (_, http) = stage.ask_http().await?;
+    let answered = flooding.await.map_err(|e| e.to_string())??;
+    let during = stage.judge(LATENCY_MAX);
+    stage.report.require(answered > 0, "no handshake at all");
+    stage
+        .report
+        .figure("handshakes per second", answered / phase.as_secs());
+    stage
+        .report
+        .figure("HTTP meanwhile", format_args!("{http:.1?}"));
+    compare(&mut stage.report, &before, &during);
+    let mut random = Random::new(plan.seed);
+    for port in [stage.port(), stage.native_port(), stage.http_port()] {
+        let mutants = (0..plan.pick(40, 400)).map(|_| mutate(&mut random, &hello, &hello));
+        let halves = (0..STALLED)
+            .filter(|_| port == stage.port())
+            .map(|n| hello[..n % 2 * 100].to_vec());
+        let bound = Duration::from_secs(wait + 20);
+        let open = stall(port, mutants.chain(halves), bound).await?;
+        stage.report.require(
+            open == 0,
+            format_args!("{open} handshakes at port {port} are open after {bound:?}"),
+        );
+    }
+    stage.judge_memory(resident + GROWTH_MAX)?;
+    stage.judge(LATENCY_MAX);
+    stage.close().await
+}
+
+/// The aim is a ratio of 2 at most. It is printed and not required, because the attackers take CPU time too.
+fn compare(report: &mut Report, before: &Latency, during: &Latency) {
+    for (name, before, during) in [
+        ("produce", &before.produce, &during.produce),
+        ("fetch", &before.fetch, &during.fetch),
+    ] {
+        let (before, during) = (before.per_mille(990), during.per_mille(990));
+        let ratio = during.as_secs_f64() / before.as_secs_f64();
+        let figure =
+            format!("{before:.2?} before, {during:.2?} during the flood: {ratio:.1} times");
+        report.figure(format!("{name} p99"), figure);
+    }
+}
+
+/// The first message of a client. Sending it again costs the attacker nothing, and the broker a key exchange and a
+/// signature.
+fn hello(port: u16) -> Result<Vec<u8>, String> {
+    let config = tls::connector(port).ok_or("the port has no TLS")?.config();
+    let name = server_name(tls::HOST).map_err(|e| e.to_string())?;
+    let mut client = ClientConnection::new(config, name).map_err(|e| e.to_string())?;
+    let mut hello = Vec::new();
+    client.write_tls(&mut hello).map_err(|e| e.to_string())?;
+    Ok(hello)
+}
+
+/// On a thread of its own, so that the healthy client's task doesn't wait behind the attackers'. Gives how many hellos
+/// were answered.
+fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let end = Instant::now() + duration;
+    runtime.map_err(|e| e.to_string())?.block_on(async {
+        let mut attacks = JoinSet::new();
+        for _ in 0..ATTACKERS {
+            let hello = Arc::clone(hello);
+            attacks.spawn(async move {
+                let mut count = 0;
+                while Instant::now() < end {
+                    count += u64::from(matches!(
+                        timeout(ANSWER_WAIT, greet(port, &hello)).await,
+                        Ok(Ok(1..))
+                    ));
+                }
+                count
+            });
+        }
+        Ok(attacks.join_all().await.into_iter().sum())
+    })
+}
+
+async fn greet(port: u16, hello: &[u8]) -> io::Result<usize> {
+    let mut socket = Socket::bare(port).await?;
+    socket.write(hello).await?;
+    socket.read(&mut [0]).await
+}
+
+/// Sends each of these over a connection of its own, and nothing more. Gives how many stay open for `bound`.
+async fn stall(
+    port: u16,
+    starts: impl Iterator<Item = Vec<u8>>,
+    bound: Duration,
+) -> Result<usize, String> {
+    let mut waits = JoinSet::new();
+    for start in starts {
+        let mut socket = Socket::bare(port)
+            .await
+            .map_err(|e| format!("connect: {e}"))?;
+        waits.spawn(async move {
+            socket.write(&start).await.is_ok() && !socket.is_closed_within(bound).await
+        });
+    }
+    Ok(waits
+        .join_all()
+        .await
+        .into_iter()
+        .filter(|is_open| *is_open)
+        .count())
+}
