@@ -110,7 +110,8 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
     let topics = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = corelog_native::Client::builder()
             .security(security)
-            .connect(&native)
+            .bootstrap(&native)
+            .connect()
             .await;
         client.unwrap().topics().await.unwrap()
     });
