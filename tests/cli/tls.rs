@@ -125,7 +125,8 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
         .unwrap()
         .write_all(API_VERSIONS)
         .unwrap();
-    node.says("a client without TLS has connected to a TLS listener");
+    let line = node.says("a client without TLS has connected to a TLS listener");
+    assert!(line.contains("listener=\"SSL\""), "{line}");
 }
 
 #[test]

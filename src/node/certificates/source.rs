@@ -8,6 +8,7 @@ use corelog_base::TimestampMs;
 use corelog_front::{ClientNames, ListenerTls};
 use corelog_tls::{Acceptor, Certificate, ClientAuth, Identity, ServerOptions, Stores};
 
+use crate::config::listeners::PLAINTEXT;
 use crate::config::protocols::{Endpoint, ListenerKind};
 use crate::config::tls::TlsConfig;
 
@@ -16,8 +17,8 @@ use crate::config::tls::TlsConfig;
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 pub(super) struct Source {
-    /// The listener's; None for the node's own files, which are only watched for expiry.
-    pub(super) listener: Option<String>,
+    /// None for the node's own files, which are only watched for expiry.
+    pub(super) listener: Option<Endpoint>,
     config: TlsConfig,
     /// The node issues the certificate itself. It is replaced by one rename, and renewed if it has expired.
     is_own: bool,
@@ -30,6 +31,17 @@ pub(super) struct Source {
     pub(super) trusted: Vec<Certificate>,
     /// Why the files are not the ones in use.
     pub(super) failure: Option<corelog_tls::Error>,
+}
+
+impl Endpoint {
+    /// Its name in the log, the metrics and the audit log. One that was given none is not called PLAINTEXT there.
+    pub(super) fn label(&self) -> String {
+        match self.kind {
+            ListenerKind::Kafka if self.name == PLAINTEXT => self.protocol.to_string(),
+            ListenerKind::Kafka => self.name.clone(),
+            ListenerKind::Native | ListenerKind::Http => self.name.to_lowercase(),
+        }
+    }
 }
 
 impl Source {
@@ -65,8 +77,8 @@ impl Source {
             }
             _ => asked,
         };
-        let source = Self::new(Some(endpoint.name.clone()), config, is_own);
-        let tls = ListenerTls::new(&endpoint.name, source.acceptor.clone(), names);
+        let source = Self::new(Some(endpoint.clone()), config, is_own);
+        let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), names);
         (source, tls)
     }
 
@@ -80,7 +92,7 @@ impl Source {
         Self::new(None, config, true)
     }
 
-    fn new(listener: Option<String>, config: TlsConfig, is_own: bool) -> Self {
+    fn new(listener: Option<Endpoint>, config: TlsConfig, is_own: bool) -> Self {
         Self {
             listener,
             config,

@@ -74,7 +74,7 @@ impl Certificates {
             let (Some(listener), Some(identity)) = (&source.listener, &source.identity) else {
                 continue;
             };
-            let hosts = told.iter().filter(|(name, _)| name == listener);
+            let hosts = told.iter().filter(|(name, _)| *name == listener.name);
             doubts.extend(hosts.filter(|(_, host)| !identity.names(host)).map(|(_, host)| {
                 format!(
                     "clients are told {host}, which the certificate of {} does not name: add it to the \
@@ -147,7 +147,12 @@ impl Certificates {
             {
                 let certificate = identity.certificate();
                 let (subject, expires) = (&certificate.subject, date(certificate.not_after));
-                tracing::info!(listener, subject, expires, "reloaded the certificate");
+                tracing::info!(
+                    listener = listener.label(),
+                    subject,
+                    expires,
+                    "reloaded the certificate"
+                );
             }
         }
     }
@@ -156,8 +161,10 @@ impl Certificates {
     pub(super) fn news(&mut self, now: TimestampMs) -> Vec<(FindingKind, Option<String>)> {
         for source in &self.sources {
             if let (Some(listener), Some(identity)) = (&source.listener, &source.identity) {
-                CERTIFICATE_EXPIRY
-                    .set(listener, (identity.certificate().not_after.0 / 1000) as f64);
+                CERTIFICATE_EXPIRY.set(
+                    &listener.label(),
+                    (identity.certificate().not_after.0 / 1000) as f64,
+                );
             }
         }
         let in_use = self.sources.iter().flat_map(|source| {

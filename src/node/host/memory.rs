@@ -9,11 +9,14 @@ use std::path::Path;
 use corelog_peers::connections_between;
 
 use crate::config::Settings;
+use crate::config::protocols::ListenerKind;
 
 /// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
 const BASE_BYTES: u64 = 128 << 20;
 /// A connection's own memory at most; see the Kafka door's options.
 const CONNECTION_BYTES: u64 = 256 << 10;
+/// What TLS adds to that at most: the records of one receive and of one send.
+const TLS_CONNECTION_BYTES: u64 = 320 << 10;
 /// Fewer connections than this are of no use.
 const CONNECTIONS_LEAST: u64 = 64;
 
@@ -58,7 +61,8 @@ impl Limits {
             .security_dir()
             .map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
         let budgets = budgets + sockets * (corelog_peers::CONNECTION_BYTES + tls);
-        let needed = budgets + cores * CONNECTIONS_LEAST * CONNECTION_BYTES;
+        let connection_bytes = connection_bytes(settings);
+        let needed = budgets + cores * CONNECTIONS_LEAST * connection_bytes;
         if self.memory_bytes < needed {
             return Err(format!(
                 "this process may take {} MiB of memory (of the host, or of its cgroup), and its \
@@ -69,7 +73,7 @@ impl Limits {
                 needed >> 20,
             ));
         }
-        let by_memory = (self.memory_bytes - budgets) / cores / CONNECTION_BYTES;
+        let by_memory = (self.memory_bytes - budgets) / cores / connection_bytes;
         // A quarter is for segments, an eighth for journals, HTTP and all else.
         let for_sockets = self.descriptors / 8 * 5;
         let needed = sockets + cores * CLIENT_DESCRIPTORS_LEAST;
@@ -87,6 +91,15 @@ impl Limits {
         let most = by_memory.min(by_descriptors).max(1);
         let most = u32::try_from(most).unwrap_or(u32::MAX);
         Ok(settings.connections_max.min(most))
+    }
+}
+
+/// All listeners of a core share its places for connections, so the most costly kind counts.
+fn connection_bytes(settings: &Settings) -> u64 {
+    let mut endpoints = settings.endpoints().into_iter();
+    match endpoints.any(|one| one.kind != ListenerKind::Http && one.protocol.has_tls()) {
+        true => CONNECTION_BYTES + TLS_CONNECTION_BYTES,
+        false => CONNECTION_BYTES,
     }
 }
 
@@ -214,5 +227,18 @@ mod tests {
         );
         assert_eq!(connections(2448, 64, &[63]), Ok(16));
         assert_eq!(connections(1024, 64, &[]), Ok(10));
+    }
+
+    #[test]
+    fn fewer_connections_fit_with_tls() {
+        let limits = Limits {
+            memory_bytes: 2 << 30,
+            descriptors: 1 << 20,
+        };
+        let mut settings = Settings::default();
+        let plain = limits.connections_max(&settings, 1, &[]).unwrap();
+        settings.set("protocol", "SSL").unwrap();
+        let with_tls = limits.connections_max(&settings, 1, &[]).unwrap();
+        assert!(plain.abs_diff(with_tls * 9 / 4) <= 3, "{plain} {with_tls}");
     }
 }

@@ -21,7 +21,8 @@ const GROWTH_MAX: u64 = 16 << 20;
 pub async fn lengths(plan: &Plan) -> Result<Report, String> {
     let mut stage = Stage::open(plan, "lengths", Vec::new()).await?;
     let before = stage.process().memory()?.resident;
-    let rounds = plan.pick(60, 2_000);
+    // Each frame has a connection of its own, and so a handshake.
+    let rounds = plan.pick(if plan.tls { 5 } else { 60 }, 2_000);
     let (forged, native) = (forged(), native::forged());
     let (port, native_port) = (stage.port(), stage.native_port());
     for round in 0..rounds {
