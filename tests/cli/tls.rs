@@ -105,7 +105,7 @@ fn a_key_store_of_keytool_serves_all_three_listeners() {
     let mut properties = corelog_native::Properties::new();
     properties
         .set("security.protocol", "SSL")
-        .set("ssl.ca.location", &fixture("root.pem"));
+        .set("ssl.ca.location", fixture("root.pem"));
     let security = corelog_native::Security::from_properties(&properties).unwrap();
     let topics = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = corelog_native::Client::builder()
@@ -216,6 +216,42 @@ fn a_renewed_certificate_is_served_and_open_connections_stay() {
     warns_of(&[]);
     assert_eq!(greet(&mut dial()).unwrap(), "CN=new");
     assert_eq!(greet(&mut open).unwrap(), "CN=old");
+}
+
+#[test]
+fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
+    let keys = scratch();
+    let dir = keys.path().join("security");
+    let init = run(
+        "",
+        &["security", "init", "--dir", dir.to_str().unwrap()],
+        "",
+    );
+    assert_eq!(init.0, 0, "{init:?}");
+    let node = start(&[
+        format!("security.dir={}", dir.display()),
+        "security.certificate_seconds=10".into(),
+    ]);
+    let trust = Trust::from_pem(&fs::read(dir.join("authority.pem")).unwrap()).unwrap();
+    // None if the certificate has expired, because a busy machine has held up its renewal.
+    let served = || {
+        let mut stream = connect(&node.kafka(), trust.clone(), None);
+        stream.conn.complete_io(&mut stream.sock).ok()?;
+        Some(stream.conn.peer_certificates()?[0].clone())
+    };
+    let (deadline, mut seen) = (Instant::now() + super::until::WAIT_MAX, Vec::new());
+    while seen.len() < 2 {
+        assert!(
+            Instant::now() < deadline,
+            "{} certificates were served",
+            seen.len()
+        );
+        if !seen.is_empty() {
+            node.says("reloaded the certificate listener=\"SSL\"");
+        }
+        seen.extend(served());
+        seen.dedup();
+    }
 }
 
 #[test]
