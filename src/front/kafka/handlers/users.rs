@@ -88,12 +88,15 @@ pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply,
             let deletions = request.deletions.iter().map(|asked| deletion(&asked));
             let changes = deletions.chain(request.upsertions.iter().map(|asked| upsertion(&asked)));
             let parts = named().zip(changes).filter(|(name, _)| seen.insert(*name));
-            let parts = parts.map(|(name, change)| match repeated.contains(name) {
-                true => Err(Fault::new(
-                    ErrorCode::DUPLICATE_RESOURCE,
-                    "a request changes one credential per user: send one request per mechanism",
-                )),
-                false => change.and_then(|change| change.check().map(|()| change).map_err(refusal)),
+            let parts = parts.map(|(name, change)| {
+                let change = change?;
+                change.check().map_err(refusal)?;
+                let why =
+                    "a request changes one credential per user: send one request per mechanism";
+                match repeated.contains(name) {
+                    true => Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why)),
+                    false => Ok(change),
+                }
             });
             Ok(change(call, parts.collect(), PolicyRequest::AlterUsers).await)
         }
@@ -122,15 +125,25 @@ fn info(credential: &Credential) -> ScramCredential {
 }
 
 fn deletion(asked: &ScramCredentialDeletion<'_>) -> Result<UserChange, Fault> {
-    Ok(UserChange {
-        name: asked.name.to_owned(),
+    let mut change = no_change(asked.name)?;
+    change.delete.push(mechanism(asked.mechanism)?);
+    Ok(change)
+}
+
+/// As in Kafka, a wrong name is told before any other fault.
+fn no_change(name: &str) -> Result<UserChange, Fault> {
+    let change = UserChange {
+        name: name.to_owned(),
         set: Vec::new(),
-        delete: vec![mechanism(asked.mechanism)?],
-    })
+        delete: Vec::new(),
+    };
+    change.check().map_err(refusal)?;
+    Ok(change)
 }
 
 /// The salted password is enough to log in. Only the keys that follow from it leave this function.
 fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> {
+    let mut change = no_change(asked.name)?;
     let mechanism = mechanism(asked.mechanism)?;
     let (name, bytes) = (mechanism.name(), mechanism.key_bytes());
     if asked.salted_password.len() != bytes {
@@ -155,11 +168,8 @@ fn upsertion(asked: &ScramCredentialUpsertion<'_>) -> Result<UserChange, Fault> 
         &keys.stored_key,
         &keys.server_key,
     );
-    Ok(UserChange {
-        name: asked.name.to_owned(),
-        set: vec![credential],
-        delete: Vec::new(),
-    })
+    change.set.push(credential);
+    Ok(change)
 }
 
 fn mechanism(number: i8) -> Result<ScramMechanism, Fault> {
