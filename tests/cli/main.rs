@@ -21,6 +21,7 @@ mod members;
 mod metrics;
 mod moving;
 mod nearest;
+mod policy;
 mod preflight;
 mod produce;
 mod recover;

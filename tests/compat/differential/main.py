@@ -6,6 +6,7 @@ it. A listed difference that was not seen is only named.
 
 import argparse
 import pathlib
+import subprocess
 import sys
 import time
 import traceback
@@ -15,6 +16,7 @@ import of_admin
 import of_groups
 import of_outages
 import of_partitions
+import of_policy
 import of_schemas
 import of_tools
 import of_transactions
@@ -24,9 +26,11 @@ from probe import NODES, Probe, Tools, until
 from cluster import Cluster, corelog_nodes, kafka_nodes
 
 HERE = pathlib.Path(__file__).parent
-# The outages come last, because they leave one node running.
-MODULES = [of_partitions, of_admin, of_groups, of_transactions, of_schemas, of_tools, of_outages]
+# The ACL APIs answer otherwise after of_policy. The outages come last, because they leave one node running.
+MODULES = [of_partitions, of_admin, of_groups, of_transactions, of_schemas, of_tools, of_policy, of_outages]
 SCENARIOS = {scenario.__name__: scenario for module in MODULES for scenario in module.ALL}
+# An authorizer changes other answers too, so only these are recorded with one.
+AUTHORIZED = {scenario.__name__ for scenario in of_policy.ALL}
 # On a busy machine a node may lose its partitions. A scenario that this happens to asks nodes in the wrong roles.
 ATTEMPTS_MAX = 3
 SETTINGS = {
@@ -37,11 +41,14 @@ SETTINGS = {
     "group.streams.initial.rebalance.delay.ms": "0",
     "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
 }
+AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
 
 
 def kafka(options):
+    common = SETTINGS | (AUTHORIZER if AUTHORIZED.issuperset(options.only) else {})
+
     def settings(node):
-        return {**SETTINGS, "broker.rack": f"r{node}", "share.coordinator.state.topic.num.partitions": "1"}
+        return {**common, "broker.rack": f"r{node}", "share.coordinator.state.topic.num.partitions": "1"}
 
     return kafka_nodes(options.build, options.port, len(NODES), settings, f"{options.jars}/*")
 
@@ -108,6 +115,9 @@ def main():
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
     parser.add_argument("--port", type=int, default=21092)
     options = parser.parse_args()
+    groups = [set(options.only) - AUTHORIZED, set(options.only) & AUTHORIZED]
+    if options.record and all(groups):
+        sys.exit(max(subprocess.call([sys.executable, *sys.argv, "--only", *names]) for names in groups))
     apis, known = schema.load(options.jars), answers.known_in((HERE / "differences.toml").read_text())
     cluster = Cluster((kafka if options.record else corelog)(options), options.binary)
     tools = Tools(f"{options.build}/classes:{options.jars}/*")
