@@ -10,8 +10,10 @@ use corelog_wire::kafka::ErrorCode;
 
 use super::changes::{self, Changes};
 use super::error::code;
+use super::mutations::admit_automatic_topic;
 use super::rights::Rights;
 use crate::access::Needs;
+use crate::quota::Admission;
 
 /// How long a topic that is created on the way may take; the client asks again after it.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -72,6 +74,10 @@ pub(crate) async fn create_missing<'n, R: Runtime>(
             Err(_) => drop(refused.insert(name, ErrorCode::INVALID_TOPIC_EXCEPTION)),
         }
     }
+    // The client asks again for the topics that its quota doesn't permit yet.
+    let account = rights.session.account();
+    let is_beyond_quota = || admit_automatic_topic(broker, account) == Admission::Refused;
+    refused.extend(missing.extract_if(.., |_, _| is_beyond_quota()));
     if missing.is_empty() {
         return refused;
     }

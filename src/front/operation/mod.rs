@@ -22,7 +22,7 @@ pub(crate) use changes::Changes;
 pub(crate) use error::{code, coordinator_code, source_number};
 pub(crate) use fault::Fault;
 pub use labels::{api_name, error_name};
-pub(crate) use mutations::{Excess, Mutation, Mutations, affordable_topics};
+pub(crate) use mutations::{Excess, Mutation, Mutations};
 pub(crate) use read::{Memory, Patience, Read};
 pub(crate) use rights::{Checked, Denied, Origin, Rights};
 pub(crate) use throttle::{Pacer, Throttle};

@@ -7,7 +7,7 @@ use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::fault::Fault;
-use crate::quota::Account;
+use crate::quota::{Account, Admission};
 
 /// The changes of one request.
 pub(crate) struct Mutations<'a, R: Runtime> {
@@ -105,29 +105,17 @@ impl Mutation for TopicId {
     }
 }
 
-/// Of the topics that a request for metadata would create, those that the quota permits now. They are charged, but the
-/// connection goes on, because it may carry records. The client asks again for the others.
-pub(crate) fn affordable_topics<'n, R: Runtime>(
+/// Charges a topic that is created because a client uses it, unless the quota is used up. The connection goes on, because
+/// it may carry records.
+pub(super) fn admit_automatic_topic<R: Runtime>(
     broker: &Broker<R>,
     account: &Account,
-    names: impl Iterator<Item = &'n str>,
-) -> impl Iterator<Item = &'n str> {
-    names.filter(move |name| {
-        if !account.has(QuotaKind::Mutation) {
-            return true;
-        }
-        let settings = |image: &Image| {
-            let settings = image.broker_settings();
-            (settings.auto_create_topics, settings.partitions_default)
-        };
-        let ((creates, count), now) = (broker.image(settings), broker.runtime().now());
-        if !creates || corelog_cluster::check_topic_name(name).is_err() {
-            return true;
-        }
-        let is_paid = account.debt(now, QuotaKind::Mutation).is_zero();
-        if is_paid {
-            account.charge_quietly(now, QuotaKind::Mutation, count.into());
-        }
-        is_paid
-    })
+) -> Admission {
+    let now = broker.runtime().now();
+    if !account.debt(now, QuotaKind::Mutation).is_zero() {
+        return Admission::Refused;
+    }
+    let count = broker.image(|image| image.broker_settings().partitions_default);
+    account.charge_quietly(now, QuotaKind::Mutation, count.into());
+    Admission::Admitted
 }

@@ -119,7 +119,6 @@ fn find<'a, R: Runtime>(call: &Call<R>, asked: &MetadataRequestTopic<'a>) -> Fou
 async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
     let broker = &call.context.broker;
     let missing = found.iter().filter_map(Found::missing);
-    let missing = operation::affordable_topics(broker, call.session.account(), missing);
     let refused = operation::create_missing(&call.rights(), missing).await;
     for topic in found {
         if let Some(name) = topic.missing() {

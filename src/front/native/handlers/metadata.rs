@@ -51,11 +51,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
                 broker.catch_up_metadata().await;
             }
             let refused = match request.create {
-                true => {
-                    let account = call.session.account();
-                    let missing = operation::affordable_topics(broker, account, missing);
-                    operation::create_missing(&rights, missing).await
-                }
+                true => operation::create_missing(&rights, missing).await,
                 false => Default::default(),
             };
             for (name, is_allowed) in names {
