@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use corelog_broker::Broker;
-use corelog_front::{Budget, Door, Options, kafka};
+use corelog_front::{Access, Budget, Door, Options, kafka};
 use corelog_sim::SimRuntime;
 
 use crate::Task;
@@ -16,6 +16,19 @@ pub struct Listener(Door<SimRuntime>);
 impl Listener {
     /// Listens on the broker's core, and advertises the same address.
     pub fn open(broker: Broker<SimRuntime>, at: SocketAddr) -> Task<io::Result<Self>> {
+        Self::open_with(broker, at, Access::default())
+    }
+
+    /// The same, and nothing is allowed without an ACL.
+    pub fn open_enforcing(broker: Broker<SimRuntime>, at: SocketAddr) -> Task<io::Result<Self>> {
+        Self::open_with(broker, at, Access::enforcing([]))
+    }
+
+    fn open_with(
+        broker: Broker<SimRuntime>,
+        at: SocketAddr,
+        access: Access,
+    ) -> Task<io::Result<Self>> {
         Box::pin(async move {
             let listener = kafka::Listener {
                 name: "PLAINTEXT".to_owned(),
@@ -23,7 +36,10 @@ impl Listener {
                 host: at.ip().to_string(),
                 port: at.port(),
             };
-            let options = Options::default();
+            let options = Options {
+                access,
+                ..Options::default()
+            };
             let budget = Budget::new(&options);
             let door = kafka::open(broker, listener, options, budget).await?;
             Ok(Self(door))

@@ -4,6 +4,7 @@
 //! epoch, and once everything is healed, every partition takes and gives records again.
 
 mod absence;
+mod acls;
 mod client;
 mod client_mix;
 mod cut;

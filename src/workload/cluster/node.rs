@@ -37,6 +37,7 @@ pub(super) struct Node {
     pub id: NodeId,
     pub host: Host,
     pub directory: Directory,
+    pub enforces_acls: bool,
     nodes: usize,
     /// The lines of its configuration file that not all workloads have.
     file: &'static [(&'static str, &'static str)],
@@ -71,6 +72,7 @@ impl Node {
             host,
             nodes: directory.with(|nodes| nodes.len()),
             directory,
+            enforces_acls: false,
             file,
             cores: Rc::new(Cell::new(1)),
             course: Rc::new(Cell::new(Course::Down)),
@@ -273,6 +275,10 @@ impl Node {
             rt.spawn(async move { way.attach() });
         }
         all_ready(&brokers).await;
+        if self.enforces_acls {
+            // As a real node does before it listens. Afterwards it has all ACLs.
+            self.register(&rt, &brokers[0]).await;
+        }
         self.listen(&brokers).await;
         if self.replaced.get() && all_flushed(&brokers).await {
             // The first start on this disk has ended: the next one goes by what the log has.
@@ -287,11 +293,12 @@ impl Node {
 
     /// Opens the Kafka listener on each core.
     async fn listen(&self, brokers: &[Handle]) {
+        let open = match self.enforces_acls {
+            true => Listener::open_enforcing,
+            false => Listener::open,
+        };
         for broker in brokers {
-            let opening = on(
-                broker.runtime(),
-                Listener::open(broker.clone(), self.address()),
-            );
+            let opening = on(broker.runtime(), open(broker.clone(), self.address()));
             let opened = opening.await.expect("the task of a core lives");
             let listener = Shared::new(opened.expect("the port is free"));
             self.listeners.with(|all| all.push(listener.downgrade()));

@@ -10,11 +10,12 @@ use corelog_rt::local::Receiver;
 use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{Host, Sim, SimRuntime};
 
-use super::client::{Context, Deliveries};
+use super::acls;
+use super::client::{Context, Deliveries, intrude};
 use super::client_mix::{self, Client, Work};
 use super::members::{Membership, keep_house};
 use super::nemesis::{Harm, Nemesis};
-use super::node::{Directory, Handle, Node};
+use super::node::{Directory, Handle, Node, on};
 use super::operator::{Operator, at_rest};
 use super::short_lived::{self, Passed, Passing};
 use super::topics::{self, PARTITIONS, Topic};
@@ -32,6 +33,8 @@ pub struct Report {
     pub passes: u64,
     /// Transactions whose producers were told that they are committed.
     pub transactions: usize,
+    /// How often a client without ACLs was refused.
+    pub refusals: u64,
 }
 
 /// What was changed beside the harm, in counts.
@@ -126,9 +129,18 @@ pub(super) const HEALED_WITHIN: Duration = Duration::from_secs(120);
 pub fn run(seed: u64, setting: &Setting) -> Report {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = super::logging::if_asked(&sim);
-    let (cluster, driver) = Cluster::new(&sim, setting);
+    let (mut cluster, driver) = Cluster::new(&sim, setting);
+    let intruder = acls::are_enforced(seed).then(|| {
+        let host = sim.add_host();
+        sim.links(|links| links.shelter(host.index()));
+        cluster
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.enforces_acls = true);
+        host.runtime(CoreId(0))
+    });
     let directory = cluster.directory.clone();
-    let mut report = sim.block_on(&driver, cluster.live(setting.clone()));
+    let mut report = sim.block_on(&driver, cluster.live(setting.clone(), intruder));
     directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
     report.trace_hash = sim.trace_hash();
@@ -197,12 +209,16 @@ impl Cluster {
         (cluster, driver)
     }
 
-    async fn live(mut self, setting: Setting) -> Report {
+    async fn live(mut self, setting: Setting, intruder: Option<SimRuntime>) -> Report {
         for node in &self.nodes {
             node.start(1 + self.random.below(3) as u16, &self.rt);
         }
         let keys = self.found().await;
         let cx = self.cx(keys.clone(), setting.rots);
+        if intruder.is_some() {
+            acls::create(&self).await;
+        }
+        let refusals = intruder.map(|rt| on(&rt, intrude(rt.clone(), cx.clone())));
         let works = client_mix::choose(&setting, &mut self.random);
         let clients = self.open(&cx, works);
         self.rt.spawn(watch(cx.clone(), self.leaders.clone()));
@@ -235,7 +251,11 @@ impl Cluster {
             None => Changed::default(),
         };
         self.judge(&cx, are_shared).await;
-        self.report(harm, changed)
+        let mut report = self.report(harm, changed);
+        if let Some(refusals) = refusals {
+            report.refusals = refusals.await.expect("the intruder's machine stays up");
+        }
+        report
     }
 
     pub(super) fn cx(&self, keys: Vec<PartitionKey>, rots: bool) -> Context {
@@ -296,6 +316,7 @@ impl Cluster {
                 changed,
                 epochs: self.leaders.with(|leaders| leaders.len()),
                 passes: self.nodes.iter().map(Node::passes).sum(),
+                refusals: 0,
                 transactions: history.operations().iter().filter(is_commit).count(),
             }
         })

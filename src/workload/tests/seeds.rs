@@ -39,6 +39,7 @@ fn check_cluster(name: &str, nodes: usize) {
     assert!(sum(|r| u64::from(r.harm.pauses)) > SEEDS / 10);
     assert!(sum(|r| u64::from(r.harm.stops)) > SEEDS / 10);
     assert!(sum(|r| r.transactions as u64) > SEEDS);
+    assert!(sum(|r| r.refusals) > 2 * SEEDS, "some seeds enforce ACLs");
     assert!(sum(|r| r.epochs as u64) > 4 * SEEDS, "leaders change");
     // A lone node has nobody to wait for: the run ends before it compacts anything.
     assert!(nodes == 1 || sum(|r| r.passes) > SEEDS);

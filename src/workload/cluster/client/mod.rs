@@ -6,6 +6,7 @@
 
 mod consumer;
 mod context;
+mod intruder;
 mod lane;
 #[cfg(test)]
 mod lane_test;
@@ -20,6 +21,7 @@ mod trimmer;
 
 pub(super) use consumer::{Records, consume, log_start, read_all};
 pub(super) use context::Context;
+pub(super) use intruder::intrude;
 pub(super) use offsets::commit;
 pub(super) use plain::produce;
 pub(super) use producer::produce_idempotently;
