@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError, TryLockError};
 use std::time::Instant;
 
 use tracing::level_filters::LevelFilter;
@@ -48,8 +48,16 @@ pub fn configure(level: Level, format: Format) {
 }
 
 /// Logs the counts that are due. Call it now and then, or else a count waits for the next line.
+///
+/// It doesn't wait for another thread's line: standard error may hang, and the caller must go on to report that thread.
 pub fn log_due_repeats() {
-    write(|sink| sink.repeats.due(Instant::now()));
+    let mut sink = match SINK.try_lock() {
+        Ok(sink) => sink,
+        Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+        Err(TryLockError::WouldBlock) => return,
+    };
+    let lines = sink.repeats.due(Instant::now());
+    print(&sink, lines);
 }
 
 /// Logs all counts, before the process ends.
@@ -59,7 +67,12 @@ pub fn flush_repeats() {
 
 fn write(step: impl FnOnce(&mut Sink) -> Vec<Line>) {
     let mut sink = SINK.lock().unwrap_or_else(PoisonError::into_inner);
-    for line in step(&mut sink) {
+    let lines = step(&mut sink);
+    print(&sink, lines);
+}
+
+fn print(sink: &Sink, lines: Vec<Line>) {
+    for line in lines {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
         let text = line.render(sink.format, sink.reader, &time);
@@ -93,5 +106,23 @@ impl<S: Subscriber> Layer<S> for Events {
         event.record(&mut line);
         let place = (metadata.file().unwrap_or(""), metadata.line().unwrap_or(0));
         write(|sink| sink.repeats.admit(place, line, Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_line_that_hangs_does_not_stop_the_look_for_due_counts() {
+        let _hangs = SINK.lock().unwrap();
+        let (done, is_done) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            log_due_repeats();
+            done.send(())
+        });
+        assert_eq!(is_done.recv_timeout(Duration::from_secs(60)), Ok(()));
     }
 }
