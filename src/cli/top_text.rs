@@ -93,11 +93,7 @@ fn summary(status: &Status) -> Vec<String> {
     };
     let mut lines = vec![format!(
         "{}: {}{}; {}{}{}",
-        if status.is_healthy() {
-            "healthy"
-        } else {
-            "not healthy"
-        },
+        status.verdict(),
         counted(status.nodes.len() as u64, "node"),
         part(down as u64, "down"),
         counted(status.partitions.into(), "partition"),

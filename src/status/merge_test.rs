@@ -132,6 +132,28 @@ fn a_dead_node_counts_for_the_history_only() {
 }
 
 #[test]
+fn only_voters_are_said_to_bring_the_quorum_back() {
+    let mut status = cluster(&[true, false, false, false], 0, 0);
+    status.nodes[3].is_voter = false;
+    let status = status.with_reports(&[]);
+    let told = messages(&status);
+    assert_eq!(told.len(), 2);
+    assert!(told[0].starts_with("the quorum is lost: nodes 2 and 3 are down"));
+    assert!(told[1].starts_with("node 4 at host4:9092 is down"));
+}
+
+#[test]
+fn no_cluster_is_called_healthy_before_its_findings_have_come() {
+    let verdict = |offline, findings| {
+        let status = cluster(&[true], offline, 0);
+        Status { findings, ..status }.verdict()
+    };
+    assert_eq!(verdict(0, vec![]), "healthy");
+    assert_eq!(verdict(0, vec![Finding::pending()]), "not known");
+    assert_eq!(verdict(1, vec![Finding::pending()]), "not healthy");
+}
+
+#[test]
 fn what_several_nodes_report_is_summed_and_told_once() {
     let (one, two) = (troubled(1), troubled(2));
     let status = cluster(&[true; 2], 0, 0).with_reports(&[heard(1, 0, &one), heard(2, 1, &two)]);

@@ -4,15 +4,16 @@ use crate::hint::Hint;
 use crate::status::{Node, Status};
 use crate::words::counted;
 
-/// One hint if the quorum is lost, and otherwise one per node that is down.
+/// One hint per node that is down. If the quorum is lost, its voters share one: only they can bring it back.
 pub(crate) fn outages(status: &Status) -> Vec<Hint> {
     let down = status.nodes.iter().filter(|node| !node.is_reachable);
-    let down: Vec<&Node> = down.collect();
+    let mut down: Vec<&Node> = down.collect();
     let voters = status.nodes.iter().filter(|node| node.is_voter).count();
     let left = voters - down.iter().filter(|node| node.is_voter).count();
-    if !down.is_empty() && voters > 0 && left * 2 <= voters {
-        return vec![quorum_lost(status, &down, voters / 2 + 1 - left)];
-    }
+    let lost = (voters > 0 && left * 2 <= voters).then(|| {
+        let missing: Vec<&Node> = down.extract_if(.., |node| node.is_voter).collect();
+        quorum_lost(status, &missing, voters / 2 + 1 - left)
+    });
     let hint = |node: &&Node| {
         let effect = match (status.offline, status.under_replicated) {
             (0, 0) => "no partition misses it".to_owned(),
@@ -30,7 +31,7 @@ pub(crate) fn outages(status: &Status) -> Vec<Hint> {
             ..Hint::new(Hint::NODE_DOWN, message)
         }
     };
-    down.iter().map(hint).collect()
+    lost.into_iter().chain(down.iter().map(hint)).collect()
 }
 
 /// `needed` voters must come back.

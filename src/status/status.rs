@@ -120,6 +120,20 @@ pub struct Move {
     pub reason: String,
 }
 
+impl Finding {
+    const PENDING: &str = "findings_pending";
+
+    /// Stands for the findings while they are awaited. An empty list would say that there are none.
+    pub fn pending() -> Self {
+        Self {
+            kind: Self::PENDING.to_owned(),
+            message: "not all nodes have said yet whether they have problems".to_owned(),
+            command: Some("corelog cluster health".to_owned()),
+            ..Self::default()
+        }
+    }
+}
+
 impl Detail {
     /// None for 0. A later client may ask for more than there is.
     pub fn of_number(number: i8) -> Option<Self> {
@@ -185,6 +199,16 @@ impl Status {
         (self.offline, self.under_replicated) == (0, 0)
             && self.nodes.iter().all(|node| node.is_reachable)
             && self.findings.iter().all(|finding| !finding.is_problem)
+    }
+
+    /// For people. The status page says the same.
+    pub fn verdict(&self) -> &'static str {
+        let is_pending = self.findings.iter().any(|f| f.kind == Finding::PENDING);
+        match (self.is_healthy(), is_pending) {
+            (false, _) => "not healthy",
+            (true, true) => "not known",
+            (true, false) => "healthy",
+        }
     }
 
     pub fn to_json(&self) -> String {

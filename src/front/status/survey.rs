@@ -72,7 +72,7 @@ impl Survey {
         drop(self.known.lock().await.collect(errands).await);
     }
 
-    /// The latest ones. Empty if there are none in time.
+    /// The latest ones. [`Finding::pending`] if there are none in time.
     pub(super) async fn findings(&self) -> Vec<Finding> {
         self.findings_wanted.notify_one();
         let mut findings = self.findings.subscribe();
@@ -80,7 +80,7 @@ impl Survey {
         let recent = findings.wait_for(|known| known.as_ref().is_some_and(is_recent));
         match timeout(FINDINGS_WAIT, recent).await {
             Ok(Ok(known)) => known.clone().map(|(_, all)| all).unwrap_or_default(),
-            _ => Vec::new(),
+            _ => vec![Finding::pending()],
         }
     }
 

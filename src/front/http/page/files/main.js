@@ -22,8 +22,9 @@ function route() {
 function showHeader(status) {
   const down = status.nodes.filter((node) => !node.is_reachable).length;
   const isHealthy = !down && !status.offline && !status.under_replicated && !status.findings.some((f) => f.is_problem);
-  const verdict = isHealthy ? "healthy" : "not healthy";
-  byId("verdict").replaceChildren(el(isHealthy ? "span.good" : "span.bad", verdict));
+  const isPending = status.findings.some((f) => f.kind === "findings_pending");
+  const [verdict, style] = !isHealthy ? ["not healthy", "bad"] : isPending ? ["not known", "faint"] : ["healthy", "good"];
+  byId("verdict").replaceChildren(el(`span.${style}`, verdict));
   const part = (number, state) => number > 0 && [", ", el("span.bad", `${count(number)} ${state}`)];
   byId("summary").replaceChildren(el("span",
     counted(status.nodes.length, "node"), part(down, "down"), " · ",
