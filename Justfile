@@ -128,6 +128,10 @@ peers-transactions *ARGUMENTS: dist
 bench-cluster *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run cluster {{ARGUMENTS}}
 
+# TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
+bench-encryption *ARGUMENTS: dist
+    BINARY=target/dist/corelog bench/peers/run encryption {{ARGUMENTS}}
+
 # Both runtimes, parked and spinning, with and without latency = "low", by both protocols
 bench-runtimes *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run runtimes {{ARGUMENTS}}

@@ -8,6 +8,7 @@ import tempfile
 import unittest
 
 import cluster
+import encryption
 import floors
 import matrix
 import report
@@ -24,6 +25,12 @@ class Peers(unittest.TestCase):
     def test_rate_of_nats(self):
         said = "noise\nPub stats: 107,123 msgs/sec ~ 102.16 MB/sec\n"
         self.assertEqual(nats_rate(said), 107123)
+
+    def test_tls_is_compared_with_the_same_broker_without_it(self):
+        rates = [("corelog", 800e6), ("corelog with TLS", 600e6), ("Apache Kafka with TLS", 100e6)]
+        text = encryption.table([row(name, 0, bytes=rate, valid=True, cpu_s_per_gb=1) for name, rate in rates])
+        self.assertIn("| corelog with TLS | 600 | 75 % | 1.00 | 1, 0 |", text)
+        self.assertIn("| Apache Kafka with TLS | 100 | – |", text)
 
     def test_percentiles_without_samples_stay_empty(self):
         result = {

@@ -12,6 +12,9 @@ use crate::{Properties, SecurityError};
 /// Brokers refuse a login that comes sooner after the last one (KIP-368).
 const RENEWAL_MIN: Duration = Duration::from_millis(1100);
 
+/// What is left of a session at its renewal, unless that is under 15 % or over half: the login may wait behind requests.
+const MARGIN_MS: u64 = 10_000;
+
 /// The credentials of a client, or where it gets them.
 #[derive(Debug)]
 pub struct Login(Source);
@@ -24,7 +27,8 @@ enum Source {
 
 /// How long after a login the next one is due, in a session of so many milliseconds. None for 0, which never ends.
 pub fn renewal_after(lifetime_ms: u64) -> Option<Duration> {
-    let most = Duration::from_millis(lifetime_ms / 100 * 85);
+    let margin_ms = (lifetime_ms / 100 * 15).max(MARGIN_MS.min(lifetime_ms / 2));
+    let most = Duration::from_millis(lifetime_ms - margin_ms);
     (lifetime_ms > 0).then_some(most.max(RENEWAL_MIN))
 }
 

@@ -170,6 +170,7 @@ fn what_cannot_be_used_is_refused_without_its_secret() {
 #[test]
 fn a_session_is_renewed_before_it_ends() {
     assert_eq!(renewal_after(0), None);
-    assert_eq!(renewal_after(10_000), Some(Duration::from_millis(8500)));
+    assert_eq!(renewal_after(10_000), Some(Duration::from_secs(5)));
+    assert_eq!(renewal_after(1_000_000), Some(Duration::from_secs(850)));
     assert_eq!(renewal_after(5), Some(Duration::from_millis(1100)));
 }

@@ -67,7 +67,7 @@ impl Issuer {
             return Ok(token.clone());
         }
         let token = self.endpoint.fetch().await?;
-        // A session is renewed after 85 % of its time, and must get a newer token then.
+        // A session that ends with its token is renewed in the last quarter, and must get a newer token then.
         let until = token
             .lifetime
             .and_then(|lifetime| asked.checked_add(lifetime / 4 * 3));
