@@ -13,7 +13,7 @@ fn json(path: &Path) -> Value {
 
 /// What a machine under test is late for is no matter here: the run may say that it is not valid,
 /// but for no other reason.
-fn only_late(result: &Value) {
+pub(super) fn only_late(result: &Value) {
     for reason in result["reasons"].as_array().unwrap() {
         let reason = reason.as_str().unwrap();
         let timing = reason.contains("late") || reason.contains("of the rate was reached");

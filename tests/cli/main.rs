@@ -1,6 +1,7 @@
 //! The command line against a broker of its own: what it prints, and how it exits.
 
 mod authorization;
+mod administration;
 mod bench;
 mod copy;
 mod durability;
@@ -28,6 +29,8 @@ mod recover;
 mod reference;
 mod rejoin;
 mod restored;
+mod secure_clients;
+mod secure_node;
 mod secured;
 mod service;
 mod settings;
