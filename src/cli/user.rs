@@ -167,7 +167,9 @@ impl Password {
             }));
         }
         if client.security().tls().is_none() && client.security().login().is_none() {
-            say("This command used a listener without logins. Put one that has them into the settings below.");
+            say(
+                "This command used a listener without logins. Put one that has them into the settings below.",
+            );
         }
         let told =
             shown.map(|password| format!("Password: {password}\nIt is shown only this once.\n"));

@@ -1,7 +1,7 @@
 //! The command line against a broker of its own: what it prints, and how it exits.
 
-mod authorization;
 mod administration;
+mod authorization;
 mod bench;
 mod copy;
 mod durability;

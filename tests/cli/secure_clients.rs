@@ -7,14 +7,40 @@ use super::*;
 
 #[test]
 fn found_credentials_go_only_where_the_authority_vouches() {
-    let (node, mut foreign, open) = (SecureNode::start(&[]), SecureNode::start(&[]), Broker::start());
-    let (elsewhere, plain) = (format!("-b {}", foreign.address), format!("-b {}", open.address));
-    node.fails(&format!("topic list {elsewhere}"), 1, &["unknown authority", "authority.pem"]);
-    let trusting = format!("-X ssl.ca.location={}/authority.pem", foreign.security().display());
-    node.fails(&format!("topic list {elsewhere} {trusting}"), 1, &["needs a login", "were not used"]);
+    let (node, mut foreign, open) = (
+        SecureNode::start(&[]),
+        SecureNode::start(&[]),
+        Broker::start(),
+    );
+    let (elsewhere, plain) = (
+        format!("-b {}", foreign.address),
+        format!("-b {}", open.address),
+    );
+    node.fails(
+        &format!("topic list {elsewhere}"),
+        1,
+        &["unknown authority", "authority.pem"],
+    );
+    let trusting = format!(
+        "-X ssl.ca.location={}/authority.pem",
+        foreign.security().display()
+    );
+    node.fails(
+        &format!("topic list {elsewhere} {trusting}"),
+        1,
+        &["needs a login", "were not used"],
+    );
     node.ok(&format!("topic list {plain}"));
-    node.fails(&format!("topic list -b SASL_SSL://{}", open.address), 1, &["doesn't speak TLS"]);
-    node.fails("topic list -X security.protocol=PLAINTEXT", 1, &["only TLS", "SASL_SSL"]);
+    node.fails(
+        &format!("topic list -b SASL_SSL://{}", open.address),
+        1,
+        &["doesn't speak TLS"],
+    );
+    node.fails(
+        "topic list -X security.protocol=PLAINTEXT",
+        1,
+        &["only TLS", "SASL_SSL"],
+    );
 
     // The node's own key ends a lock-out.
     node.create_user("ann");
@@ -29,7 +55,11 @@ fn found_credentials_go_only_where_the_authority_vouches() {
     let settings = fs::read_to_string(&own).unwrap();
     fs::write(&own, settings.replace("SASL_SSL", "SASL_PLAINTEXT")).unwrap();
     node.ok(&format!("topic list {plain}"));
-    node.fails(&format!("topic list {plain} -F {}", own.display()), 1, &["has no SASL"]);
+    node.fails(
+        &format!("topic list {plain} -F {}", own.display()),
+        1,
+        &["has no SASL"],
+    );
     node.fails("topic list -F missing", 2, &["missing can't be read"]);
     assert!(foreign.process.stop());
     assert_eq!(foreign.files_with("User:ann"), "");
@@ -42,7 +72,11 @@ fn the_benchmark_logs_in_again_with_each_driver() {
     let password = node.create_user("ann");
     node.ok("acl allow ann --read * --write * --manage *");
     std::thread::scope(|scope| {
-        for (driver, address) in [("kafka", &node.address), ("native", &node.native), ("client", &node.address)] {
+        for (driver, address) in [
+            ("kafka", &node.address),
+            ("native", &node.native),
+            ("client", &node.address),
+        ] {
             let (node, password) = (&node, &password);
             scope.spawn(move || {
                 let (_, _, error) = node.run(&format!(
@@ -75,11 +109,31 @@ async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     let (dir, open) = (scratch(), free_address());
     let _open = Serve::new(BINARY).native(&open).data(dir.path()).start();
     for (address, key, value, expected) in [
-        (&node.native, "sasl.password", "wrong", Mismatch::Credentials),
-        (&node.native, "security.protocol", "SSL", Mismatch::NeedsLogin),
-        (&node.native, "security.protocol", "PLAINTEXT", Mismatch::NeedsTls),
+        (
+            &node.native,
+            "sasl.password",
+            "wrong",
+            Mismatch::Credentials,
+        ),
+        (
+            &node.native,
+            "security.protocol",
+            "SSL",
+            Mismatch::NeedsLogin,
+        ),
+        (
+            &node.native,
+            "security.protocol",
+            "PLAINTEXT",
+            Mismatch::NeedsTls,
+        ),
         (&open, "security.protocol", "SASL_SSL", Mismatch::HasNoTls),
-        (&open, "security.protocol", "SASL_PLAINTEXT", Mismatch::HasNoLogin),
+        (
+            &open,
+            "security.protocol",
+            "SASL_PLAINTEXT",
+            Mismatch::HasNoLogin,
+        ),
     ] {
         let refused = tokio::time::timeout(Duration::from_secs(60), connect(address, key, value));
         let error = refused.await.unwrap().err().unwrap();
@@ -87,15 +141,33 @@ async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     }
 
     let client = connect(&node.native, "client.id", "any").await.unwrap();
+    write_and_read_until_deleted(&node, &client).await;
+}
+
+/// For longer than a session lasts.
+async fn write_and_read_until_deleted(node: &SecureNode, client: &Client) {
     let producer = client.producer("t").build().await.unwrap();
-    let mut consumer = client.consumer("t").start(Position::Earliest).build().await.unwrap();
+    let mut consumer = client
+        .consumer("t")
+        .start(Position::Earliest)
+        .build()
+        .await
+        .unwrap();
     let (began, value) = (Instant::now(), vec![7; 100_000]);
     let mut pace = tokio::time::interval(Duration::from_millis(200));
     while began.elapsed() < Duration::from_secs(4) {
         pace.tick().await;
-        let written = producer.send(Record::new(value.clone())).await.unwrap().await.unwrap();
+        let written = producer
+            .send(Record::new(value.clone()))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
         let read = consumer.next().await.unwrap();
-        assert_eq!((read.offset, read.value.as_deref()), (written.offset, Some(&value[..])));
+        assert_eq!(
+            (read.offset, read.value.as_deref()),
+            (written.offset, Some(&value[..]))
+        );
     }
 
     // Once the user is gone, a record fails for that reason, and not at the end of its delivery timeout.

@@ -23,12 +23,26 @@ impl SecureNode {
         let secured = Secured::init(BINARY, dir.path().join("security"));
         let log = File::create(dir.path().join("log")).unwrap();
         let serve = Serve::new(BINARY).kafka(&address).native(&native);
-        let serve = serve.secured(&secured, 0).args(arguments).data(dir.path().join("data"));
-        let process = serve.with(|c| c.stderr(log).env_remove("CORELOG_REWRITE")).start();
-        let node = Self { process, address, native, secured, dir };
+        let serve = serve
+            .secured(&secured, 0)
+            .args(arguments)
+            .data(dir.path().join("data"));
+        let process = serve
+            .with(|c| c.stderr(log).env_remove("CORELOG_REWRITE"))
+            .start();
+        let node = Self {
+            process,
+            address,
+            native,
+            secured,
+            dir,
+        };
         // The first administrator is created soon after the start.
         let admin = node.security().join("client.properties");
-        node.until(&format!("user list -F {}", admin.display()), |(code, ..)| *code == 0);
+        node.until(
+            &format!("user list -b {} -F {}", node.address, admin.display()),
+            |(code, ..)| *code == 0,
+        );
         node
     }
 
@@ -50,7 +64,11 @@ impl SecureNode {
         command.stdin(File::open(self.path("input")).map_or_else(|_| Stdio::null(), Stdio::from));
         let ended = command.current_dir(self.dir.path()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        (ended.status.code().unwrap(), text(ended.stdout), text(ended.stderr))
+        (
+            ended.status.code().unwrap(),
+            text(ended.stdout),
+            text(ended.stderr),
+        )
     }
 
     #[track_caller]
