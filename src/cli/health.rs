@@ -43,8 +43,8 @@ impl Health {
             return self.follow().await;
         }
         let client = self.common.client().await?;
-        let (health, hints) = tokio::join!(client.health(), Hints::of(&client));
-        let health = health?;
+        let health = client.health().await?;
+        let hints = Hints::of(&client).await;
         print(&self.told(&client, &health, &hints).await?)?;
         match health.is_healthy() {
             true => Ok(()),
@@ -62,7 +62,11 @@ impl Health {
         let client = self.common.client_with(impatient()).await?;
         let mut last = None;
         loop {
-            let (looked, hints) = tokio::join!(client.health(), Hints::of(&client));
+            let looked = client.health().await;
+            let hints = match looked.is_ok() {
+                true => Hints::of(&client).await,
+                false => Hints::default(),
+            };
             // How long something lasts changes with every look.
             let lasting = looked
                 .as_ref()

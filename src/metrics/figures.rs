@@ -194,6 +194,8 @@ pub struct TopicFigures {
     pub traffic: Traffic,
     /// What this node's replicas have committed, as leaders or followers. Its disk grows by that.
     pub written_bytes: u64,
+    /// How many of its partitions have a replica on this node.
+    pub replicas: u32,
     /// Of this node's replicas.
     pub size_bytes: u64,
     /// Of those that this node leads. The sum over all nodes counts each partition once.

@@ -40,6 +40,17 @@ pub struct Busiest {
     pub partition: Option<i32>,
     /// Of the core's work for partitions.
     pub percent: u8,
+    /// Only if `partition` is led here, and several other partitions of the topic have replicas here to compare it with.
+    pub skew: Option<Skew>,
+}
+
+/// What is written to one partition.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Skew {
+    pub in_bytes_per_second: u64,
+    /// Of what is written to all replicas of its topic on this node.
+    pub percent: u8,
 }
 
 /// How long something took.

@@ -169,6 +169,7 @@ fn core(busy_percent: u8, partition: Option<i32>, percent: u8) -> Core {
             topic: "clicks".into(),
             partition,
             percent,
+            skew: None,
         }),
     }
 }
@@ -187,6 +188,41 @@ fn a_hot_core_names_its_partition_or_its_topic() {
          partitions",
     );
     check(Some(1), 9, "; no single topic causes it");
+}
+
+fn skewed(busy_percent: u8, percent: u8, in_bytes_per_second: u64) -> Core {
+    let mut core = core(busy_percent, Some(4), 90);
+    core.busiest.as_mut().unwrap().skew = Some(Skew {
+        in_bytes_per_second,
+        percent,
+    });
+    core
+}
+
+#[test]
+fn a_hot_partition_is_named_before_its_core_is_hot() {
+    check_says(
+        |_, f| f.cores[3] = skewed(35, 97, 300 * MB),
+        "node 3: partition 4 of topic clicks is hot, it takes 97 % of the topic's writes, 300 MB/s, and core 3 is at \
+         35 %; most records have the same key or are sent to this partition",
+    );
+}
+
+#[test]
+fn a_partition_that_is_cheap_or_like_the_others_is_no_news() {
+    check_silent(|_, f| f.cores[3] = skewed(35, 40, 300 * MB));
+    check_silent(|_, f| f.cores[3] = skewed(2, 97, 5 * MB));
+    check_silent(|_, f| f.cores[3] = skewed(35, 97, 9_000));
+}
+
+#[test]
+fn a_group_that_keeps_up_has_no_trend_between_its_commits() {
+    let mut history = node();
+    run(&mut history, 60..104, |s, f| {
+        f.groups = group(1, s % 5 * 900, s % 5)
+    });
+    let groups = history.report().figures.groups;
+    assert_eq!(groups[0].trend_records_per_minute, Some(0));
 }
 
 #[test]

@@ -7,6 +7,8 @@ use crate::figures::Group;
 /// A trend is measured over up to so many seconds. A lag rises between two commits and falls with each, so it spans many.
 const TREND_SECONDS: u64 = 60;
 const TREND_SECONDS_MIN: u64 = 10;
+/// A smaller lag only rises and falls with the commits.
+const KEEPS_UP_SECONDS: u64 = 10;
 /// No group lags below this.
 const LAG_SECONDS_MIN: u64 = 30;
 /// Every group lags above this, whatever is usual for it.
@@ -25,8 +27,8 @@ pub(crate) struct Lags(BTreeMap<String, Lag>);
 
 #[derive(Default)]
 struct Lag {
-    /// Seconds with the lag in records, the oldest first.
-    samples: VecDeque<(u64, u64)>,
+    /// Seconds with the lag in records and in seconds, the oldest first.
+    samples: VecDeque<(u64, u64, u64)>,
     /// The largest lag in seconds since the group has last caught up.
     peak: u64,
     /// The largest peak from which it has caught up, with the second in which it did.
@@ -45,8 +47,11 @@ impl Lags {
 
     /// In records per minute.
     pub(crate) fn trend(&self, second: u64, group: &Group) -> Option<i64> {
-        let (then, was) = *self.0.get(&group.id)?.samples.front()?;
+        let (then, was, was_seconds) = *self.0.get(&group.id)?.samples.front()?;
         let span = Some(second - then).filter(|span| *span >= TREND_SECONDS_MIN)?;
+        if was_seconds.max(group.lag_seconds) < KEEPS_UP_SECONDS {
+            return Some(0);
+        }
         let change = i128::from(group.lag_records) - i128::from(was);
         i64::try_from(change * 60 / i128::from(span)).ok()
     }
@@ -69,8 +74,9 @@ impl Lags {
 impl Lag {
     fn sample(&mut self, second: u64, group: &Group) {
         self.samples
-            .retain(|(then, _)| second - then < TREND_SECONDS);
-        self.samples.push_back((second, group.lag_records));
+            .retain(|(then, ..)| second - then < TREND_SECONDS);
+        self.samples
+            .push_back((second, group.lag_records, group.lag_seconds));
         self.usual = self
             .usual
             .filter(|(_, then)| second - then < USUAL_KEPT_SECONDS);

@@ -26,7 +26,9 @@ mod status;
 mod window;
 pub mod words;
 
-pub use figures::{Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Timing, TopicLoad};
+pub use figures::{
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad,
+};
 pub use hint::{Hint, HintChange};
 pub use history::{History, POINT_SECONDS};
 pub use merge::Heard;

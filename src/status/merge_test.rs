@@ -49,6 +49,7 @@ fn troubled(node: i32) -> Report {
                     topic: "secret".into(),
                     partition: Some(2),
                     percent: 90,
+                    skew: None,
                 }),
             }],
             disk: Disk {
@@ -106,7 +107,7 @@ fn nodes_that_are_down_are_named_with_what_follows() {
         cluster(&[true, false, false], 12, 12),
         &[
             "the quorum is lost: nodes 2 and 3 are down or cut off from node 1; 12 partitions are offline and no \
-           topic can be changed until one of them is back",
+           topic can be changed until one of these nodes is back",
         ],
     );
     check(

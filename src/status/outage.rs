@@ -41,8 +41,8 @@ fn quorum_lost(status: &Status, down: &[&Node], needed: usize) -> Hint {
         [first @ .., last] if !first.is_empty() => (
             format!("nodes {} and {last} are", first.join(", ")),
             match needed {
-                1 => "one of them is back".to_owned(),
-                _ => format!("{needed} of them are back"),
+                1 => "one of these nodes is back".to_owned(),
+                _ => format!("{needed} of these nodes are back"),
             },
         ),
         _ => (format!("node {} is", ids.concat()), "it is back".to_owned()),

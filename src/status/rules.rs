@@ -6,6 +6,10 @@ use crate::hint::Hint;
 use crate::words::{bytes, count, counted, micros, name, seconds, trend};
 
 const HOT_PERCENT: u8 = 80;
+/// A partition is hot if it takes so much of its topic's writes, unless that costs next to nothing.
+const SKEWED_PERCENT: u8 = 80;
+const SKEWED_BYTES_PER_SECOND_MIN: u64 = 500_000;
+const WARM_PERCENT: u8 = 10;
 /// A topic or a partition with less of a core is not the cause.
 const CULPRIT_PERCENT: u8 = 40;
 const NEARLY_FULL_PERCENT: u64 = 90;
@@ -84,7 +88,7 @@ pub(crate) fn disk_filling(
 
 pub(crate) fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
     if core.busy_percent < HOT_PERCENT {
-        return None;
+        return hot_partition(node, index, core);
     }
     let state = format!("node {node}: core {index} is at {} %", core.busy_percent);
     let culprit = core.busiest.as_ref();
@@ -104,6 +108,35 @@ pub(crate) fn hot_core(node: i32, index: u16, core: &Core) -> Option<Hint> {
         partition: culprit.and_then(|culprit| culprit.partition),
         without_topic: Some(state.clone()),
         ..Hint::new(Hint::HOT_CORE, format!("{state}{cause}"))
+    })
+}
+
+/// A partition is hot long before its core is, and a core that shares its CPU with other programs never looks hot. It is
+/// the same hint as that of the core, which takes over if the load grows.
+fn hot_partition(node: i32, index: u16, core: &Core) -> Option<Hint> {
+    let busiest = core.busiest.as_ref()?;
+    let (partition, skew) = (busiest.partition?, busiest.skew?);
+    let is_felt = core.busy_percent >= WARM_PERCENT && busiest.percent >= CULPRIT_PERCENT;
+    if !is_felt
+        || skew.percent < SKEWED_PERCENT
+        || skew.in_bytes_per_second < SKEWED_BYTES_PER_SECOND_MIN
+    {
+        return None;
+    }
+    let message = format!(
+        "node {node}: partition {partition} of topic {} is hot, it takes {} % of the topic's writes, {}/s, and core \
+         {index} is at {} %; most records have the same key or are sent to this partition",
+        busiest.topic,
+        skew.percent,
+        bytes(skew.in_bytes_per_second),
+        core.busy_percent
+    );
+    Some(Hint {
+        node: Some(node),
+        core: Some(index),
+        topic: Some(busiest.topic.clone()),
+        partition: Some(partition),
+        ..Hint::new(Hint::HOT_CORE, message)
     })
 }
 

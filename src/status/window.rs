@@ -6,13 +6,15 @@ use std::sync::Arc;
 use corelog_metrics::{Figures, Latencies, Phase, REST};
 
 use crate::figures::{
-    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Timing, TopicLoad,
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad,
 };
 
 /// Each is about a second long.
 const INTERVALS_MAX: usize = 10;
 /// A flush that has run for so long counts before it ends, because it may never end.
 const STALL_SECONDS: f64 = 2.0;
+/// With fewer replicas of a topic on a node, one of them may well take most of its writes there.
+const COMPARED_REPLICAS_MIN: u32 = 3;
 
 /// The oldest interval first.
 #[derive(Default)]
@@ -101,12 +103,27 @@ impl Window {
                 topic: topic.to_owned(),
                 partition: most.map(|((_, partition), _)| partition),
                 percent: percent(most.map_or(all, |(_, part)| part) / worked),
+                skew: most.and_then(|((_, partition), _)| self.skew(topic, partition)),
             }
         });
         Core {
             busy_percent: percent(worked / self.seconds()),
             busiest,
         }
+    }
+
+    fn skew(&self, topic: &str, partition: i32) -> Option<Skew> {
+        let hot = self.0.iter().flat_map(|figures| &figures.hot_partitions);
+        let hot = hot.filter(|hot| hot.topic == topic && hot.partition == partition);
+        let part: u64 = hot.map(|hot| hot.traffic.in_bytes).sum();
+        let rows = self.0.iter().flat_map(|figures| &figures.topics);
+        let rows = rows.filter(|row| row.name == topic);
+        let all: u64 = rows.clone().map(|row| row.written_bytes).sum();
+        let is_comparable = rows.map(|row| row.replicas).min()? >= COMPARED_REPLICAS_MIN;
+        (is_comparable && part > 0).then(|| Skew {
+            in_bytes_per_second: self.rate(part),
+            percent: percent(part as f64 / all.max(part) as f64),
+        })
     }
 
     fn topics(&self, latest: &Figures) -> Vec<TopicLoad> {
@@ -141,7 +158,7 @@ impl Window {
                 id: id.to_owned(),
                 principal: principal.to_owned(),
                 address: rows.last().map(|r| r.address.clone()).unwrap_or_default(),
-                connections: 1,
+                connections: rows.iter().map(|r| r.connections.into()).max().unwrap_or(0),
                 busy_per_mille: (busy_seconds / self.seconds() * 1e3).round() as u64,
                 requests_per_second: self.rate(rows.iter().map(|r| r.requests).sum()),
                 produces_per_second: self.rate(rows.iter().map(|r| r.produce_requests).sum()),
@@ -185,7 +202,7 @@ fn percent(part: f64) -> u8 {
 mod tests {
     use std::time::Duration;
 
-    use corelog_metrics::{CoreFigures, TopicFigures, TopicShare};
+    use corelog_metrics::{CoreFigures, PartitionFigures, TopicFigures, TopicShare};
 
     use super::*;
 
@@ -238,6 +255,26 @@ mod tests {
         let in_turn = after((0..10).map(|n| second(1.0, n % 2, 1)));
         assert_eq!(busiest(in_turn), Some((None, 90)));
         assert_eq!(busiest(after((0..10).map(|_| second(0.0, 4, 0)))), None);
+    }
+
+    #[test]
+    fn a_partition_is_only_compared_with_several_others() {
+        let skew = |replicas| {
+            let mut figures = second(0.2, 4, 900);
+            (figures.topics[0].written_bytes, figures.topics[0].replicas) = (1_000, replicas);
+            figures.hot_partitions = vec![PartitionFigures {
+                topic: "t".into(),
+                partition: 4,
+                traffic: figures.topics[0].traffic,
+                ..PartitionFigures::default()
+            }];
+            let skew = after([figures].into_iter()).cores[0]
+                .busiest
+                .as_ref()?
+                .skew?;
+            Some((skew.in_bytes_per_second, skew.percent))
+        };
+        assert_eq!((skew(6), skew(2)), (Some((900, 90)), None));
     }
 
     #[test]

@@ -36,6 +36,7 @@ mod service;
 mod settings;
 mod shares;
 mod status;
+mod status_acls;
 mod throttled;
 mod tls;
 mod typed;

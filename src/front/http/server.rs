@@ -73,8 +73,16 @@ async fn route(
     peer: SocketAddr,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (method, uri, headers) = (asked.method(), asked.uri(), asked.headers());
+    let certified = asked.extensions().get::<super::port::Peer>();
+    let certified = certified.and_then(|peer| peer.principal.as_ref());
+    let visit = Visit {
+        uri,
+        headers,
+        peer,
+        principal: asked.extensions().get().or(certified),
+    };
     let page = match *method {
-        Method::GET | Method::HEAD => page::answer(board, &Visit { uri, headers, peer }).await,
+        Method::GET | Method::HEAD => page::answer(board, &visit).await,
         _ => None,
     };
     Ok(page.unwrap_or_else(|| answer(board, method, uri.path())))

@@ -16,7 +16,9 @@ use tokio::time::{Instant, timeout};
 use super::desk::Desk;
 use super::errand::Errand;
 use super::records::{RECORDS_MAX, Scan};
+use super::refusal::Refusal;
 use super::survey::CORE_MAX;
+use crate::access::Viewer;
 
 /// Partitions in one answer.
 const PARTITIONS_MAX: usize = 50;
@@ -24,15 +26,6 @@ const PARTITIONS_MAX: usize = 50;
 const SCAN_MAX: Duration = Duration::from_secs(1);
 /// How long a request waits for its turn.
 const TURN_MAX: Duration = Duration::from_secs(5);
-
-/// Why there is no answer, with a sentence for the viewer.
-#[derive(Debug)]
-pub(crate) enum Refusal {
-    Invalid(String),
-    Forbidden(String),
-    NotFound(String),
-    Unavailable(String),
-}
 
 /// Where a search begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,9 +47,15 @@ pub(crate) struct Search {
 
 impl Desk {
     /// Some partitions of a topic, from the one with the index `first` on.
-    pub(crate) async fn partitions(&self, name: &str, first: usize) -> Result<Value, Refusal> {
-        let _turn = self.turn().await?;
+    pub(crate) async fn partitions(
+        &self,
+        viewer: &Viewer,
+        name: &str,
+        first: usize,
+    ) -> Result<Value, Refusal> {
         let image = self.image().await?;
+        self.permissions(&image, viewer)?.describe_topic(name)?;
+        let _turn = self.turn().await?;
         let topic = topic(&image, name)?;
         let mut rows = JoinSet::new();
         for partition in topic.partitions().iter().skip(first).take(PARTITIONS_MAX) {
@@ -78,9 +77,11 @@ impl Desk {
     }
 
     /// Some records of one partition. Those of open and aborted transactions are among them.
-    pub(crate) async fn records(&self, search: Search) -> Result<Value, Refusal> {
-        let _turn = self.turn().await?;
+    pub(crate) async fn records(&self, viewer: &Viewer, search: Search) -> Result<Value, Refusal> {
         let image = self.image().await?;
+        self.permissions(&image, viewer)?
+            .read_topic(&search.topic)?;
+        let _turn = self.turn().await?;
         let key = partition_of(topic(&image, &search.topic)?, &search)?;
         let replicas = self.ask(|to| Errand::Replicas(key, to)).await?;
         self.check_leader(&image, replicas.leader)?;
@@ -100,13 +101,13 @@ impl Desk {
             let at = scan.next;
             let read = self.ask(|to| Errand::Read(key, at, to)).await?;
             let batches =
-                read.map_err(|error| unavailable(format!("read offset {at}: {error}")))?;
+                read.map_err(|error| Refusal::unavailable(format!("read offset {at}: {error}")))?;
             // Decompressing must not hold up the probes, which this thread answers too.
             let taken = spawn_blocking(move || {
                 scan.take(&batches);
                 scan
             });
-            scan = taken.await.map_err(unavailable)?;
+            scan = taken.await.map_err(Refusal::unavailable)?;
             if scan.next == at {
                 // Compaction has left no record from here on.
                 scan.next = end;
@@ -150,18 +151,18 @@ impl Desk {
 
     /// Whether the leader can be asked.
     fn check_leader(&self, image: &Image, leader: Option<NodeId>) -> Result<(), Refusal> {
-        let leader = leader.ok_or_else(|| unavailable("this partition is offline"))?;
-        if Some(&leader) == self.0.node.get() || image.level() >= LEVEL_OF_SAFETY_RULES {
+        let leader = leader.ok_or_else(|| Refusal::unavailable("this partition is offline"))?;
+        if leader == self.attached()?.node || image.level() >= LEVEL_OF_SAFETY_RULES {
             return Ok(());
         }
-        Err(unavailable(format!(
+        Err(Refusal::unavailable(format!(
             "node {leader} leads this partition, and can't be asked until the upgrade is finalized: use 'corelog consume'"
         )))
     }
 
     async fn offset(&self, key: PartitionKey, query: OffsetQuery) -> Result<Offset, Refusal> {
         let found = self.ask(|to| Errand::Offset(key, query, to)).await?;
-        found.map_err(|error| unavailable(format!("ask the partition's leader: {error}")))
+        found.map_err(|error| Refusal::unavailable(format!("ask the partition's leader: {error}")))
     }
 
     async fn image(&self) -> Result<Arc<Image>, Refusal> {
@@ -179,7 +180,7 @@ impl Desk {
     async fn turn(&self) -> Result<SemaphorePermit<'_>, Refusal> {
         match timeout(TURN_MAX, self.0.browsers.acquire()).await {
             Ok(Ok(turn)) => Ok(turn),
-            _ => Err(unavailable(
+            _ => Err(Refusal::unavailable(
                 "too many viewers read topics on this node: try again",
             )),
         }
@@ -205,8 +206,4 @@ fn partition_of(topic: &Topic, search: &Search) -> Result<PartitionKey, Refusal>
             count - 1
         ))),
     }
-}
-
-fn unavailable(why: impl ToString) -> Refusal {
-    Refusal::Unavailable(why.to_string())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_broker::Broker;
+use corelog_cluster::Image;
 use corelog_metrics::Figures;
 use corelog_rt::Runtime;
 use corelog_status::{Detail, HintChange, History, Window};
@@ -13,7 +14,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use super::errand::Errands;
+use super::permission::Permissions;
+use super::refusal::Refusal;
 use super::survey::Survey;
+use crate::access::{Access, Viewer};
 
 /// Inquiries of cores that wait for the housekeeping thread.
 const INQUIRIES_MAX: usize = 64;
@@ -29,8 +33,7 @@ const BROWSERS_MAX: usize = 2;
 pub struct Desk(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
-    /// Set when core 0 begins to run errands.
-    pub(super) node: OnceLock<NodeId>,
+    attached: OnceLock<Attached>,
     pub(super) errands: Errands,
     pub(super) browsers: Semaphore,
     survey: Survey,
@@ -39,16 +42,23 @@ pub(super) struct Shared {
     inquired: Mutex<Option<mpsc::Receiver<Inquiry>>>,
 }
 
+/// What is known once core 0 runs errands.
+pub(super) struct Attached {
+    pub(super) node: NodeId,
+    access: Access,
+}
+
 struct Inquiry {
+    viewer: Viewer,
     detail: Detail,
-    answer: oneshot::Sender<Result<String, String>>,
+    answer: oneshot::Sender<Result<String, Refusal>>,
 }
 
 impl Default for Shared {
     fn default() -> Self {
         let (inquiries, inquired) = mpsc::channel(INQUIRIES_MAX);
         Self {
-            node: OnceLock::new(),
+            attached: OnceLock::new(),
             errands: Errands::default(),
             browsers: Semaphore::new(BROWSERS_MAX),
             survey: Survey::default(),
@@ -66,8 +76,11 @@ impl fmt::Debug for Desk {
 
 impl Desk {
     /// For core 0, once it has the metadata.
-    pub fn attach<R: Runtime>(&self, broker: &Broker<R>) {
-        self.0.node.get_or_init(|| broker.node());
+    pub fn attach<R: Runtime>(&self, broker: &Broker<R>, access: &Access) {
+        self.0.attached.get_or_init(|| Attached {
+            node: broker.node(),
+            access: access.clone(),
+        });
         self.0.errands.run_on(broker);
     }
 
@@ -79,9 +92,14 @@ impl Desk {
         };
         let desk = self.clone();
         tokio::spawn(async move {
-            while let Some(Inquiry { detail, answer }) = inquired.recv().await {
+            while let Some(Inquiry {
+                viewer,
+                detail,
+                answer,
+            }) = inquired.recv().await
+            {
                 if !answer.is_closed() {
-                    drop(answer.send(desk.status(detail).await));
+                    drop(answer.send(desk.status(&viewer, detail).await));
                 }
             }
         });
@@ -97,41 +115,67 @@ impl Desk {
         tokio::spawn(follow(Arc::clone(&self.0), node, figures));
     }
 
-    /// The status as JSON, on the housekeeping thread.
-    ///
-    /// # Errors
-    /// A sentence that says why there is none.
-    pub(crate) async fn status(&self, detail: Detail) -> Result<String, String> {
-        let Shared {
-            errands, survey, ..
-        } = &*self.0;
-        let node = self.0.node.get().ok_or("this node does not serve yet")?;
-        let findings = async {
-            match detail {
-                Detail::Everything => survey.findings().await,
-                Detail::Hints | Detail::Figures => Vec::new(),
-            }
-        };
-        let (surveyed, findings) = tokio::join!(survey.status(*node, errands), findings);
-        let surveyed = surveyed.map_err(|why| format!("ask core 0 of node {node}: {why}"))?;
-        let mut status = surveyed.0.clone();
-        status.findings = findings;
-        Ok(status.shown(detail, &|_| true).to_json())
+    /// What a viewer may see of the status, as JSON. For the housekeeping thread.
+    pub(crate) async fn status(&self, viewer: &Viewer, detail: Detail) -> Result<String, Refusal> {
+        let (
+            Shared {
+                errands, survey, ..
+            },
+            node,
+        ) = (&*self.0, self.attached()?.node);
+        let surveyed = survey.status(node, errands).await;
+        let surveyed = surveyed
+            .map_err(|why| Refusal::Unavailable(format!("ask core 0 of node {node}: {why}")))?;
+        let (status, image) = &*surveyed;
+        let permissions = self.permissions(image, viewer)?;
+        permissions.describe_cluster()?;
+        let mut status = status.clone();
+        if detail == Detail::Everything {
+            status.findings = survey.findings().await;
+        }
+        Ok(status
+            .shown(detail, &|resource| permissions.may_describe(resource))
+            .to_json())
     }
 
     /// The same for a core.
     pub(crate) async fn inquire<R: Runtime>(
         &self,
         rt: &R,
+        viewer: Viewer,
         detail: Detail,
-    ) -> Result<String, String> {
+    ) -> Result<String, Refusal> {
         let (answer, answered) = oneshot::channel();
-        let sent = self.0.inquiries.try_send(Inquiry { detail, answer });
-        sent.map_err(|_| "too many clients ask this node for the status")?;
+        let sent = self.0.inquiries.try_send(Inquiry {
+            viewer,
+            detail,
+            answer,
+        });
+        sent.map_err(|_| Refusal::unavailable("too many clients ask this node for the status"))?;
         match corelog_rt::timeout(rt, INQUIRY_MAX, answered).await {
             Ok(Ok(status)) => status,
-            _ => Err(format!("the status was not ready within {INQUIRY_MAX:?}")),
+            _ => Err(Refusal::Unavailable(format!(
+                "the status was not ready within {INQUIRY_MAX:?}"
+            ))),
         }
+    }
+
+    pub(super) fn attached(&self) -> Result<&Attached, Refusal> {
+        let attached = self.0.attached.get();
+        attached.ok_or_else(|| Refusal::unavailable("this node does not serve yet"))
+    }
+
+    pub(super) fn permissions<'a>(
+        &'a self,
+        image: &'a Image,
+        viewer: &'a Viewer,
+    ) -> Result<Permissions<'a>, Refusal> {
+        let access = &self.attached()?.access;
+        Ok(Permissions {
+            access,
+            image,
+            viewer,
+        })
     }
 }
 

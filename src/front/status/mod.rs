@@ -7,8 +7,11 @@ mod browse;
 mod desk;
 mod errand;
 mod layout;
+mod permission;
 mod records;
+mod refusal;
 mod survey;
 
-pub(crate) use browse::{Position, Refusal, Search};
+pub(crate) use browse::{Position, Search};
 pub use desk::Desk;
+pub(crate) use refusal::Refusal;

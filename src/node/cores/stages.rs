@@ -293,7 +293,9 @@ async fn await_metadata<R: Runtime>(
     }
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
-        plan.door.desk.iter().for_each(|desk| desk.attach(broker));
+        if let Some(desk) = &plan.door.desk {
+            desk.attach(broker, &plan.door.access);
+        }
         register(broker, plan).await?;
         run_on_core(broker, &plan.core_end);
         plan.logins

@@ -158,6 +158,7 @@ fn produced(replica: &ReplicaSample) -> Traffic {
 fn add_replica(sum: &mut TopicFigures, replica: &ReplicaSample) {
     sum.traffic += produced(replica);
     sum.written_bytes += replica.traffic.written_bytes;
+    sum.replicas += 1;
     sum.size_bytes += replica.size_bytes;
     if replica.leads {
         sum.led_size_bytes += replica.size_bytes;
@@ -168,6 +169,7 @@ fn add_replica(sum: &mut TopicFigures, replica: &ReplicaSample) {
 
 fn merge(mut sum: TopicFigures, other: TopicFigures) -> TopicFigures {
     sum.partitions += other.partitions;
+    sum.replicas += other.replicas;
     sum.degraded += other.degraded;
     sum.traffic += other.traffic;
     sum.written_bytes += other.written_bytes;

@@ -78,7 +78,7 @@ impl Situation {
             Self::QuorumLost => ["quorum is lost", "nodes 2 and 3"],
             Self::SlowFollower => ["node 3: the disk is slow", "the quorum hides it"],
             Self::DiskFilling => ["node 2: the disk is full in", "topic audit grows fastest"],
-            Self::HotPartition => ["core 0 is at", "partition 4 of topic clicks"],
+            Self::HotPartition => ["partition 4 of topic clicks", "core 0 is at"],
             Self::TinyBatches => ["linger.ms=5", "client fluentbit"],
             Self::LaggingGroup => ["lags by", "group search-index"],
         }
@@ -223,7 +223,7 @@ impl Stage {
 
     async fn provoke(&mut self, run: &mut Run, situation: Situation) -> Result<(), String> {
         let brokers = self.cluster.addresses();
-        let (mut traffic, mut partition) = (CALM, 1);
+        let (mut traffic, mut partitions) = (CALM, &[0, 1, 2][..]);
         (traffic.client, traffic.topic, traffic.pause) = ("web-tracker", "clicks", Duration::ZERO);
         match situation {
             Situation::NodeDown | Situation::QuorumLost => {
@@ -248,20 +248,20 @@ impl Stage {
             }
             Situation::DiskFilling => {
                 (traffic.client, traffic.topic, traffic.value_bytes) = ("auditor", "audit", 20_000);
-                traffic.pause = Duration::from_millis(100);
+                traffic.pause = Duration::from_millis(300);
             }
             // To check a compressed batch costs the leader much more than to send it costs this process.
             Situation::HotPartition => {
                 (traffic.codec, traffic.records, traffic.in_flight) = (Codec::Gzip, 20_000, 16);
-                partition = 4;
+                partitions = &[4];
             }
             Situation::TinyBatches => {
                 (traffic.client, traffic.records, traffic.in_flight) = ("fluentbit", 1, 60);
-                traffic.pause = Duration::from_millis(20);
+                (traffic.pause, partitions) = (Duration::from_millis(20), &[1]);
             }
         }
         traffic
-            .start(&brokers, &[partition], &mut self.producers)
+            .start(&brokers, partitions, &mut self.producers)
             .await
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use corelog_base::Principal;
 use corelog_status::Detail;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
@@ -12,6 +13,7 @@ use serde_json::json;
 use super::super::board::Board;
 use super::origin::Origin;
 use super::query::Query;
+use crate::access::Viewer;
 use crate::status::Refusal;
 
 const JSON: &str = "application/json";
@@ -57,6 +59,8 @@ pub(in super::super) struct Visit<'a> {
     pub(in super::super) uri: &'a Uri,
     pub(in super::super) headers: &'a HeaderMap,
     pub(in super::super) peer: SocketAddr,
+    /// Of its login or its certificate.
+    pub(in super::super) principal: Option<&'a Principal>,
 }
 
 /// None if the address is not one of the page.
@@ -90,26 +94,33 @@ pub(in super::super) async fn answer(
 
 async fn data(board: &Board, name: &str, visit: &Visit<'_>) -> Result<String, Refusal> {
     let origin = Origin::of(visit.peer.ip(), visit.headers);
-    if origin == Origin::ForeignName {
+    // A browser sends no password and no certificate to another site's name, so a login needs no check of the name.
+    let origin = Some(origin).filter(|_| visit.principal.is_none());
+    let viewer = Viewer {
+        principal: visit
+            .principal
+            .cloned()
+            .unwrap_or_else(Principal::anonymous),
+        address: visit.peer,
+        is_node: false,
+    };
+    if origin == Some(Origin::ForeignName) {
         let why = "on this machine, open the page as localhost or by an address, such as http://127.0.0.1:9644/";
         return Err(Refusal::Forbidden(why.to_owned()));
     }
     let (desk, query) = (board.desk(), Query(visit.uri.query().unwrap_or_default()));
     match name {
-        "status" => desk
-            .status(Detail::Everything)
-            .await
-            .map_err(Refusal::Unavailable),
+        "status" => desk.status(&viewer, Detail::Everything).await,
         "partitions" => {
             let (topic, first) = (query.topic()?, query.number("first")?.unwrap_or(0));
-            Ok(desk.partitions(&topic, first).await?.to_string())
+            Ok(desk.partitions(&viewer, &topic, first).await?.to_string())
         }
-        "records" if origin == Origin::Network => {
+        "records" if origin == Some(Origin::Network) => {
             let why = "beyond loopback, records are shown only after a login: turn on logins, or open this page on the \
                        node's machine or through an SSH tunnel";
             Err(Refusal::Forbidden(why.to_owned()))
         }
-        "records" => Ok(desk.records(query.search()?).await?.to_string()),
+        "records" => Ok(desk.records(&viewer, query.search()?).await?.to_string()),
         _ => Err(Refusal::NotFound(
             "here are status, partitions and records".to_owned(),
         )),

@@ -14,6 +14,7 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Fault, Malformed};
 use super::operations;
 use crate::connection::Reply;
+use crate::status::Refusal;
 
 /// Kafka's numbers of endpoints.
 const BROKERS: i8 = 1;
@@ -110,7 +111,10 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
 /// The answer to `corelog top`. It has none of Kafka's fields.
 async fn status<R: Runtime>(call: &Call<R>, detail: Detail) -> Reply {
     let status = match &call.context.desk {
-        Some(desk) => desk.inquire(call.context.broker.runtime(), detail).await,
+        Some(desk) => {
+            desk.inquire(call.context.broker.runtime(), call.session.viewer(), detail)
+                .await
+        }
         None => Ok(String::new()),
     };
     call.reply(&match &status {
@@ -118,9 +122,12 @@ async fn status<R: Runtime>(call: &Call<R>, detail: Detail) -> Reply {
             corelog_status: json.as_bytes(),
             ..Default::default()
         },
-        Err(why) => DescribeClusterResponse {
-            error_code: ErrorCode::UNKNOWN_SERVER_ERROR,
-            error_message: Some(why),
+        Err(refusal) => DescribeClusterResponse {
+            error_code: match refusal {
+                Refusal::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                _ => ErrorCode::UNKNOWN_SERVER_ERROR,
+            },
+            error_message: Some(refusal.why()),
             ..Default::default()
         },
     })

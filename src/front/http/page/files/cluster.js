@@ -55,9 +55,10 @@ function blames(status, kind, key, value) {
 function notes(status) {
   const hints = status.hints.map((hint) => {
     const isGrave = hint.kind === "quorum_lost" || hint.kind === "node_down";
-    const age = hint.since_ms !== null && el("span.faint", `for ${seconds((status.now_ms - hint.since_ms) / 1000)}`);
+    const age = hint.since_ms !== null && el("span.faint", `(for ${seconds((status.now_ms - hint.since_ms) / 1000)})`);
     const sentence = hint.message[0].toUpperCase() + hint.message.slice(1);
-    return note(isGrave, LEADS[hint.kind] ?? "Hint.", plain(sentence), ". ", age);
+    const lead = hint.kind === "hot_core" && hint.partition !== null ? "Hot partition." : LEADS[hint.kind];
+    return note(isGrave, lead ?? "Hint.", plain(sentence), ". ", age);
   });
   // The hint says the same.
   const isTold = (finding) => finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null);
@@ -124,7 +125,7 @@ function phases(status) {
   });
   const legend = PHASES.map(([phase, words]) =>
     el("span", el(`i.${phase}`), el(time(phase) === longest ? "b" : "span", `${words} ${micros(time(phase))}`)));
-  const where = status.nodes.length > 1 ? `, on the slowest node (${status.slowest_node})` : "";
+  const where = status.nodes.length > 1 ? ` on node ${status.slowest_node}, the slowest` : "";
   return section("phases", title, `p99 of each step in the last 10 s${where}`, el("div.phases", bars), el("p.legend", legend));
 }
 

@@ -1,0 +1,73 @@
+//! What a viewer may see of the cluster.
+
+use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Image, ResourceType};
+use corelog_status::Resource;
+
+use super::refusal::Refusal;
+use super::survey::wall;
+use crate::access::{Access, Viewer};
+
+/// For one request.
+pub(super) struct Permissions<'a> {
+    pub(super) access: &'a Access,
+    pub(super) image: &'a Image,
+    pub(super) viewer: &'a Viewer,
+}
+
+impl Permissions<'_> {
+    pub(super) fn may_describe(&self, resource: Resource<'_>) -> bool {
+        let (kind, name) = match resource {
+            Resource::Topic(name) => (ResourceType::Topic, name),
+            Resource::Group(name) => (ResourceType::Group, name),
+        };
+        self.allows((AclOperation::Describe, kind, name))
+    }
+
+    pub(super) fn describe_cluster(&self) -> Result<(), Refusal> {
+        let want = (
+            AclOperation::Describe,
+            ResourceType::Cluster,
+            CLUSTER_RESOURCE,
+        );
+        self.check(want, "/api/status", "Describe on the cluster")
+    }
+
+    /// A forbidden topic is refused whether it exists or not.
+    pub(super) fn describe_topic(&self, name: &str) -> Result<(), Refusal> {
+        let want = (AclOperation::Describe, ResourceType::Topic, name);
+        self.check(want, "/api/partitions", "Describe on this topic")
+    }
+
+    pub(super) fn read_topic(&self, name: &str) -> Result<(), Refusal> {
+        let want = (AclOperation::Read, ResourceType::Topic, name);
+        self.audited(want, "/api/records", "Read on this topic")
+    }
+
+    /// Only a refusal is audited, because a page asks every few seconds.
+    fn check(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
+        match self.allows(want) {
+            true => Ok(()),
+            false => self.audited(want, route, needed),
+        }
+    }
+
+    fn audited(&self, want: Want<'_>, route: &'static str, needed: &str) -> Result<(), Refusal> {
+        let principal = self.viewer.principal.as_str();
+        match self
+            .access
+            .demand(self.image, self.viewer, want, route, wall())
+        {
+            true => Ok(()),
+            false => Err(Refusal::Forbidden(format!(
+                "{principal} needs an ACL for {needed}"
+            ))),
+        }
+    }
+
+    fn allows(&self, (operation, kind, name): Want<'_>) -> bool {
+        self.access
+            .allows(self.image, self.viewer, operation, kind, name)
+    }
+}
+
+type Want<'a> = (AclOperation, ResourceType, &'a str);

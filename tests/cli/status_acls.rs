@@ -1,0 +1,114 @@
+//! With logins, `corelog top` and the status page show a viewer what its ACLs allow, and no more.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::status::get;
+use super::until::until_it;
+use super::*;
+
+/// Of every user.
+const PASSWORD: &str = "a password for tests";
+
+struct Secured {
+    _process: Process,
+    address: String,
+    dir: TempDir,
+}
+
+impl Secured {
+    fn start() -> Self {
+        let (dir, port) = (scratch(), corelog_faults::free_ports());
+        let file = dir.path().join("password");
+        fs::write(&file, PASSWORD).unwrap();
+        let admin = format!("sasl.admin_password_file={}", file.display());
+        let settings = [&admin, "kafka.protocol=SASL_PLAINTEXT", "security.dir=off"];
+        let serve = Serve::new(BINARY).at("127.0.0.1", port);
+        let serve = serve.args(settings.iter().flat_map(|setting| ["-s", setting]));
+        let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
+        Self {
+            _process: serve.data(dir.path().join("data")).start(),
+            address: format!("127.0.0.1:{port}"),
+            dir,
+        }
+    }
+
+    /// Runs a command as a user, until it ends as wanted.
+    #[track_caller]
+    fn until(&self, user: &str, command: &str, holds: impl Fn(&Ended) -> bool) -> String {
+        let login = [
+            "security.protocol=SASL_PLAINTEXT".to_owned(),
+            "sasl.mechanism=SCRAM-SHA-256".to_owned(),
+            format!("sasl.username={user}"),
+            format!("sasl.password={PASSWORD}"),
+        ];
+        let file = self.dir.path().join("password");
+        let words = command.split(' ');
+        let words = words.map(|word| {
+            if word == "FILE" {
+                file.to_str().unwrap()
+            } else {
+                word
+            }
+        });
+        let all: Vec<&str> = words.chain(login.iter().flat_map(|x| ["-X", x])).collect();
+        until_it(&self.address, &all, holds).1
+    }
+
+    #[track_caller]
+    fn check_page(&self, user: &str, path: &str, expected: u16) -> String {
+        let login = STANDARD.encode(format!("{user}:{PASSWORD}"));
+        let login = format!("Authorization: Basic {login}");
+        // As through a proxy: without a login, that gets no records.
+        let headers = ["Host: node.test", "X-Forwarded-For: 192.0.2.7", &login];
+        let (code, _, body) = get(&self.address, path, &headers);
+        assert_eq!(code, expected, "{user} {path}: {body}");
+        body
+    }
+}
+
+#[test]
+fn a_viewer_sees_what_its_acls_allow() {
+    let node = Secured::start();
+    for command in [
+        "topic create open listed secret",
+        "group seek open-readers --to start -t open",
+        "group seek secret-readers --to start -t secret",
+        "user create viewer --password-file FILE",
+        "user create nobody --password-file FILE",
+        "acl allow viewer --read open --group open-readers",
+        "acl allow viewer --operation Describe --topic listed --cluster",
+    ] {
+        node.until("admin", command, |(code, ..)| *code == 0);
+    }
+    let has_all =
+        |(_, out, _): &Ended| out.contains("secret-readers") && out.contains("open-readers");
+    node.until("admin", "top", has_all);
+    let top = node.until("viewer", "top --format json", |(code, ..)| *code == 0);
+    for shown in [top, node.check_page("viewer", "/api/status", 200)] {
+        assert!(
+            shown.contains("\"listed\"") && shown.contains("open-readers"),
+            "{shown}"
+        );
+        assert!(!shown.contains("secret"), "{shown}");
+    }
+    node.check_page("viewer", "/api/records?topic=open", 200);
+    node.check_page("viewer", "/api/partitions?topic=listed", 200);
+    assert!(
+        node.check_page("viewer", "/api/records?topic=listed", 403)
+            .contains("Read")
+    );
+    // The answer doesn't tell whether the topic exists.
+    let refusal = node.check_page("viewer", "/api/partitions?topic=secret", 403);
+    assert_eq!(
+        node.check_page("viewer", "/api/partitions?topic=none", 403),
+        refusal
+    );
+
+    node.check_page("nobody", "/api/status", 403);
+    let is_refused = |(code, _, why): &Ended| *code == 1 && why.contains("Describe on the cluster");
+    assert_eq!(node.until("nobody", "top", is_refused), "");
+    for path in ["/api/status", "/api/records?topic=open"] {
+        assert_eq!(get(&node.address, path, &["Host: localhost"]).0, 401);
+    }
+}
