@@ -103,6 +103,8 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
             None
         }
         name if tls_key(name).is_some() => None,
+        "acl.enforce" => Some(settings.enforces_acls().to_string()),
+        "acl.super_users" | "audit.file" => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),
         "kafka.listen" | "kafka.advertise" => is_placed.then(|| list(settings.kafka_places())),
         "native.listen" => native.map(|at| at.to_string()),

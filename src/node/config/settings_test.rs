@@ -15,6 +15,25 @@ fn token() -> String {
     token.text().expose_secret().to_owned()
 }
 
+/// Of logins, ACLs and the audit log.
+const ACCESS_VALUES: [(&str, &str); 15] = [
+    ("sasl.admin_password_file", "/x"),
+    ("sasl.mechanisms", "plain, SCRAM-SHA-512"),
+    ("sasl.session_max_ms", "1h"),
+    ("sasl.failure_delay_ms", "5"),
+    ("sasl.oauth.jwks_url", "https://a.test/keys"),
+    ("sasl.oauth.jwks_refresh_ms", "5min"),
+    ("sasl.oauth.jwks_ca_file", "/x"),
+    ("sasl.oauth.issuer", "x"),
+    ("sasl.oauth.audience", "x"),
+    ("sasl.oauth.principal_claim", "email"),
+    ("sasl.oauth.clock_skew_seconds", "5"),
+    ("acl.enforce", "true"),
+    ("acl.super_users", "User:a"),
+    ("audit.file", "/x"),
+    ("audit.file_bytes", "128MiB"),
+];
+
 fn tls_values() -> Vec<(&'static str, &'static str)> {
     let names = KEYS.iter().map(|key| key.name);
     let values = names.filter_map(|name| {
@@ -75,7 +94,7 @@ fn every_key_flips_something() {
         ("log.level", "debug"),
         ("log.format", "json"),
     ];
-    let values = [&values[..], &tls_values()].concat();
+    let values = [&values[..], &tls_values(), &ACCESS_VALUES[..]].concat();
     assert_eq!(values.len(), KEYS.len(), "one value for each key");
     for (name, value) in values {
         flip(name, value);
