@@ -147,6 +147,16 @@ fn a_disk_that_other_files_fill_blames_no_topic() {
 }
 
 #[test]
+fn a_small_topic_that_grows_on_a_full_disk_is_not_blamed() {
+    let lines = run(&mut History::new(3), 0..60, |second, f| {
+        f.disk.free_bytes = 70 * GB - second * 1_000;
+        f.topics = vec![topic("audit", 5 * GB + second * 1_000)];
+    });
+    let told = "node 3: the disk is nearly full, 70 GB is left; no topic causes it, all of them take 5.0 GB";
+    assert_eq!(lines, [told]);
+}
+
+#[test]
 fn a_disk_that_retention_keeps_level_is_no_news() {
     let sawtooth = |second: u64, f: &mut RecentFigures| {
         f.disk.free_bytes += (300 - second % 300) * 50 * MB;

@@ -62,8 +62,13 @@ pub(crate) fn disk_filling(
     let state = format!("node {node}: {state}");
     let held: u64 = figures.topics.iter().map(|topic| topic.size_bytes).sum();
     let largest = figures.topics.iter().max_by_key(|topic| topic.size_bytes);
-    let is_ours = sudden.or(steady).is_none() && held * 4 >= figures.disk.total_bytes;
-    let (topic, cause) = match (&forecast.fastest, largest.filter(|_| is_ours)) {
+    let (is_filling, is_ours) = (
+        sudden.or(steady).is_some(),
+        held * 4 >= figures.disk.total_bytes,
+    );
+    // A topic that grows a little is not why other files have filled the disk.
+    let fastest = forecast.fastest.as_ref().filter(|_| is_filling || is_ours);
+    let (topic, cause) = match (fastest, largest.filter(|_| is_ours && !is_filling)) {
         (Some((topic, rate)), _) => {
             let cause = format!("topic {topic} grows fastest, by {}/s", bytes(*rate));
             (Some(topic), cause)
