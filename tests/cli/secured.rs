@@ -6,7 +6,7 @@ use corelog_faults::Secured;
 
 use super::failover::{Writer, until_healthy};
 use super::founding::{Node, cluster, nodes};
-use super::until::{WAIT_MAX, until};
+use super::until::{WAIT_MAX, until, until_it};
 use super::*;
 
 const CREATE: [&str; 6] = ["topic", "create", "orders", "-p", "3", "--if-not-exists"];
@@ -76,6 +76,11 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     nodes.iter().for_each(Node::is_ready);
     assert_eq!(of_each(keys.path(), "stage"), ["require"; 3]);
     until_done(|| run_at(keys.path(), &nodes[1].kafka(), &CREATE));
+    let stranger = run_at(Path::new("off"), &nodes[1].kafka(), &["topic", "list"]);
+    assert!(
+        stranger.0 != 0 && !stranger.1.contains("orders"),
+        "{stranger:?}"
+    );
     // It had no client without a login, so nothing is opened for one.
     let (code, out, _) = security(keys.path(), &["enable"]);
     assert!(code == 0 && !out.contains("ANONYMOUS"), "{out}");
@@ -93,6 +98,9 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     nodes[2].is_ready();
 
     nodes[0].kill();
+    // Commands on a machine that has joined log in by its node's key.
+    let listed = until_done(|| run_at(&kept, &nodes[2].kafka(), &["topic", "list"]));
+    assert!(listed.contains("orders"), "{listed}");
     let (mut fourth, file) = (Node::new(), keys.path().join("token"));
     fs::write(&file, security(&kept, &["token"]).1).unwrap();
     start(
@@ -120,7 +128,6 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
     start_secured(&mut nodes[0], &join, secured.setting(0));
     nodes[0].is_ready();
     assert_eq!(nodes[0].identity().1, 1);
-
     let id = fourth.identity().1.to_string();
     until_done(|| run_at(keys.path(), &nodes[1].kafka(), &["cluster", "remove", &id]));
     is_refused(&mut fourth, "was removed from cluster", 0);
@@ -212,9 +219,7 @@ fn certificates_renew_themselves() {
 fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
     let secured = Secured::init(BINARY, keys);
     for (index, node) in nodes.iter_mut().enumerate() {
-        let id = node.identity().1.to_string();
-        until(&node.kafka(), &["cluster", "may-stop", &id]);
-        node.stop();
+        stop_in_turn(node);
         start_secured(node, join, secured.setting(index));
         node.is_ready();
         if index == 0 {
@@ -241,12 +246,39 @@ fn turn_on(nodes: &mut [Node], join: &str, keys: &Path) {
     assert_eq!(of_each(keys, "plain_connections"), [0; 3]);
 }
 
+/// Restarts each node with a second listener, which has TLS and logins. Gives the address of the last one.
+fn add_listeners(nodes: &mut [Node], join: &str, keys: &Path) -> String {
+    let mut secure = String::new();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        stop_in_turn(node);
+        secure = free_address();
+        let listen = format!(
+            "kafka.listen=PLAINTEXT://{},SASL_SSL://{secure}",
+            node.kafka()
+        );
+        let mut more = vec!["--insecure", "--set", &listen];
+        if index == 0 {
+            more.extend(["--security-dir", keys.to_str().unwrap()]);
+        }
+        start(node, join, &more);
+        node.is_ready();
+    }
+    assert_eq!(of_each(keys, "stage"), ["require"; 3], "the stage is kept");
+    secure
+}
+
+fn stop_in_turn(node: &mut Node) {
+    let id = node.identity().1.to_string();
+    until(&node.kafka(), &["cluster", "may-stop", &id]);
+    node.stop();
+}
+
 #[test]
-fn a_running_cluster_turns_tls_on_under_a_producer() {
+fn a_running_cluster_turns_security_on_under_a_producer() {
     let (keys, (mut nodes, join, brokers)) = (scratch(), cluster(3));
     until(&brokers, &CREATE);
     let is_done = AtomicBool::new(false);
-    let written = std::thread::scope(|scope| {
+    let (written, secure) = std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
             let mut writer = Writer::start(&brokers);
             while !is_done.load(Ordering::Relaxed) {
@@ -255,11 +287,13 @@ fn a_running_cluster_turns_tls_on_under_a_producer() {
             writer.end()
         });
         let turned = scope
-            .spawn(|| turn_on(&mut nodes, &join, keys.path()))
+            .spawn(|| {
+                turn_on(&mut nodes, &join, keys.path());
+                add_listeners(&mut nodes, &join, keys.path())
+            })
             .join();
         is_done.store(true, Ordering::Relaxed);
-        turned.unwrap();
-        writing.join().unwrap()
+        (writing.join().unwrap(), turned.unwrap())
     });
     until_healthy(&brokers);
     let read = until(&brokers, &["consume", "orders", "-e", "-f", "%v\\n"]);
@@ -274,9 +308,22 @@ fn a_running_cluster_turns_tls_on_under_a_producer() {
         read.len()
     );
 
-    // The stage is kept.
-    nodes[1].kill();
-    start(&mut nodes[1], &join, &["--insecure"]);
-    nodes[1].is_ready();
-    assert_eq!(of_each(keys.path(), "stage"), ["require"; 3]);
+    // The ACLs can be seen, and without them the old listener is closed.
+    let listed = until_done(|| run_at(keys.path(), &secure, &["acl", "list"]));
+    assert!(listed.contains("ANONYMOUS"), "{listed}");
+    until_done(|| {
+        run_at(
+            keys.path(),
+            &secure,
+            &["acl", "revoke", "ANONYMOUS", "--all"],
+        )
+    });
+    until_it(&brokers, &["topic", "describe", "orders"], |(code, ..)| {
+        *code == 1
+    });
+    let (code, out, _) = security(keys.path(), &["enable"]);
+    assert!(
+        code == 0 && !out.contains("ANONYMOUS"),
+        "they don't come back: {out}"
+    );
 }
