@@ -1,9 +1,8 @@
 //! `corelog cluster health` and `may-stop` against simulated nodes: their own code, with their own client.
 //!
 //! The client runs on tokio. A simulated task gives a tokio runtime its turns, and carries bytes between the client's
-//! streams and simulated sockets. Tokio's clock is the machine's, so none of its timers may ever fire: the client has
-//! long timeouts and tries nothing again. The caller limits the simulated time. The client still reads that
-//! clock, so on a starved machine a seed that asks these questions may take another course.
+//! streams and simulated sockets. Tokio's clock stands still, so that a seed replays. None of its timers ever fires: the
+//! client tries nothing again, and the caller limits the simulated time.
 
 use std::io;
 use std::net::SocketAddr;
@@ -73,7 +72,8 @@ async fn run<F: Future<Output = Result<bool, String>> + 'static>(
     command: impl FnOnce(Client) -> F + 'static,
 ) -> Result<bool, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    let tokio = builder.enable_time().build().expect("it opens nothing");
+    let tokio = builder.enable_time().start_paused(true).build();
+    let tokio = tokio.expect("it opens nothing");
     let (dials, mut dialed) = mpsc::unbounded_channel();
     let options = Options {
         connect_timeout: NEVER,

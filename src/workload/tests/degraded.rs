@@ -26,4 +26,6 @@ fn the_others_go_on_with_each_fault_of_one_node() {
     assert!(sum(|answers| answers.may_stop) > count);
     assert!(sum(|answers| answers.not_healthy) > count);
     assert!(sum(|answers| answers.may_not_stop) > count);
+    // The command line's client runs on tokio, and still a seed replays.
+    assert_eq!(run(0), reports[0].1);
 }
