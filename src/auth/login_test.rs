@@ -202,6 +202,15 @@ fn a_client_believes_no_false_server() {
 }
 
 #[test]
+fn an_empty_password_is_refused_also_if_it_is_the_configured_one() {
+    let mut verifiers = Verifiers::default();
+    verifiers.passwords.insert("c", &"".into());
+    let check = Check::password("c", "".into(), &Stored::default(), &verifiers);
+    let found = check.and_then(|check| check.run(NOW));
+    assert_eq!(found, Err(Error::malformed("the password is empty")));
+}
+
+#[test]
 fn only_the_right_password_logs_in() {
     let users =
         Stored::default()

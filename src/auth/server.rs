@@ -124,7 +124,7 @@ impl Check {
     /// Of a password in the clear, against the configured and the stored users.
     ///
     /// # Errors
-    /// Nobody can have this name.
+    /// Nobody can have this name, or the password is empty.
     pub fn password(
         user: &str,
         password: SecretString,
@@ -132,6 +132,10 @@ impl Check {
         verifiers: &Verifiers,
     ) -> Result<Self, Error> {
         check_name(user)?;
+        // A template whose variable is not set leaves `user_NAME=""`.
+        if password.expose_secret().is_empty() {
+            return Err(Error::malformed("the password is empty"));
+        }
         Ok(Self(Work::Password {
             account: Account::find_any(users, user),
             is_configured: verifiers.passwords.has(user, &password),
