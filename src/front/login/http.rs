@@ -26,6 +26,7 @@ const REMEMBERED_MAX: usize = 256;
 /// Turns a header into a principal. Passwords and signatures are checked on the thread for handshakes.
 pub struct HttpLogins {
     verifiers: Verifiers,
+    takes_passwords: bool,
     audit: OnceLock<Audit>,
     /// One check at a time. Requests that come together with the same header share one.
     turn: tokio::sync::Mutex<()>,
@@ -55,9 +56,11 @@ impl HttpLogins {
     /// The value of `WWW-Authenticate`.
     pub const CHALLENGE: &str = "Basic realm=\"corelog\", charset=\"UTF-8\"";
 
-    pub fn new(verifiers: Verifiers) -> Self {
+    /// Passwords are taken if one of the mechanisms has them.
+    pub fn new(mechanisms: &[Mechanism], verifiers: Verifiers) -> Self {
         Self {
             verifiers,
+            takes_passwords: mechanisms.iter().any(|one| *one != Mechanism::OAuthBearer),
             audit: OnceLock::new(),
             turn: tokio::sync::Mutex::new(()),
             state: Mutex::default(),
@@ -118,7 +121,13 @@ impl HttpLogins {
     ) -> Result<Identity, Error> {
         let (mechanism, claimed, check) = match Authorization::parse(header) {
             Ok(Authorization::Basic { user, password }) => {
-                let check = Check::password(&user, password, users, &self.verifiers);
+                let check = match self.takes_passwords {
+                    true => Check::password(&user, password, users, &self.verifiers),
+                    false => Err(Error::new(
+                        ErrorKind::Refused,
+                        "this listener accepts no passwords",
+                    )),
+                };
                 (Mechanism::Plain.name(), Some(Principal::user(&user)), check)
             }
             Ok(Authorization::Bearer(token)) => (

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use corelog_auth::Verifiers;
 use corelog_auth::testing::TestIssuer;
+use corelog_auth::{Mechanism, Verifiers};
 use corelog_base::TimestampMs;
 use corelog_cluster::Image;
 
@@ -31,11 +31,18 @@ fn images() -> [Image; 2] {
 }
 
 fn logins() -> HttpLogins {
+    logins_by(&Mechanism::ALL)
+}
+
+fn logins_by(mechanisms: &[Mechanism]) -> HttpLogins {
     let tokens = Some(Arc::new(TestIssuer::new(1).verifier()));
-    HttpLogins::new(Verifiers {
-        tokens,
-        ..Verifiers::default()
-    })
+    HttpLogins::new(
+        mechanisms,
+        Verifiers {
+            tokens,
+            ..Verifiers::default()
+        },
+    )
 }
 
 async fn ask(logins: &HttpLogins, host: u8, header: &str) -> Result<String, HttpRefusal> {
@@ -62,6 +69,16 @@ async fn a_header_names_a_principal_as_long_as_its_credential_holds() {
     }
     logins.set_users(&after);
     assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unauthorized));
+}
+
+#[tokio::test]
+async fn no_password_passes_where_only_tokens_are_turned_on() {
+    let (logins, [image, _]) = (logins_by(&[Mechanism::OAuthBearer]), images());
+    logins.set_users(&image);
+    assert_eq!(ask(&logins, 1, RIGHT).await, Err(HttpRefusal::Unauthorized));
+    let token = TestIssuer::new(1).token("dave", TimestampMs(1 << 50));
+    let found = ask(&logins, 1, &format!("Bearer {token}")).await;
+    assert_eq!(found, Ok("dave".into()));
 }
 
 #[tokio::test]

@@ -168,6 +168,21 @@ fn what_would_weaken_a_login_stops_the_start() {
 }
 
 #[test]
+fn users_of_a_jaas_line_count_only_where_plain_is_on() {
+    let have_users = |mechanisms: &str| {
+        let more = format!(
+            "sasl.enabled.mechanisms={mechanisms}\nsasl.jaas.config={PLAIN} user_a=\"s3cret\";"
+        );
+        let (settings, _) = read(&outside("SASL_SSL", &more)).unwrap();
+        let all = settings.sasl_listeners().unwrap().into_iter();
+        let having = all.filter(|(_, sasl)| !sasl.passwords.is_empty());
+        having.map(|(one, _)| one.name).collect::<Vec<_>>()
+    };
+    assert_eq!(have_users("PLAIN"), ["SASL_SSL", "HTTP"]);
+    assert_eq!(have_users("SCRAM-SHA-512"), [""; 0]);
+}
+
+#[test]
 fn a_listeners_own_settings_lie_over_those_of_all() {
     let text = format!(
         "listeners=A://127.0.0.1:1,SASL_SSL://127.0.0.1:2,C://127.0.0.1:3\n\

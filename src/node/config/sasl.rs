@@ -111,10 +111,12 @@ impl SaslSettings {
         let oauth = mechanisms
             .contains(&Mechanism::OAuthBearer)
             .then(|| layer.oauth(listener));
+        // The users of a JAAS line are PLAIN's. HTTP would otherwise take them where PLAIN is turned off.
+        let has_plain = mechanisms.contains(&Mechanism::Plain);
         Ok(ListenerSasl {
             oauth: oauth.transpose()?,
             mechanisms,
-            passwords: layer.passwords.unwrap_or_default(),
+            passwords: layer.passwords.filter(|_| has_plain).unwrap_or_default(),
             session_max: layer.session_max.filter(|max| !max.is_zero()),
             failure_delay: layer.failure_delay.unwrap_or(Duration::from_millis(100)),
         })

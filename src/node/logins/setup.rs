@@ -134,7 +134,9 @@ impl Logins {
                 anchor: anchor.clone(),
             };
             match endpoint.kind {
-                ListenerKind::Http => logins.http = Some(Arc::new(HttpLogins::new(sasl.verifiers))),
+                ListenerKind::Http => {
+                    logins.http = Some(Arc::new(HttpLogins::new(&sasl.mechanisms, sasl.verifiers)))
+                }
                 kind => drop(
                     logins
                         .listeners
