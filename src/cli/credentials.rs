@@ -52,6 +52,8 @@ struct Found {
     /// A node has its administrator's password, its own key, or both.
     choices: Vec<Properties>,
     is_of_node: bool,
+    /// The node has noted that its own listener has TLS.
+    has_tls: bool,
 }
 
 /// The brokers that a command names, and the port of those that have none.
@@ -159,7 +161,9 @@ impl Credentials {
         if !names_login {
             let others = found.choices.iter().map(Security::from_properties);
             ways.extend(others.flatten());
-            ways.extend(protocol_of(&listed).is_none().then(Security::plaintext));
+            // A listener without TLS at the address of one with TLS is somebody else's.
+            let needs_tls = protocol_of(&listed).is_some() || is_own && found.has_tls;
+            ways.extend((!needs_tls).then(Security::plaintext));
         }
         Ok(Route {
             addresses: asked,
@@ -206,6 +210,7 @@ impl Found {
             choices: vec![Properties::read(&path)?],
             path,
             is_of_node: false,
+            has_tls: false,
         }))
     }
 
@@ -240,6 +245,7 @@ impl Found {
             path: directory.path().to_owned(),
             choices,
             is_of_node: true,
+            has_tls: directory.address().has_tls,
         }))
     }
 }

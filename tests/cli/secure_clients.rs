@@ -180,3 +180,11 @@ async fn write_and_read_until_deleted(node: &SecureNode, client: &Client) {
     };
     assert_eq!(error.mismatch(), Some(Mismatch::Credentials), "{error}");
 }
+
+#[test]
+fn a_plain_broker_at_a_secure_nodes_address_gets_nothing() {
+    let mut node = SecureNode::start(&[]);
+    assert!(node.process.stop());
+    let _other = serve(&node.path("other"), &node.address, &[]);
+    node.fails("user create ann", 1, &["doesn't speak TLS"]);
+}

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::config::Settings;
 use crate::config::listeners::HostPort;
+use crate::config::protocols::ListenerKind;
 use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::{DirState, Identity};
 use crate::data_dir::member::{Member, MemberList};
@@ -138,7 +139,9 @@ impl Security {
         let order = order(settings, holder(member), own);
         self.keeper.lock().await.reorder(order).await?;
         let first = settings.listeners()?.into_iter().next();
+        let has_tls = |name| settings.protocol_of(ListenerKind::Kafka, name).has_tls();
         let address = NodeAddress {
+            has_tls: first.as_ref().is_some_and(|first| has_tls(&first.name)),
             kafka: first.map(|first| HostPort::of(first.host, first.port).to_string()),
             peers: own.map(|own| own.name.to_string()),
         };

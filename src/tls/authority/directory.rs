@@ -42,6 +42,8 @@ pub struct Directory(PathBuf);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeAddress {
     pub kafka: Option<String>,
+    /// Whether the listener at `kafka` has TLS.
+    pub has_tls: bool,
     pub peers: Option<String>,
 }
 
@@ -248,6 +250,7 @@ impl Directory {
         };
         NodeAddress {
             kafka: value("bootstrap.servers="),
+            has_tls: value("tls=").is_some_and(|value| value == "true"),
             peers: value("peers="),
         }
     }
@@ -262,6 +265,7 @@ impl Directory {
     pub fn store_address(&self, address: &NodeAddress) -> Result<(), String> {
         let lines = [
             ("bootstrap.servers", &address.kafka),
+            ("tls", &Some(address.has_tls.to_string())),
             ("peers", &address.peers),
         ];
         let lines = lines.map(|(key, value)| value.as_ref().map(|at| format!("{key}={at}\n")));
