@@ -67,7 +67,7 @@ def tokens_and_certificates(context):
 
 
 def refused(command, wanted):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, input="x\n")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, input="x\n", check=False)
     said = done.stdout + done.stderr
     assert done.returncode != 0 and re.search(wanted, said), f"{command}: exit {done.returncode}\n{said[-2000:]}"
 
@@ -154,7 +154,7 @@ def no_secret_is_logged(context):
 
     def found(texts):
         lines = "".join(f"{text}\n" for text in texts)
-        done = subprocess.run(["grep", "-rlaF", "-f", "-", *places], input=lines, capture_output=True, text=True)
+        done = subprocess.run(["grep", "-rlaF", "-f", "-", *places], input=lines, capture_output=True, text=True, check=False)
         assert done.returncode in (0, 1), done.stderr
         return done.stdout.split()
 

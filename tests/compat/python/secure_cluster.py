@@ -12,10 +12,11 @@ import shutil
 import subprocess
 import time
 
-from broker import READY_SECONDS
 from clients import run
-from cluster import Cluster, Node, ports_from
 from issuers import AUDIENCE, Authority, TokenIssuer
+
+from broker import READY_SECONDS
+from cluster import Cluster, Node, ports_from
 
 MODULES = "org.apache.kafka.common.security"
 # Shorter than the life of a group's member, so that members log in again.
@@ -115,7 +116,7 @@ class SecureCluster(Cluster):
             return
         deadline = time.monotonic() + READY_SECONDS
         health = [self.binary, "cluster", "health", "-b", self.bootstrap, "-F", self.admin]
-        while (done := subprocess.run(health, capture_output=True, text=True)).returncode != 0:
+        while (done := subprocess.run(health, capture_output=True, text=True, check=False)).returncode != 0:
             assert time.monotonic() < deadline, f"the administrator can't log in: {done.stdout}{done.stderr}"
             time.sleep(0.2)
         self.user = json.loads(self.administer("user", "create", "compat", "--format", "json"))
