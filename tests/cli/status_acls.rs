@@ -106,6 +106,8 @@ fn a_viewer_sees_what_its_acls_allow() {
     );
 
     node.check_page("nobody", "/api/status", 403);
+    node.check_page("nobody", "/metrics", 403);
+    node.check_page("viewer", "/metrics", 200);
     let is_refused = |(code, _, why): &Ended| *code == 1 && why.contains("Describe on the cluster");
     assert_eq!(node.until("nobody", "top", is_refused), "");
     for path in ["/api/status", "/api/records?topic=open"] {

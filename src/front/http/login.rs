@@ -17,13 +17,13 @@ pub(super) async fn log_in<B>(
     peer: &Peer,
     asked: &mut Request<B>,
 ) -> Result<(), HttpRefusal> {
-    if is_open(asked.uri().path(), peer) {
-        return Ok(());
-    }
     let header = asked
         .headers()
         .get(AUTHORIZATION)
         .map(HeaderValue::as_bytes);
+    if is_open(asked.uri().path(), header, peer) {
+        return Ok(());
+    }
     let principal = match (&peer.principal, header) {
         (Some(certified), None) => certified.clone(),
         _ => logins.authenticate(peer.address, header).await?,
@@ -32,9 +32,9 @@ pub(super) async fn log_in<B>(
     Ok(())
 }
 
-fn is_open(path: &str, peer: &Peer) -> bool {
-    let is_local = peer.local.ip().to_canonical().is_loopback();
-    matches!(path, "/live" | "/ready") || path == "/metrics" && is_local
+/// A proxy on this machine may pass on somebody's login. That is judged as if it had come by itself.
+fn is_open(path: &str, header: Option<&[u8]>, peer: &Peer) -> bool {
+    matches!(path, "/live" | "/ready") || path == "/metrics" && peer.is_local() && header.is_none()
 }
 
 pub(super) fn refused(refusal: HttpRefusal) -> Response<Full<Bytes>> {

@@ -50,6 +50,11 @@ impl From<TcpListener> for Port {
 }
 
 impl Peer {
+    /// Whether it has asked at a loopback address.
+    pub(super) fn is_local(&self) -> bool {
+        self.local.ip().to_canonical().is_loopback()
+    }
+
     /// Why this path is forbidden on this connection, whatever the request's credentials are.
     pub(super) fn refusal(&self, path: &str) -> Option<&'static str> {
         self.restriction

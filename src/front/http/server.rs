@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corelog_base::Principal;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
@@ -20,7 +21,9 @@ use super::board::Board;
 use super::guard::Guard;
 use super::login::{log_in, refused};
 use super::page::{self, Visit};
-use super::port::{Port, forbidden, open};
+use super::port::{Peer, Port, forbidden, open};
+use crate::access::Viewer;
+use crate::status::Refusal;
 
 /// Listens; [`serve`] answers.
 ///
@@ -54,6 +57,9 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
                 {
                     return Ok(refused(refusal));
                 }
+                if let Err(refusal) = check_scrape(board, &asked, peer).await {
+                    return Ok(refused_scrape(&refusal));
+                }
                 asked.extensions_mut().insert(peer.clone());
                 route(board, asked, peer.address).await
             });
@@ -67,13 +73,41 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
     }
 }
 
+/// A scraper that has logged in, or has needed a certificate to come from elsewhere, is judged by its ACLs.
+async fn check_scrape(
+    board: &Board,
+    asked: &Request<Incoming>,
+    peer: &Peer,
+) -> Result<(), Refusal> {
+    let certified = peer.principal.as_ref().filter(|_| !peer.is_local());
+    let principal = asked.extensions().get::<Principal>().or(certified);
+    let Some(principal) = principal.filter(|_| asked.uri().path() == "/metrics") else {
+        return Ok(());
+    };
+    let viewer = Viewer {
+        principal: principal.clone(),
+        address: peer.address,
+        is_node: false,
+    };
+    board.desk().check_scrape(&viewer).await
+}
+
+fn refused_scrape(refusal: &Refusal) -> Response<Full<Bytes>> {
+    let mut response = forbidden("");
+    *response.body_mut() = Full::from(format!("{}\n", refusal.why()));
+    if matches!(refusal, Refusal::Unavailable(_)) {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response
+}
+
 async fn route(
     board: &Board,
     asked: Request<Incoming>,
     peer: SocketAddr,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (method, uri, headers) = (asked.method(), asked.uri(), asked.headers());
-    let certified = asked.extensions().get::<super::port::Peer>();
+    let certified = asked.extensions().get::<Peer>();
     let certified = certified.and_then(|peer| peer.principal.as_ref());
     let visit = Visit {
         uri,

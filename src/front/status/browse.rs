@@ -165,7 +165,7 @@ impl Desk {
         found.map_err(|error| Refusal::unavailable(format!("ask the partition's leader: {error}")))
     }
 
-    async fn image(&self) -> Result<Arc<Image>, Refusal> {
+    pub(super) async fn image(&self) -> Result<Arc<Image>, Refusal> {
         self.ask(Errand::Image).await
     }
 

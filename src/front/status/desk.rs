@@ -128,7 +128,7 @@ impl Desk {
             .map_err(|why| Refusal::Unavailable(format!("ask core 0 of node {node}: {why}")))?;
         let (status, image) = &*surveyed;
         let permissions = self.permissions(image, viewer)?;
-        permissions.describe_cluster()?;
+        permissions.describe_cluster("/api/status")?;
         let mut status = status.clone();
         if detail == Detail::Everything {
             status.findings = survey.findings().await;
@@ -138,7 +138,14 @@ impl Desk {
             .to_json())
     }
 
-    /// The same for a core.
+    /// Metrics name all topics, groups and clients.
+    pub(crate) async fn check_scrape(&self, viewer: &Viewer) -> Result<(), Refusal> {
+        let image = self.image().await?;
+        self.permissions(&image, viewer)?
+            .describe_cluster("/metrics")
+    }
+
+    /// As [`Desk::status`], for a core.
     pub(crate) async fn inquire<R: Runtime>(
         &self,
         rt: &R,

@@ -23,13 +23,13 @@ impl Permissions<'_> {
         self.allows((AclOperation::Describe, kind, name))
     }
 
-    pub(super) fn describe_cluster(&self) -> Result<(), Refusal> {
+    pub(super) fn describe_cluster(&self, route: &'static str) -> Result<(), Refusal> {
         let want = (
             AclOperation::Describe,
             ResourceType::Cluster,
             CLUSTER_RESOURCE,
         );
-        self.check(want, "/api/status", "Describe on the cluster")
+        self.check(want, route, "Describe on the cluster")
     }
 
     /// A forbidden topic is refused whether it exists or not.
