@@ -21,6 +21,9 @@ pub struct Hint {
     pub client: Option<String>,
     /// When it began, in milliseconds since 1970 by the clock of the node that found it.
     pub since_ms: Option<i64>,
+    /// Until a disk is full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
     pub message: String,
     /// The message for a viewer who may not know of `topic`. Such a viewer gets no hint if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -24,6 +24,17 @@ const ORDER: [&str; 7] = [
     Hint::LAGGING_GROUP,
 ];
 
+/// A disk with more time than this comes after the troubles that clients feel now.
+const URGENT_SECONDS_MAX: u64 = 3600;
+
+/// The most urgent hint has the lowest key.
+fn urgency(hint: &Hint) -> (bool, usize, u64) {
+    let rank = ORDER.iter().position(|kind| *kind == hint.kind);
+    let left = hint.seconds_left.unwrap_or(u64::MAX);
+    let can_wait = hint.kind == Hint::DISK_FILLING && left > URGENT_SECONDS_MAX;
+    (can_wait, rank.unwrap_or(ORDER.len()), left)
+}
+
 /// The last report that has come from a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Heard<'a> {
@@ -104,9 +115,7 @@ impl Status {
                 ..summed.unwrap_or_else(|| hint.clone())
             });
         }
-        let rank = |hint: &Hint| ORDER.iter().position(|kind| *kind == hint.kind);
-        self.hints
-            .sort_by_key(|hint| rank(hint).unwrap_or(ORDER.len()));
+        self.hints.sort_by_key(urgency);
     }
 }
 

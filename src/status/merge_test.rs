@@ -200,3 +200,24 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
     );
     assert_eq!(Status::from_json(all.to_json().as_bytes()), Ok(all));
 }
+
+#[test]
+fn a_disk_with_hours_left_hides_no_other_trouble() {
+    let hint = |node, kind, seconds_left| Hint {
+        node: Some(node),
+        seconds_left,
+        ..Hint::new(kind, node.to_string())
+    };
+    let hints = vec![
+        hint(1, Hint::DISK_FILLING, None),
+        hint(2, Hint::DISK_FILLING, Some(20_000)),
+        hint(3, Hint::HOT_CORE, None),
+        hint(4, Hint::DISK_FILLING, Some(1000)),
+    ];
+    let report = Report {
+        hints,
+        ..Report::default()
+    };
+    let status = cluster(&[true], 0, 0).with_reports(&[heard(1, 0, &report)]);
+    assert_eq!(messages(&status), ["4", "3", "2", "1"]);
+}

@@ -51,7 +51,8 @@ pub(crate) fn disk_filling(
     let sudden = forecast.sudden.filter(|left| *left <= SUDDEN_SECONDS_MAX);
     let steady = forecast.steady.filter(|left| *left <= STEADY_SECONDS_MAX);
     let (used, free) = (figures.disk.used_percent(), figures.disk.usable_bytes());
-    let state = match sudden.into_iter().chain(steady).min() {
+    let left = sudden.into_iter().chain(steady).min();
+    let state = match left {
         _ if used >= 100 => "the disk is full".to_owned(),
         Some(left) => format!("the disk is full in {}, {used} % is used", seconds(left)),
         None if used >= NEARLY_FULL_PERCENT => {
@@ -86,6 +87,7 @@ pub(crate) fn disk_filling(
     Some(Hint {
         node: Some(node),
         topic: topic.cloned(),
+        seconds_left: if used >= 100 { Some(0) } else { left },
         without_topic: Some(state.clone()),
         ..Hint::new(Hint::DISK_FILLING, format!("{state}; {cause}"))
     })
