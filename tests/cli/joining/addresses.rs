@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpStream;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use super::{consume, produce};
 use crate::founding::{Node, cluster, nodes};
@@ -96,16 +97,16 @@ fn a_member_that_waits_says_where_it_listens_and_lets_no_client_in() {
     let (mut nodes, _, _) = cluster(2);
     nodes.iter_mut().for_each(Node::kill);
     start_alone(&mut nodes[0]);
-    // The second line comes 5 s after the first. A single node would answer clients after 3 s.
     let missing = format!("waits for {} (not started)", nodes[1].name());
-    for _ in 0..2 {
-        let line = nodes[0].says(&missing);
-        assert!(
-            line.contains(&format!("listening on {}", nodes[0].name())),
-            "{line}"
-        );
+    let line = nodes[0].says(&missing);
+    let listening = format!("listening on {}", nodes[0].name());
+    assert!(line.contains(&listening), "{line}");
+    // A single node would answer clients after 3 s.
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(5) {
+        assert_eq!(crate::run(&nodes[0].kafka(), &["cluster", "info"], "").0, 3);
+        assert!(TcpStream::connect(nodes[0].kafka()).is_err());
     }
-    assert!(TcpStream::connect(nodes[0].kafka()).is_err());
 }
 
 #[test]
