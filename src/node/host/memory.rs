@@ -207,7 +207,8 @@ mod tests {
         secure.set("security.dir", "keys").unwrap();
         let with_tls = |bytes| limits(bytes, 1 << 20).connections_max(&secure, 2, &[2, 2]);
         assert!(with_tls(needed).is_err());
-        assert_eq!(with_tls(needed + 24 * (320 << 10)), Ok(64));
+        // Such a node has TLS with other nodes and with its clients.
+        assert_eq!(with_tls(needed + (24 + 2 * 64) * (320 << 10)), Ok(64));
     }
 
     #[test]
