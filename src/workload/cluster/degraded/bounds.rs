@@ -21,9 +21,9 @@ pub(super) const WRITTEN_BYTES: u64 = 40 * RETENTION_BYTES;
 const REPLICA_BYTES_MAX: u64 = 8 * RETENTION_BYTES;
 /// How long a replica may be larger. With retention, that is the time for an election and for a new controller.
 const RETENTION_LATE_MAX: Duration = Duration::from_secs(10);
-/// Compaction of so small a log waits 10 s for a replica that copies its segments. Then a pass takes about five rounds
-/// of upkeep, and a follower is one pass behind its leader.
-const COMPACTION_LATE_MAX: Duration = Duration::from_secs(30);
+/// Each pass waits for a replica that copies the segments until the log has doubled, and for at least 10 s. Then it takes
+/// about five rounds of upkeep, and a follower is one pass behind its leader.
+const COMPACTION_LATE_MAX: Duration = Duration::from_secs(50);
 /// The largest journal that a core may choose: four files of 2 MiB.
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// Per core: unsettled records (2 MiB), the window of followers that catch up (6 MiB), caches, and the buffers of the
