@@ -189,7 +189,7 @@ fn a_viewer_reads_no_name_that_is_forbidden() {
         let shown = status.shown(detail, &may);
         assert!(!shown.to_json().contains("secret"), "{shown:#?}");
         assert_eq!(shown.hints.len(), 4);
-        assert_eq!(messages(&shown)[2], "node 1: core 0 is at 99 %");
+        assert_eq!(messages(&shown)[1], "node 1: core 0 is at 99 %");
     }
     let shown = status.shown(Detail::Everything, &may);
     assert_eq!((shown.topic_count, shown.group_count), (1, 1));
