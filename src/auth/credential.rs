@@ -23,7 +23,7 @@ pub enum Hash {
     Sha512,
 }
 
-/// One user's password for one [`Hash`].
+/// One user's password for one [`enum@Hash`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     pub iterations: u32,

@@ -1,6 +1,6 @@
 //! Logins: who a client is, before any handler sees its requests.
 //!
-//! On a listener with SASL, [`Guarded`] stands between each connection and its handlers. A listener without SASL has none
+//! On a listener with SASL, `Guarded` stands between each connection and its handlers. A listener without SASL has none
 //! of this. The mechanisms are in `corelog-auth`, and each protocol carries their tokens in its own `login.rs`. Nothing
 //! here decides what a principal may do.
 
