@@ -123,8 +123,8 @@ peers *ARGUMENTS: dist
 peers-transactions *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run transactions {{ARGUMENTS}}
 
-# Three nodes beside three of Apache Kafka: rates, and pauses when a node is killed, hangs, is restarted or
-# loses its disk: just bench-cluster --rounds 3 --parts rates kill hang restart disk grow
+# Three nodes beside three of Apache Kafka, and the aims of three replicas: rates, bytes written, CPU, repair and pauses.
+# docs/benchmarks.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
 bench-cluster *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run cluster {{ARGUMENTS}}
 

@@ -1,21 +1,56 @@
-"""Clusters of three nodes on loopback. Topics have three copies, and `min.insync.replicas` is 2."""
+"""Clusters of three nodes on loopback. Topics have three replicas, and `min.insync.replicas` is 2."""
 
 import argparse
+import contextlib
+import glob
 import json
 import os
 import shutil
 import signal
 import subprocess
 import time
+import urllib.request
 
-from brokers import SETTLE_SECONDS, Corelog, Kafka
+import device
+from brokers import Corelog, Kafka
 
 NODES = 3
 PORTS_OF_A_NODE = 10
 WHOLE_SECONDS = 300
 
 
-class CorelogNode(Corelog):
+def bytes_below(folder, but=None):
+    """On the disk, of files that may be deleted meanwhile. Folders of the name `but` are left out."""
+    total = 0
+    for path, folders, files in os.walk(folder):
+        folders[:] = [name for name in folders if name != but]
+        for name in files:
+            with contextlib.suppress(FileNotFoundError):
+                stat = os.stat(os.path.join(path, name))
+                # Neither a hole counts, nor space that is reserved behind the end.
+                total += min(stat.st_size, stat.st_blocks * 512)
+    return total
+
+
+def samples(metrics, name):
+    """The values of a metric, one per core."""
+    return [float(line.split()[-1]) for line in metrics.splitlines() if line.startswith(name + "{")]
+
+
+class Node:
+    """What is counted of either kind of node."""
+
+    def written_bytes(self):
+        """That it wrote directly, or made dirty in the page cache. The file system's own writes are not among them."""
+        with open(f"/proc/{self.process.pid}/io") as file:
+            return next(int(line.split()[1]) for line in file if line.startswith("write_bytes"))
+
+    def stored_bytes(self):
+        """Without journals, which keep their size when a topic is deleted."""
+        return bytes_below(self.dir, but="journal")
+
+
+class CorelogNode(Node, Corelog):
     """Every record is flushed by two nodes before it is acknowledged.
 
     It has two cores, as a node of Kafka has: with one, all three nodes would be pinned to the same CPU.
@@ -24,18 +59,36 @@ class CorelogNode(Corelog):
     def __init__(self, options):
         super().__init__(options, "disk")
         self.peers = f"127.0.0.1:{self.port + 2}"
+        self.native = f"127.0.0.1:{self.port + 4}"
         self.joining = []
-        self.settings = []
+        self.settings = [word for setting in getattr(options, "set", []) for word in ("-s", setting)]
 
     def command(self):
-        return self.serve("2", "--listen-native", "off", "--listen-peers", self.peers, *self.joining, *self.settings)
+        listeners = ["--listen-native", self.native, "--listen-peers", self.peers]
+        return self.serve("2", *listeners, *self.joining, *self.settings)
 
     def in_cluster(self, nodes):
         names = ",".join(node.peers for node in nodes)
         self.joining = ["--join", names, "-s", "broker.min.insync.replicas=2"]
 
+    def metric(self, name):
+        without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with without_proxy.open(f"http://127.0.0.1:{self.port + 1}/metrics", timeout=30) as answer:
+            values = samples(answer.read().decode(), name)
+        if not values:
+            raise RuntimeError(f"{self.name} has no metric {name}")
+        return values
 
-class KafkaNode(Kafka):
+    def unsettled_bytes(self):
+        return int(sum(self.metric("corelog_unsettled_bytes")))
+
+    def reuses_journals(self):
+        """Whether each core has written more to its journal than a journal holds."""
+        held = max(bytes_below(folder) for folder in glob.glob(os.path.join(glob.escape(self.dir), "journal", "*")))
+        return min(self.metric("corelog_journal_bytes_total")) > held
+
+
+class KafkaNode(Node, Kafka):
     """Broker and controller. Records are acknowledged from the page cache of two nodes."""
 
     # After a kill it reads through the logs of all partitions.
@@ -55,16 +108,38 @@ class KafkaNode(Kafka):
             # A node that is back gets its partitions again, as soon as here.
             "leader.imbalance.check.interval.seconds": "5",
             "leader.imbalance.per.broker.percentage": "0",
+            # A deleted topic frees the disk before the next load, not a minute later.
+            "log.segment.delete.delay.ms": "500",
+            "log.initial.task.delay.ms": "1000",
         }
+
+    def unsettled_bytes(self):
+        """It writes each record once."""
+        return 0
 
 
 class Cluster:
-    """`kind` is the class of its nodes."""
+    """`kind` is the class of its nodes. Their `numbers` decide their ports and folders."""
 
-    def __init__(self, kind, options):
-        self.name, self.binary = kind.name, options.binary
-        self.nodes = [kind(self.of_node(kind, number, options)) for number in range(NODES)]
+    def __init__(self, kind, options, numbers=range(NODES)):
+        self.kind, self.name, self.binary, self.folder = kind, kind.name, options.binary, options.build
+        self.nodes = [kind(self.of_node(kind, number, options)) for number in numbers]
         self.address = ",".join(f"127.0.0.1:{node.port}" for node in self.nodes)
+
+    def __enter__(self):
+        try:
+            self.start()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.stop()
+
+    @property
+    def native_address(self):
+        return ",".join(node.native for node in self.nodes)
 
     @staticmethod
     def of_node(kind, number, options):
@@ -74,9 +149,10 @@ class Cluster:
         return argparse.Namespace(**{**vars(options), "build": build, "port": port})
 
     def start(self):
-        """Founds it: no node is ready before all are there."""
+        """Forms it: no node is ready before all are there."""
         for node in self.nodes:
-            node.in_cluster(self.nodes)
+            if len(self.nodes) > 1:
+                node.in_cluster(self.nodes)
             node.clear()
         for node in self.nodes:
             node.spawn()
@@ -92,8 +168,34 @@ class Cluster:
             node.process.wait()
         for node in self.nodes:
             shutil.rmtree(node.dir, ignore_errors=True)
-        os.sync()
-        time.sleep(SETTLE_SECONDS)
+        if running:
+            device.wait_until_idle(self.folder)
+
+    def recover(self):
+        """After a measurement that failed: all nodes run, and no topic is left."""
+        for node in self.nodes:
+            node.process.send_signal(signal.SIGCONT)
+            if node.process.poll() is not None:
+                node.spawn()
+        for node in self.nodes:
+            node.wait_until_ready()
+        self.wait(self.is_healthy, "not healthy")
+        for topic in json.loads(self.do("topic", "list", "--format", "json")):
+            self.do("topic", "delete", topic["name"])
+        self.wait_until_whole()
+        device.wait_until_idle(self.folder)
+
+    def written_bytes(self):
+        return sum(node.written_bytes() for node in self.nodes)
+
+    def unsettled_bytes(self):
+        return sum(node.unsettled_bytes() for node in self.nodes)
+
+    def stored_bytes(self):
+        return sum(node.stored_bytes() for node in self.nodes)
+
+    def cpu_seconds(self):
+        return sum(node.cpu_seconds() for node in self.nodes)
 
     def ask(self, *arguments):
         """Runs a command of corelog's on the cluster; gives its exit code and what it printed."""
@@ -131,6 +233,18 @@ class Cluster:
     def has_copies(self, topic):
         """Whether each partition has one on each node."""
         return all(len(partition["in_sync"]) == len(self.nodes) for partition in self.partitions(topic))
+
+    def serves(self, topic, replicas):
+        """Whether each partition of a new topic has a leader that answers, and all its replicas in sync."""
+        try:
+            partitions = self.partitions(topic)
+        except RuntimeError:
+            return False
+        ready = [part["high_watermark"] is not None and len(part["in_sync"]) == replicas for part in partitions]
+        return bool(ready) and all(ready)
+
+    def records(self, topic):
+        return sum(partition["high_watermark"] for partition in self.partitions(topic))
 
     def partitions(self, topic):
         return json.loads(self.do("topic", "describe", topic, "--format", "json"))[0]["partitions"]

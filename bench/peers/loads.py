@@ -1,0 +1,140 @@
+"""Runs of `corelog bench` against a cluster, and topics that exist for one run."""
+
+import contextlib
+import itertools
+import json
+import os
+import signal
+import subprocess
+import time
+from argparse import Namespace
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Self
+
+import device
+from clusters import NODES, Cluster
+
+# What a part of the comparison gives: the name of each figure, and its value.
+Figures = Iterator[tuple[str, float]]
+
+SIZE = 1000
+# So many partitions have the topics that are measured by their rate, or filled.
+FEW = 6
+FLAT_OUT = ["--rate", "max", "--mode", "produce"]
+SINGLE = [*FLAT_OUT, "--connections", "48", "--in-flight", "16"]
+# The metadata and the offsets of groups grow while a topic exists.
+LEFT_BYTES_MAX = 64 << 20
+WATCH_SECONDS = 0.1
+
+topic_numbers = itertools.count(1)
+
+
+class Load:
+    """A run of the benchmark. Without `seconds` it goes on until it is ended."""
+
+    def __init__(
+        self, cluster: Cluster, options: Namespace, topic: str, arguments: list[str], seconds: float = 3600
+    ) -> None:
+        self.out = os.path.join(options.build, "cluster-run")
+        self.path = os.path.join(self.out, "result.json")
+        self.log = os.path.join(options.build, "cluster-run.log")
+        if os.path.exists(self.path):
+            os.remove(self.path)
+        address = cluster.native_address if "native" in arguments else cluster.address
+        command = [
+            options.binary, "bench", "run", "--bootstrap", address, "--topic", topic,
+            "--size", str(SIZE), "--duration", f"{round(seconds * 1e3)}ms", "--out", self.out, *arguments,
+        ]
+        with open(self.log, "w") as log:
+            self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=log)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """It ends with the work beside it, also where that has failed."""
+        if self.process.poll() is None:
+            self.process.kill()
+            self.process.wait()
+
+    def result(self) -> dict[str, Any]:
+        """Waits for its end."""
+        with self:
+            self.process.wait()
+        if not os.path.exists(self.path):
+            with open(self.log) as log:
+                raise RuntimeError(f"the benchmark failed: {log.read().strip()[-500:]}")
+        with open(self.path) as file:
+            return json.load(file)
+
+    def end(self) -> dict[str, Any]:
+        """What it has measured until now."""
+        self.process.send_signal(signal.SIGINT)
+        return self.result()
+
+    def until(self, is_enough: Callable[[], bool]) -> dict[str, Any]:
+        """Waits for its end, or ends it early."""
+        with self:
+            while self.process.poll() is None and not is_enough():
+                time.sleep(WATCH_SECONDS)
+            return self.end()
+
+    def p99_ms(self) -> float:
+        with open(os.path.join(self.out, "publish.hgrm")) as file:
+            return p99_of(file)
+
+
+def p99_of(lines: Iterable[str]) -> float:
+    """Of a percentile distribution, however few samples it has."""
+    rows = [line.split() for line in lines]
+    return next(float(row[0]) for row in rows if row and row[0][0].isdigit() and float(row[1]) >= 0.99)
+
+
+def errors(result: dict[str, Any]) -> int:
+    """Requests that the client gave up."""
+    counted = result["counted"]
+    return sum(counted["requests_refused"].values()) + counted["requests_unanswered"] + counted["requests_unsent"]
+
+
+def checked(result: dict[str, Any]) -> dict[str, Any]:
+    """The result of a load at the highest rate. A run that was only ended early is good."""
+    reasons = [reason for reason in result["reasons"] if not reason.startswith("interrupted")]
+    if reasons:
+        raise RuntimeError(f"the run is not valid: {'; '.join(reasons)}")
+    return result
+
+
+def steady(options: Namespace, partitions: int, driver: str = "client") -> list[str]:
+    """A load at the rate that both kinds of cluster bear, by a client that finds new leaders."""
+    return ["--driver", driver, "--mode", "produce", "--rate", str(options.rate), "--partitions", str(partitions)]
+
+
+def batches(records: int, in_flight: int = 5) -> list[str]:
+    """Two producers with one connection per node. Java's producer has at most 5 requests in flight on each."""
+    return [*FLAT_OUT, "--batch", str(records), "--connections", str(2 * NODES), "--in-flight", str(in_flight)]
+
+
+def has_written_enough(cluster: Cluster, options: Namespace) -> Callable[[], bool]:
+    """Bounds the disk space of a load that starts now."""
+    limit = cluster.written_bytes() + options.load_gigabytes * 1e9
+    return lambda: cluster.written_bytes() >= limit
+
+
+def flat_out(cluster: Cluster, options: Namespace, topic: str, partitions: int, load: list[str]) -> dict[str, Any]:
+    """A load at the highest rate. The rate leaves out the start, in which the brokers' memory fills."""
+    arguments = [*load, "--partitions", str(partitions), "--warmup", f"{min(1000, options.seconds * 200)}ms"]
+    is_enough = has_written_enough(cluster, options)
+    return checked(Load(cluster, options, topic, arguments, options.seconds).until(is_enough))
+
+
+@contextlib.contextmanager
+def temporary_topic(cluster: Cluster, partitions: int, replicas: int = NODES) -> Iterator[str]:
+    """Its name. Afterwards the disk has its space back, and is idle."""
+    name, before = f"load-{next(topic_numbers)}", cluster.stored_bytes()
+    minimum = f"min.insync.replicas={min(2, replicas)}"
+    cluster.do("topic", "create", name, "-p", str(partitions), "-r", str(replicas), "-c", minimum)
+    cluster.wait(lambda: cluster.serves(name, replicas), "not serving a new topic")
+    yield name
+    cluster.do("topic", "delete", name)
+    cluster.wait(lambda: cluster.stored_bytes() <= before + LEFT_BYTES_MAX, "keeping a deleted topic")
+    device.wait_until_idle(cluster.folder)
