@@ -78,7 +78,7 @@ pub(crate) struct Flags {
     /// CPU numbers such as 0,2-3, or how many cores.
     #[arg(long, value_name = "LIST|N")]
     cores: Option<String>,
-    /// The I/O runtime: ring or glommio.
+    /// The I/O runtime: ring, glommio or epoll. Without it: ring, or epoll where io_uring is refused.
     #[arg(long)]
     runtime: Option<String>,
     /// This broker's number; kept from the first start on.

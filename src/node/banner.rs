@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use corelog_rt::RuntimeKind;
 use corelog_tls::Protocol;
 use corelog_tls::authority::Directory;
 
@@ -31,11 +30,8 @@ pub(crate) fn print_banner(
     )?;
     writeln!(
         out,
-        "  node        {node} of cluster {cluster}, {cores} cores, {}",
-        match settings.runtime {
-            RuntimeKind::Ring => "ring runtime",
-            RuntimeKind::Glommio => "glommio runtime",
-        }
+        "  node        {node} of cluster {cluster}, {cores} cores, {} runtime",
+        settings.runtime()
     )?;
     writeln!(out, "  data        {}", settings.data.display())?;
     print_listeners(&mut out, settings, plan)?;

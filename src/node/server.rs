@@ -13,7 +13,7 @@ use corelog_front::http::{self, Board};
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_peers::Introduction;
-use corelog_rt::{CommitMode, HeldPort, RuntimeKind};
+use corelog_rt::HeldPort;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -44,6 +44,7 @@ use crate::host::latency::LatencyHold;
 use crate::host::memory::Limits;
 use crate::host::panics::tell_panics;
 use crate::host::peer_address::{PeerAddress, by_default};
+use crate::host::runtime::{commit_mode, with_runtime};
 use crate::host::signals::Signals;
 use crate::host::{default_ports, systemd};
 use crate::logins::Logins;
@@ -75,6 +76,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     tell_panics();
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
+    let settings = &with_runtime(settings)?;
     let descriptors = check_host(settings)?;
     // Only the end of the process gives the lock back, because a write may still hang on another thread.
     let _lock = ManuallyDrop::new(lock(&settings.data)?);
@@ -134,7 +136,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     plan.logins = logins;
     plan.log.segment_files_max = segment_files_max(descriptors, cores);
     plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
-    let mut supervisor = Supervisor::start(plan, settings.runtime, &cpus, options)?;
+    let mut supervisor = Supervisor::start(plan, settings.runtime(), &cpus, options)?;
     let (plan, introductions) = (supervisor.plan(), Introductions::new());
     let (context, found) = (plan.monitor_context(), introductions.sender.clone());
     let rendezvous = Rendezvous {
@@ -381,28 +383,6 @@ fn look_at_disk(settings: &Settings, cores: u16) -> Result<corelog_rt::Options, 
         spin: settings.spin,
         commit: commit_mode(settings)?,
     })
-}
-
-/// What the disk is faster with. It is found once and kept beside the data; removing the file
-/// repeats the measurement.
-fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
-    if settings.runtime == RuntimeKind::Glommio {
-        return Ok(CommitMode::default());
-    }
-    let path = settings.data.join("commit-mode");
-    match std::fs::read_to_string(&path).as_deref().map(str::trim) {
-        Ok("linked") => return Ok(CommitMode::LinkedFlush),
-        Ok("dsync") => return Ok(CommitMode::Dsync),
-        _ => {}
-    }
-    let found = corelog_rt::ring::probe_commit(&settings.data);
-    let found = found.map_err(|e| format!("measure {}: {e}", settings.data.display()))?;
-    let text = match found {
-        CommitMode::LinkedFlush => "linked\n",
-        CommitMode::Dsync => "dsync\n",
-    };
-    std::fs::write(&path, text).map_err(|e| format!("write {}: {e}", path.display()))?;
-    Ok(found)
 }
 
 fn plan(

@@ -1,15 +1,16 @@
-//! One runtime of the two, chosen when the cores start.
+//! One runtime of the three, chosen when the cores start.
 //!
 //! The rooms above are generic over the runtime, and so is compiled anew for each what they do with
-//! it. A process that may run on either therefore names [`AnyRuntime`]: the choice is a branch in
+//! it. A process that may run on any of them therefore names [`AnyRuntime`]: the choice is a branch in
 //! every operation, and the broker is compiled once. The ring's futures are kept as they are;
-//! glommio's are boxed, so that they make no future of the ring larger.
+//! those of the others are boxed, so that they make no future of the ring larger.
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, Monotonic, TimestampMs};
 use pin_project_lite::pin_project;
 
+use crate::epoll::{self, EpollFile, EpollListener, EpollRuntime, EpollStream};
 use crate::glommio::{self, GlommioFile, GlommioListener, GlommioRuntime, GlommioStream};
 use crate::ring::{self, RingFile, RingListener, RingRuntime, RingStream};
 use crate::{
@@ -24,37 +26,42 @@ use crate::{
     Space, Stream,
 };
 
-/// One core of either runtime.
+/// One core of any runtime.
 #[derive(Clone)]
 pub enum AnyRuntime {
     Ring(RingRuntime),
     Glommio(GlommioRuntime),
+    Epoll(EpollRuntime),
 }
 
-/// A file of either runtime.
+/// A file of any runtime.
 #[derive(Clone)]
 pub enum AnyFile {
     Ring(RingFile),
-    Glommio(GlommioFile),
+    /// Behind a pointer, because it is the largest and would make every file larger.
+    Glommio(Rc<GlommioFile>),
+    Epoll(EpollFile),
 }
 
-/// A listening socket of either runtime.
+/// A listening socket of any runtime.
 pub enum AnyListener {
     Ring(RingListener),
     Glommio(GlommioListener),
+    Epoll(EpollListener),
 }
 
-/// A connected socket of either runtime.
+/// A connected socket of any runtime.
 #[derive(Clone)]
 pub enum AnyStream {
     Ring(RingStream),
     Glommio(GlommioStream),
+    Epoll(EpollStream),
 }
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
-/// Those of [`ring::start`] and [`glommio::start`].
+/// Those of [`ring::start`], [`glommio::start`] and [`epoll::start`].
 pub fn start<F, Fut>(
     kind: RuntimeKind,
     plans: Vec<CorePlan>,
@@ -80,6 +87,7 @@ fn start_boxed(
         RuntimeKind::Glommio => {
             glommio::start(plans, options, move |rt| main(AnyRuntime::Glommio(rt)))
         }
+        RuntimeKind::Epoll => epoll::start(plans, options, move |rt| main(AnyRuntime::Epoll(rt))),
     }
 }
 
@@ -90,7 +98,7 @@ pin_project! {
     #[project = EitherProjection]
     enum Either<F, T> {
         Ring { #[pin] future: F },
-        Glommio { future: Boxed<T> },
+        Other { future: Boxed<T> },
     }
 }
 
@@ -101,47 +109,64 @@ impl<T, F: Future<Output = T>> Future for Either<F, T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         match self.project() {
             EitherProjection::Ring { future } => future.poll(cx),
-            EitherProjection::Glommio { future } => future.as_mut().poll(cx),
+            EitherProjection::Other { future } => future.as_mut().poll(cx),
         }
     }
 }
 
-/// Begins an operation; the same expression for both.
+/// Begins an operation; the same expression for all.
 macro_rules! begin {
     ($this:expr, $inner:ident => $future:expr) => {
         match $this {
             Self::Ring($inner) => Either::Ring { future: $future },
-            Self::Glommio($inner) => Either::Glommio {
+            Self::Glommio($inner) => Either::Other {
+                future: Box::pin($future),
+            },
+            Self::Epoll($inner) => Either::Other {
                 future: Box::pin($future),
             },
         }
     };
-    ($this:expr, $inner:ident => $future:expr, $ring:path, $glommio:path) => {
+    ($this:expr, $inner:ident => $future:expr, $any:ident) => {
         match $this {
             Self::Ring($inner) => {
                 let future = $future;
                 Either::Ring {
-                    future: async move { future.await.map($ring) },
+                    future: async move { future.await.map($any::Ring) },
                 }
             }
             Self::Glommio($inner) => {
                 let future = $future;
-                Either::Glommio {
-                    future: Box::pin(async move { future.await.map($glommio) }),
+                Either::Other {
+                    future: Box::pin(async move { Ok($any::Glommio(future.await?.into())) }),
+                }
+            }
+            Self::Epoll($inner) => {
+                let future = $future;
+                Either::Other {
+                    future: Box::pin(async move { future.await.map($any::Epoll) }),
                 }
             }
         }
     };
 }
 
-/// Asks either one.
+/// Asks whichever it is.
 macro_rules! ask {
     ($this:expr, $inner:ident => $answer:expr) => {
         match $this {
             Self::Ring($inner) => $answer,
             Self::Glommio($inner) => $answer,
+            Self::Epoll($inner) => $answer,
         }
     };
+}
+
+impl AnyRuntime {
+    /// Apart, so that the branch is compiled once and not for each kind of task.
+    fn spawn_boxed(&self, task: Boxed<()>) {
+        ask!(self, rt => rt.spawn_boxed(task));
+    }
 }
 
 impl Runtime for AnyRuntime {
@@ -170,7 +195,7 @@ impl Runtime for AnyRuntime {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        ask!(self, rt => rt.spawn(task));
+        self.spawn_boxed(Box::pin(task));
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
@@ -186,7 +211,7 @@ impl Runtime for AnyRuntime {
         path: &Path,
         mode: OpenMode,
     ) -> impl Future<Output = io::Result<AnyFile>> + 'static {
-        begin!(self, rt => rt.open(path, mode), AnyFile::Ring, AnyFile::Glommio)
+        begin!(self, rt => rt.open(path, mode), AnyFile)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
@@ -240,14 +265,14 @@ impl Runtime for AnyRuntime {
         &self,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<AnyListener>> + 'static {
-        begin!(self, rt => rt.listen(address), AnyListener::Ring, AnyListener::Glommio)
+        begin!(self, rt => rt.listen(address), AnyListener)
     }
 
     fn connect(
         &self,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<AnyStream>> + 'static {
-        begin!(self, rt => rt.connect(address), AnyStream::Ring, AnyStream::Glommio)
+        begin!(self, rt => rt.connect(address), AnyStream)
     }
 }
 
@@ -305,7 +330,7 @@ impl Listener for AnyListener {
     }
 
     fn accept(&self) -> impl Future<Output = io::Result<AnyStream>> + 'static {
-        begin!(self, listener => listener.accept(), AnyStream::Ring, AnyStream::Glommio)
+        begin!(self, listener => listener.accept(), AnyStream)
     }
 }
 

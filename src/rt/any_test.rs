@@ -1,4 +1,4 @@
-//! The runtime of choice under the suite, as each of the two.
+//! The runtime of choice under the suite, as each of the three.
 
 use std::any::Any;
 use std::future::Future;
@@ -37,7 +37,12 @@ impl Harness for Either {
         let panics = Panics::default();
         let (caught, kind) = (panics.clone(), self.kind);
         let main = move |rt| {
-            assert_eq!(matches!(rt, AnyRuntime::Ring(_)), kind == RuntimeKind::Ring);
+            let started = match rt {
+                AnyRuntime::Ring(_) => RuntimeKind::Ring,
+                AnyRuntime::Glommio(_) => RuntimeKind::Glommio,
+                AnyRuntime::Epoll(_) => RuntimeKind::Epoll,
+            };
+            assert_eq!(started, kind);
             caught.clone().catch(main(rt))
         };
         let cores = start(kind, real_host::plans(cores), Options::default(), main).unwrap();
@@ -57,6 +62,11 @@ impl Harness for Either {
 mod ring {
     use super::*;
     conformance_tests!(Either::new(RuntimeKind::Ring));
+}
+
+mod epoll {
+    use super::*;
+    conformance_tests!(Either::new(RuntimeKind::Epoll));
 }
 
 mod glommio {

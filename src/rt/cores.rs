@@ -17,20 +17,20 @@ pub struct CorePlan {
     pub cpu: Option<usize>,
 }
 
-/// How a core runs. The same for both runtimes.
+/// How a core runs. The same for all runtimes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// Never park: an idle core keeps polling, with a `sched_yield` in each idle turn. For hosts
     /// that run nothing else.
     pub spin: bool,
-    /// How the ring makes a write durable. Glommio has only one way and does not look.
+    /// How a write is made durable. Glommio has only one way and does not look.
     pub commit: CommitMode,
 }
 
 /// How `File::commit` makes a write durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum CommitMode {
-    /// A write and an fdatasync behind it, linked, in one submission.
+    /// A write and an fdatasync behind it: linked in one submission, or in one job of a disk thread.
     #[default]
     LinkedFlush,
     /// One write with RWF_DSYNC.

@@ -1,8 +1,9 @@
 //! The runtime's seam, and what stands behind it.
 //!
 //! [`Runtime`] is what a core offers to the rooms above: tasks, timers, direct files, sockets.
-//! It has three implementations: [`ring`] (our executor on io_uring), [`mod@glommio`], and the
-//! simulator's; [`any`] is one of the first two, chosen at the start. Beside it are primitives for one core ([`Shared`], [`oneshot`], [`Notify`],
+//! It has four implementations: [`ring`] and [`epoll`] (our executor on io_uring, and without it),
+//! [`mod@glommio`], and the simulator's; [`any`] is one of the first three, chosen at the start.
+//! Beside it are primitives for one core ([`Shared`], [`oneshot`], [`Notify`],
 //! [`Gate`], [`Credits`]) and the [`mesh`] between cores; they use no runtime of their own.
 //!
 //! This is the only room that names io-uring, glommio and core_affinity, and the only one in
@@ -19,6 +20,8 @@ pub mod conformance;
 mod cores;
 mod cpus;
 mod crypto_thread;
+pub mod epoll;
+mod executor;
 pub mod glommio;
 pub mod local;
 pub mod mesh;
@@ -41,5 +44,8 @@ pub use local::{
     Credit, Credits, Elapsed, Gate, GatePass, Notify, Shared, WeakShared, oneshot, timeout,
 };
 pub use ports::HeldPort;
-pub use probe::{Missing, RuntimeKind, is_memory, probe, probe_direct_io, raise_descriptor_limit};
+pub use probe::{
+    Choice, Missing, RuntimeKind, choose_runtime, is_memory, probe, probe_direct_io,
+    raise_descriptor_limit,
+};
 pub use seam::{DirEntry, File, Listener, OpenMode, Runtime, Space, Stream};

@@ -6,9 +6,9 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use io_uring::{IoUring, Probe, opcode};
+use io_uring::{Probe, opcode};
 
-use crate::{OpenMode, cold, sys};
+use crate::{OpenMode, cold, ring, sys};
 
 /// What glommio demands of RLIMIT_MEMLOCK, in bytes, whatever the user.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
@@ -20,12 +20,42 @@ pub enum RuntimeKind {
     #[default]
     Ring,
     Glommio,
+    Epoll,
+}
+
+impl fmt::Display for RuntimeKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RuntimeKind::Ring => "ring",
+            RuntimeKind::Glommio => "glommio",
+            RuntimeKind::Epoll => "epoll",
+        })
+    }
+}
+
+/// What [`choose_runtime`] has found.
+#[derive(Debug)]
+#[must_use]
+pub enum Choice {
+    /// The one that was named, or the ring.
+    Wanted(RuntimeKind),
+    /// Epoll, because the ring lacks this.
+    Fallback(Missing),
+}
+
+impl Choice {
+    pub fn kind(&self) -> RuntimeKind {
+        match self {
+            Choice::Wanted(kind) => *kind,
+            Choice::Fallback(_) => RuntimeKind::Epoll,
+        }
+    }
 }
 
 /// What the host does not give us. Its text says how to allow it.
 #[derive(Debug)]
 pub enum Missing {
-    /// The kernel was built without io_uring.
+    /// The kernel was built without io_uring, or a filter says so.
     IoUring,
     /// `kernel.io_uring_disabled` is 1 (only for privileged processes) or 2 (for all).
     Enabled { level: u32 },
@@ -33,6 +63,8 @@ pub enum Missing {
     Permission,
     /// The kernel has io_uring, but too little of it.
     Kernel { release: String },
+    /// No memory for a ring: most likely it counts against RLIMIT_MEMLOCK.
+    RingMemory,
     /// RLIMIT_MEMLOCK is too low for glommio.
     Memlock { limit_bytes: u64, needed_bytes: u64 },
     /// The file system of this folder has no O_DIRECT.
@@ -44,13 +76,21 @@ pub enum Missing {
     },
 }
 
+impl Missing {
+    /// Whether the epoll runtime does without it.
+    pub fn is_of_io_uring(&self) -> bool {
+        !matches!(self, Missing::DirectIo { .. } | Missing::Other { .. })
+    }
+}
+
 impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Missing::IoUring => write!(
                 f,
-                "this kernel has no io_uring, which corelog needs for all its I/O. Run it on \
-                 Linux 5.19 or later (6.1 or later for full speed), built with CONFIG_IO_URING"
+                "this kernel has no io_uring, or a seccomp profile hides it. Use Linux 5.19 or \
+                 later (6.1 or later for full speed), built with CONFIG_IO_URING, and in a \
+                 container allow io_uring_setup, io_uring_enter and io_uring_register"
             ),
             Missing::Enabled { level } => {
                 let whom = match level {
@@ -61,7 +101,8 @@ impl fmt::Display for Missing {
                     f,
                     "io_uring is disabled on this host {whom} (kernel.io_uring_disabled = \
                      {level}). Allow it as root with `sysctl -w kernel.io_uring_disabled=0`, and \
-                     keep it with that line in /etc/sysctl.d/99-corelog.conf"
+                     keep it with that line in /etc/sysctl.d/99-corelog.conf; or with `corelog \
+                     tune apply`"
                 )
             }
             Missing::Permission => write!(
@@ -74,8 +115,14 @@ impl fmt::Display for Missing {
             ),
             Missing::Kernel { release } => write!(
                 f,
-                "Linux {release} is too old: its io_uring lacks operations that corelog needs. \
+                "Linux {release} is too old: its io_uring lacks operations that corelog uses. \
                  Run it on 5.19 or later (6.1 or later for full speed)"
+            ),
+            Missing::RingMemory => write!(
+                f,
+                "io_uring gets no memory for its rings: most likely this kernel counts them as \
+                 locked memory. Allow 256 KiB per core with `ulimit -l`, LimitMEMLOCK= in systemd \
+                 or `--ulimit memlock=` in Docker"
             ),
             Missing::Memlock {
                 limit_bytes,
@@ -84,7 +131,7 @@ impl fmt::Display for Missing {
                 f,
                 "glommio may lock {} KiB of memory and needs {} KiB. Raise it with `ulimit -l \
                  {}`, LimitMEMLOCK= in systemd or `--ulimit memlock=` in Docker, or use the \
-                 runtime `ring`, which needs none",
+                 runtime `ring`",
                 limit_bytes / 1024,
                 needed_bytes / 1024,
                 needed_bytes / 1024
@@ -109,22 +156,48 @@ impl std::error::Error for Missing {
     }
 }
 
+/// The runtime that was named, if it can work here. If none was named: the ring, or epoll where the host refuses that.
+///
+/// # Errors
+/// What the named runtime lacks, or a failure that says nothing about io_uring, such as too few descriptors.
+pub fn choose_runtime(named: Option<RuntimeKind>) -> Result<Choice, Missing> {
+    choose(named, probe)
+}
+
+fn choose(
+    named: Option<RuntimeKind>,
+    probe: impl FnOnce(RuntimeKind) -> Result<(), Missing>,
+) -> Result<Choice, Missing> {
+    let wanted = named.unwrap_or_default();
+    match probe(wanted) {
+        Ok(()) => Ok(Choice::Wanted(wanted)),
+        Err(missing) if named.is_none() && missing.is_of_io_uring() => {
+            Ok(Choice::Fallback(missing))
+        }
+        Err(missing) => Err(missing),
+    }
+}
+
 /// Whether a runtime can work here. Call it before `start`: glommio panics where this refuses.
 pub fn probe(runtime: RuntimeKind) -> Result<(), Missing> {
-    let ring = IoUring::new(2).map_err(|error| explain(error, disabled_level()))?;
+    // No call of io_uring is even tried: a seccomp filter may kill the process for it.
+    if runtime == RuntimeKind::Epoll {
+        return Ok(());
+    }
+    let refused = |error| explain(error, disabled_level());
+    // As large as a core's, because some kernels count it as locked memory.
+    let ring = ring::build().map_err(refused)?;
     let mut known = Probe::new();
     let asked = ring.submitter().register_probe(&mut known);
-    asked.map_err(|error| explain(error, disabled_level()))?;
+    // A filter may refuse any one of the three calls.
+    asked.and_then(|()| ring.submit()).map_err(refused)?;
     // OP_SOCKET came with 5.19, as multishot accept did, which cannot be asked for by itself.
     let complete = known.is_supported(opcode::MsgRingData::CODE)
         && known.is_supported(opcode::Socket::CODE)
         && ring.params().is_feature_ext_arg()
         && ring.params().is_feature_nodrop();
     if !complete {
-        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        return Err(Missing::Kernel {
-            release: release.trim().into(),
-        });
+        return Err(too_old());
     }
     if runtime == RuntimeKind::Glommio {
         let limit_bytes = sys::memlock_bytes().map_err(|source| Missing::Other {
@@ -152,11 +225,21 @@ fn disabled_level() -> Option<u32> {
     text.trim().parse().ok()
 }
 
+fn too_old() -> Missing {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    Missing::Kernel {
+        release: release.trim().into(),
+    }
+}
+
 fn explain(source: io::Error, disabled: Option<u32>) -> Missing {
     match (source.raw_os_error(), disabled) {
-        (Some(libc::ENOSYS), _) => Missing::IoUring,
+        (Some(libc::ENOSYS), None) => Missing::IoUring,
         (Some(libc::EPERM | libc::EACCES), Some(level @ 1..)) => Missing::Enabled { level },
-        (Some(libc::EPERM | libc::EACCES), _) => Missing::Permission,
+        // A kernel with the switch has io_uring, so ENOSYS is a filter's answer, such as Podman's.
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) => Missing::Permission,
+        (Some(libc::EINVAL), _) => too_old(),
+        (Some(libc::ENOMEM), _) => Missing::RingMemory,
         _ => Missing::Other {
             looking_at: "set up io_uring".into(),
             source,
@@ -237,13 +320,43 @@ mod tests {
         check(libc::EPERM, Some(0), "seccomp");
         check(libc::EPERM, None, "seccomp");
         check(libc::ENOSYS, None, "CONFIG_IO_URING");
-        check(libc::ENOMEM, Some(0), "set up io_uring");
+        check(libc::ENOSYS, Some(0), "though the host has it");
+        check(libc::EINVAL, None, "too old");
+        check(libc::ENOMEM, Some(0), "ulimit -l");
+        check(libc::EMFILE, Some(0), "set up io_uring");
         let text = check_memlock(64 * 1024).unwrap_err().to_string();
         assert!(
             text.contains("64 KiB") && text.contains("ulimit -l 512"),
             "{text}"
         );
         check_memlock(MEMLOCK_BYTES_MIN).unwrap();
+    }
+
+    #[test]
+    fn epoll_is_taken_only_if_none_is_named_and_io_uring_is_refused() {
+        use RuntimeKind::{Epoll, Glommio, Ring};
+        let check = |named, error: Option<i32>, expected| {
+            let refusal = error.map(|code| explain(io::Error::from_raw_os_error(code), None));
+            let chosen = choose(named, |_| refusal.map_or(Ok(()), Err));
+            let kind = chosen.ok().map(|choice| choice.kind());
+            assert_eq!(kind, expected, "{named:?}, {error:?}");
+        };
+        check(None, None, Some(Ring));
+        check(None, Some(libc::EMFILE), None);
+        for named in [Ring, Glommio, Epoll] {
+            check(Some(named), None, Some(named));
+        }
+        for error in [
+            libc::EPERM,
+            libc::EACCES,
+            libc::ENOSYS,
+            libc::EINVAL,
+            libc::ENOMEM,
+        ] {
+            check(None, Some(error), Some(Epoll));
+            check(Some(Ring), Some(error), None);
+            check(Some(Glommio), Some(error), None);
+        }
     }
 
     #[test]

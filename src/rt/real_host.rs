@@ -1,8 +1,9 @@
 //! What the harnesses of the real runtimes share, in tests.
 
 use std::any::Any;
-use std::fs::File;
+use std::fs;
 use std::future::Future;
+use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ use std::sync::{Arc, Mutex};
 use corelog_base::CoreId;
 use futures_lite::FutureExt;
 
-use crate::{CorePlan, sys};
+use crate::conformance::Harness;
+use crate::{AlignedBuf, CorePlan, File, OpenMode, Runtime, sys};
 
 /// The first panic of a main future, brought over to the thread of the test.
 #[derive(Clone, Default)]
@@ -47,7 +49,7 @@ pub(crate) fn plans(cores: u16) -> Vec<CorePlan> {
 /// An empty folder on the disk that holds the build: a temporary file system may be in memory.
 pub(crate) fn scratch() -> tempfile::TempDir {
     let target = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target");
-    std::fs::create_dir_all(target).unwrap();
+    fs::create_dir_all(target).unwrap();
     tempfile::tempdir_in(target).unwrap()
 }
 
@@ -62,10 +64,35 @@ pub(crate) fn folder() -> (tempfile::TempDir, PathBuf) {
 pub(crate) fn exhaust_descriptors() -> Box<dyn Any> {
     sys::lower_descriptor_limit(256).unwrap();
     let mut held = Vec::new();
-    while let Ok(file) = File::open("/dev/null") {
+    while let Ok(file) = fs::File::open("/dev/null") {
         held.push(file);
     }
     Box::new(held)
+}
+
+/// The kernel cuts a write at the limit of a file's size, and refuses the next one. The first part
+/// is written, the second is tried, and its failure is told. Needs a process of its own.
+pub(crate) fn a_short_write_is_continued_and_its_failure_told(harness: &impl Harness) {
+    sys::limit_file_bytes(2 * 4096).unwrap();
+    let path = harness.folder().join("short");
+    harness.run(1, move |rt| {
+        let path = path.clone();
+        async move {
+            rt.create_dir_all(path.parent().unwrap()).await.unwrap();
+            let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
+            let mut buf = AlignedBuf::with_capacity(4 * 4096);
+            buf.set_len(4 * 4096);
+            let (result, buf) = file.commit(buf, 0).await;
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
+            assert_eq!(file.bytes().await.unwrap(), 2 * 4096);
+            let (result, _) = file.write(buf, 0).await;
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
+            // What fits is written as ever.
+            let mut small = AlignedBuf::with_capacity(4096);
+            small.set_len(4096);
+            file.commit(small, 4096).await.0.unwrap();
+        }
+    });
 }
 
 const MARK: &str = "CORELOG_TEST_ALONE";

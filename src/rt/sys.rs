@@ -19,7 +19,7 @@ use crate::Space;
 /// How many connections the kernel holds for a listener before it is asked for them.
 const BACKLOG: libc::c_int = 1024;
 
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -179,7 +179,7 @@ pub(crate) fn file_bytes(file: BorrowedFd<'_>) -> io::Result<u64> {
     u64::try_from(stat.st_size).map_err(io::Error::other)
 }
 
-/// A counter that threads without a ring add to, to wake the core that reads it.
+/// A counter that other threads add to, to wake the core that reads it.
 pub(crate) fn event() -> io::Result<OwnedFd> {
     // SAFETY: takes no pointers.
     let fd = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;

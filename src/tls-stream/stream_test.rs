@@ -179,7 +179,7 @@ fn bytes_arrive_in_order_however_they_are_torn_and_a_seed_replays() {
 
 #[test]
 fn bytes_arrive_in_order_on_the_real_runtimes() {
-    for kind in [RuntimeKind::Ring, RuntimeKind::Glommio] {
+    for kind in [RuntimeKind::Ring, RuntimeKind::Glommio, RuntimeKind::Epoll] {
         let (core, cpu) = (CoreId(0), None);
         let main = |rt| async move {
             let sides = sides(&options(&TestAuthority::new("root")));

@@ -45,6 +45,7 @@ mod units;
 mod unknown;
 mod until;
 mod upgrade;
+mod without_io_uring;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -181,7 +181,7 @@ fn each_alert_links_to_a_heading_of_the_manual() {
 
 #[test]
 fn a_core_that_spins_is_not_busy() {
-    for runtime in ["runtime=ring", "runtime=glommio"] {
+    for runtime in ["runtime=ring", "runtime=glommio", "runtime=epoll"] {
         let address = free_address();
         let listen = format!("metrics.listen={address}");
         let _broker = Broker::start_with(&["-s", &listen, "-s", runtime, "-s", "spin=true"]);

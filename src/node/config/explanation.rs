@@ -103,6 +103,7 @@ fn own_default(key: &Key, settings: &Settings) -> Option<String> {
             None
         }
         name if tls_key(name).is_some() => None,
+        "runtime" => Some(settings.runtime().to_string()),
         "acl.enforce" => Some(settings.enforces_acls().to_string()),
         "acl.super_users" | "audit.file" => None,
         "node_id" => is_alone.then(|| key.default().to_owned()),

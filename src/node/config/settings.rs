@@ -25,7 +25,9 @@ use crate::config::sasl::{self, SaslSettings};
 use crate::config::sasl_keys::{SaslKey, sasl_key};
 use crate::config::security_dir::SecuritySettings;
 use crate::config::tls::{TlsSettings, tls_key};
-use crate::config::values::{bytes, core_choice, flag, folder, host, number, seconds};
+use crate::config::values::{
+    bytes, core_choice, flag, folder, host, number, runtime_kind, seconds,
+};
 use crate::data_dir::member::Member;
 
 pub use keys::{KEYS, Key};
@@ -37,7 +39,8 @@ pub struct Settings {
     pub node_id: Option<NodeId>,
     /// CPU numbers to pin to, or how many cores to take.
     pub cores: CoreChoice,
-    pub runtime: RuntimeKind,
+    /// None leaves the choice to the start: the ring, or epoll where io_uring is refused.
+    pub runtime: Option<RuntimeKind>,
     pub spin: bool,
     pub latency: LatencyChoice,
     /// Serve other hosts also without TLS and authentication.
@@ -126,7 +129,7 @@ impl Default for Settings {
             data: PathBuf::from("corelog-data"),
             node_id: None,
             cores: CoreChoice::All,
-            runtime: RuntimeKind::Ring,
+            runtime: None,
             spin: false,
             latency: LatencyChoice::Normal,
             insecure: false,
@@ -264,6 +267,11 @@ impl Settings {
             true => Ok(()),
             false => Err(wrong.join("\n")),
         }
+    }
+
+    /// The ring, until a start has chosen or unless another is named.
+    pub(crate) fn runtime(&self) -> RuntimeKind {
+        self.runtime.unwrap_or_default()
     }
 
     /// What requests and responses of a core may take.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use corelog_base::Unit;
+use corelog_rt::RuntimeKind;
 
 use crate::config::settings::CoreChoice;
 
@@ -13,6 +14,15 @@ pub(crate) fn flag(value: &str) -> Result<bool, String> {
         "true" => Ok(true),
         "false" => Ok(false),
         _ => Err("is true or false".into()),
+    }
+}
+
+pub(crate) fn runtime_kind(value: &str) -> Result<RuntimeKind, String> {
+    match value.to_lowercase().as_str() {
+        "ring" => Ok(RuntimeKind::Ring),
+        "glommio" => Ok(RuntimeKind::Glommio),
+        "epoll" => Ok(RuntimeKind::Epoll),
+        _ => Err("is ring, glommio or epoll".into()),
     }
 }
 

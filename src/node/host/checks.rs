@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use corelog_rt::{HeldPort, probe, probe_direct_io, raise_descriptor_limit};
+use corelog_rt::{HeldPort, probe_direct_io, raise_descriptor_limit};
 
 use crate::config::Settings;
 use crate::config::settings::CoreChoice;
@@ -21,13 +21,12 @@ const PORT_WAIT_MAX: Duration = Duration::from_secs(3);
 const PEERS: &str = "peers.listen";
 const PORT_LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Checks what the chosen runtime and the data directory need. The directory exists afterwards.
+/// Checks the limit of descriptors and the data directory. The directory exists afterwards.
 /// Gives how many descriptors this process may have.
 ///
 /// # Errors
 /// The first thing that is missing, and how to allow it.
 pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
-    probe(settings.runtime).map_err(|missing| missing.to_string())?;
     let descriptors = raise_descriptor_limit(DESCRIPTORS_WANTED);
     let descriptors = descriptors.map_err(|e| format!("look at the descriptor limit: {e}"))?;
     if descriptors < DESCRIPTORS_MIN {

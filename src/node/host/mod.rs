@@ -10,5 +10,6 @@ pub(crate) mod own_names;
 pub(crate) mod panics;
 pub(crate) mod peer_address;
 pub(crate) mod resolver;
+pub(crate) mod runtime;
 pub(crate) mod signals;
 pub(crate) mod systemd;

@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use corelog_base::CoreId;
 use corelog_log::{Finding, Salvaged};
 use corelog_rt::any::{self, AnyRuntime};
-use corelog_rt::{CorePlan, Options, RuntimeKind};
+use corelog_rt::{CorePlan, Options, choose_runtime};
 
 use crate::offline::inspection::inspect;
 
@@ -78,19 +78,15 @@ pub(crate) fn on_core<T: Send + 'static>(
         core: CoreId(0),
         cpu: None,
     };
-    let cores = any::start(
-        RuntimeKind::Ring,
-        vec![plan],
-        Options::default(),
-        move |rt| {
-            let (work, sender) = (work(rt), sender.clone());
-            async move {
-                // The receiver waits for it.
-                let _ = sender.send(work.await);
-            }
-        },
-    );
-    cores.map_err(|e| format!("start io_uring: {e}"))?.join();
+    let runtime = choose_runtime(None).map_err(|missing| missing.to_string())?;
+    let cores = any::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
+        let (work, sender) = (work(rt), sender.clone());
+        async move {
+            // The receiver waits for it.
+            let _ = sender.send(work.await);
+        }
+    });
+    cores.map_err(|e| format!("start a core: {e}"))?.join();
     let done = receiver.recv();
     done.map_err(|_| "the work ended early".to_owned())
 }

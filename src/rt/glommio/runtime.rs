@@ -185,7 +185,7 @@ impl GlommioRuntime {
     }
 
     /// In a box, so that what ends it at the shutdown is compiled once.
-    fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
+    pub(crate) fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
         if self.0.closing.get() {
             return;
         }

@@ -2,14 +2,13 @@
 
 use std::any::Any;
 use std::future::Future;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{RingRuntime, start};
 use crate::conformance::{self, Harness};
 use crate::real_host::{self, Panics};
-use crate::{AlignedBuf, CommitMode, File, OpenMode, Options, Runtime, conformance_tests};
+use crate::{CommitMode, Options, Runtime, conformance_tests};
 
 struct Ring {
     options: Options,
@@ -88,34 +87,12 @@ fn a_panic_in_a_task_ends_the_process() {
     });
 }
 
-/// The kernel cuts a write at the limit of a file's size, and refuses the next one. In both ways
-/// of committing the first part is written, the second is tried, and its failure is told.
 #[test]
 fn a_short_write_is_continued_and_its_failure_told() {
     let name = "ring::conformance_test::a_short_write_is_continued_and_its_failure_told";
     real_host::alone(name, || {
-        crate::sys::limit_file_bytes(2 * 4096).unwrap();
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
-            let ring = Ring::new(false, commit);
-            let path = ring.folder().join("short");
-            ring.run(1, move |rt| {
-                let path = path.clone();
-                async move {
-                    rt.create_dir_all(path.parent().unwrap()).await.unwrap();
-                    let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
-                    let mut buf = AlignedBuf::with_capacity(4 * 4096);
-                    buf.set_len(4 * 4096);
-                    let (result, buf) = file.commit(buf, 0).await;
-                    assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
-                    assert_eq!(file.bytes().await.unwrap(), 2 * 4096);
-                    let (result, _) = file.write(buf, 0).await;
-                    assert_eq!(result.unwrap_err().kind(), ErrorKind::FileTooLarge);
-                    // What fits is written as ever.
-                    let mut small = AlignedBuf::with_capacity(4096);
-                    small.set_len(4096);
-                    file.commit(small, 4096).await.0.unwrap();
-                }
-            });
+            real_host::a_short_write_is_continued_and_its_failure_told(&Ring::new(false, commit));
         }
     });
 }

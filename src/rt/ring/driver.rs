@@ -18,15 +18,30 @@ use std::time::Duration;
 
 use io_uring::{opcode, types};
 
-use super::remote::Remote;
 use super::slot::{Accept, Done, Keep, Single, Ticket, WOKEN, Work};
 use super::state::{Chain, State, Sweep};
+use crate::executor::Remote;
+use crate::sys;
 
 /// One core's ring.
-pub(super) struct Driver {
+pub struct Driver {
     state: RefCell<State>,
     /// Kept between reaps so that waking allocates nothing.
     woken: RefCell<Vec<Waker>>,
+}
+
+/// How other threads end the park of a ring.
+pub struct Bell {
+    /// A second descriptor of the ring, so that the number stays right for as long as anybody may send to it.
+    ring: OwnedFd,
+    event: OwnedFd,
+}
+
+impl Bell {
+    /// Wakes the core from a thread without a ring.
+    pub(super) fn signal(&self) {
+        sys::signal(&self.event);
+    }
 }
 
 impl Driver {
@@ -37,13 +52,16 @@ impl Driver {
         }))
     }
 
-    /// A second descriptor of the ring, for messages from other rings.
-    pub(super) fn duplicate(&self) -> io::Result<OwnedFd> {
+    /// The way for other threads to this ring. Made once.
+    pub(super) fn bell(&self) -> io::Result<Bell> {
         let state = self.state.borrow();
         let ring = state.ring.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         // SAFETY: the ring is open for as long as the borrow.
-        let fd = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) };
-        fd.try_clone_to_owned()
+        let ring = unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }.try_clone_to_owned()?;
+        drop(state);
+        let event = sys::event()?;
+        self.watch(&Rc::new(event.try_clone()?));
+        Ok(Bell { ring, event })
     }
 
     /// Starts an operation, refused (ENOBUFS) at the limit and after the shutdown.
@@ -86,27 +104,28 @@ impl Driver {
     }
 
     /// Keeps a read of the event counter standing, so that a signal ends a park.
-    pub(super) fn watch(&self, event: &Rc<OwnedFd>) {
+    fn watch(&self, event: &Rc<OwnedFd>) {
         let mut state = self.state.borrow_mut();
         let ticket = state.insert(Work::Event(Box::new([0; 8])), Some(Rc::clone(event)));
         state.push_event_read(ticket);
     }
 
     /// Sends a wake-up to another core's ring with the next submission. False after the shutdown.
-    pub(super) fn send_wake(&self, to: &Arc<Remote>) -> bool {
+    pub(super) fn send_wake(&self, to: &Arc<Remote<Self>>) -> bool {
         let mut state = self.state.borrow_mut();
         if state.is_full() {
             return false;
         }
         let ticket = state.insert(Work::Wake(Arc::clone(to)), None);
-        let entry = opcode::MsgRingData::new(types::Fd(to.ring_fd()), 0, WOKEN, None).build();
+        let ring = types::Fd(to.bell().ring.as_raw_fd());
+        let entry = opcode::MsgRingData::new(ring, 0, WOKEN, None).build();
         // SAFETY: no pointers; the slot keeps the other ring's descriptor open.
         unsafe { state.push(Chain::One(entry).with_ticket(ticket)) };
         true
     }
 
     /// Submits what waits and lets the kernel run what it deferred, without waiting.
-    pub(super) fn poll(&self) {
+    pub(super) fn submit_queued(&self) {
         let mut state = self.state.borrow_mut();
         if state.wants_kernel() {
             state.enter(None);
@@ -114,12 +133,12 @@ impl Driver {
     }
 
     /// Submits what waits, then waits for a completion, at most for `limit`.
-    pub(super) fn park(&self, limit: Duration) {
+    pub(super) fn submit_and_wait(&self, limit: Duration) {
         self.state.borrow_mut().enter(Some(limit));
     }
 
     /// Takes completions off the queue and wakes those who wait for them. Returns how many.
-    pub(super) fn reap(&self) -> usize {
+    pub(super) fn complete(&self) -> usize {
         let mut sweep = Sweep {
             woken: self.woken.take(),
             ..Sweep::default()
@@ -134,7 +153,7 @@ impl Driver {
         }
         drop(state);
         for remote in sweep.undelivered {
-            remote.signal();
+            remote.bell().signal();
         }
         drop(sweep.garbage);
         for waker in sweep.woken.drain(..) {
@@ -147,7 +166,7 @@ impl Driver {
 
     /// Cancels everything and waits until the kernel has let go of the last buffer. Whatever
     /// still holds an operation afterwards gets ENOBUFS from it, and no memory is shared.
-    pub(super) fn shutdown(&self) {
+    pub(super) fn close(&self) {
         let mut state = self.state.borrow_mut();
         state.closing = true;
         let live: Vec<(Ticket, u8)> = state.live().collect();
@@ -156,7 +175,7 @@ impl Driver {
         }
         drop(state);
         loop {
-            self.reap();
+            self.complete();
             let mut state = self.state.borrow_mut();
             if state.live().next().is_none() && state.backlog.is_empty() {
                 // The ring goes first: only then is the last memory it could know of freed.
@@ -281,7 +300,7 @@ impl Driver {
 
     /// Operations that the kernel has not completed.
     #[cfg(test)]
-    pub(super) fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.state.borrow().live().count()
     }
 }

@@ -8,16 +8,17 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use super::executor::Core;
+use super::driver::Driver;
 use super::slot::Ticket;
 use super::socket::RingStream;
+use crate::executor::Core;
 use crate::{Listener, sys};
 
 /// A listening socket on a ring. One accept at a time.
 pub struct RingListener(Rc<Listening>);
 
 struct Listening {
-    core: Rc<Core>,
+    core: Rc<Core<Driver>>,
     fd: Rc<OwnedFd>,
     local: SocketAddr,
     /// The multishot accept in flight. It outlives the futures that wait for it, so that a
@@ -26,7 +27,7 @@ struct Listening {
 }
 
 impl RingListener {
-    pub(super) fn bind(core: Rc<Core>, address: SocketAddr) -> io::Result<Self> {
+    pub(super) fn bind(core: Rc<Core<Driver>>, address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::from(sys::listen(address)?);
         let local = listener.local_addr()?;
         Ok(Self(Rc::new(Listening {
@@ -40,7 +41,7 @@ impl RingListener {
 
 impl Listening {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<OwnedFd>> {
-        let driver = self.core.driver();
+        let driver = self.core.reactor();
         loop {
             let ticket = match self.armed.get() {
                 Some(ticket) => ticket,
@@ -63,7 +64,7 @@ impl Listening {
 impl Drop for Listening {
     fn drop(&mut self) {
         if let Some(ticket) = self.armed.get() {
-            self.core.driver().abandon_accept(ticket);
+            self.core.reactor().abandon_accept(ticket);
         }
     }
 }

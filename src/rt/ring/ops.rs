@@ -16,6 +16,7 @@ use super::driver::{Driver, Op};
 use super::slot::{Done, Keep};
 use super::state::Chain;
 use crate::AlignedBuf;
+use crate::executor::{At, Flush};
 use crate::parts::Parts;
 use crate::sys::RawAddress;
 
@@ -35,14 +36,6 @@ fn aligned(keep: Keep) -> AlignedBuf {
         unreachable!("the driver gives back what it was given")
     };
     buf
-}
-
-/// Where an operation on a file starts, in the buffer and in the file.
-#[derive(Clone, Copy)]
-pub(super) struct At {
-    /// Bytes of the buffer that earlier operations dealt with.
-    pub(super) skip: usize,
-    pub(super) position: u64,
 }
 
 /// One read into `buf[at.skip..capacity]`, behind which the buffer then ends. Gives how many bytes
@@ -140,13 +133,6 @@ pub(super) async fn write_flush(
         flushed: outcome(done.results[1]),
     };
     (outcomes, aligned(done.keep))
-}
-
-/// What of a file a flush covers.
-#[derive(Clone, Copy)]
-pub(super) enum Flush {
-    Data,
-    All,
 }
 
 pub(super) async fn flush(driver: &Rc<Driver>, file: &Rc<OwnedFd>, what: Flush) -> io::Result<()> {

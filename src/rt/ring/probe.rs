@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use corelog_base::CoreId;
 
-use super::file::RingFile;
-use super::runtime::{RingRuntime, start};
+use super::runtime::{RingFile, RingRuntime, start};
 use crate::{AlignedBuf, CommitMode, CorePlan, File, OpenMode, Options, Runtime};
 
 /// How long it measures, without the making of its file.

@@ -1,27 +1,28 @@
-//! The seam's [`Runtime`] on a core of the ring.
+//! The executor on a ring: the [`Reactor`] that the driver is.
 
-use std::future::{Future, poll_fn};
+use std::cell::RefCell;
+use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::task::Poll;
+use std::sync::Arc;
+use std::thread::LocalKey;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Monotonic, TimestampMs};
-
-use super::executor::{Core, Sleep};
-use super::file::RingFile;
+use super::driver::{Bell, Driver};
 use super::listener::RingListener;
-use super::ops;
+use super::ops::{self, Durable};
 use super::socket::RingStream;
-use crate::blocking::Blocking;
-use crate::cores::{self, CorePlan, Cores};
-use crate::{DirEntry, OpenMode, Options, Runtime, Space, cold, sys};
+use crate::executor::{
+    self, At, Core, Current, DirectFile, Executor, Flush, Goal, Reactor, Remote, Step,
+};
+use crate::{AlignedBuf, CommitMode, CorePlan, Cores, Options};
 
 /// One core of the ring runtime.
-#[derive(Clone)]
-pub struct RingRuntime(pub(super) Rc<Core>);
+pub type RingRuntime = Executor<Driver>;
+/// A file open for direct I/O on a ring.
+pub type RingFile = DirectFile<Driver>;
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
@@ -32,170 +33,123 @@ where
     F: Fn(RingRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    cores::launch(plans, move |plan, ready, pulse| {
-        let core = Blocking::start().and_then(|blocking| {
-            cores::pin(plan);
-            Core::new(plan.core, options, blocking)
-        });
-        match core {
-            Err(error) => ready.failed(error),
-            Ok(core) => {
-                let runtime = RingRuntime(Rc::clone(&core));
-                if ready.up() {
-                    core.run(main(runtime), &pulse);
-                } else {
-                    drop(runtime);
-                    core.run(async {}, &pulse);
-                }
-            }
-        }
-    })
+    executor::start(plans, options, main)
 }
 
-impl RingRuntime {
-    pub(crate) fn blocking(&self) -> &Blocking {
-        self.0.blocking()
-    }
-
-    fn cold<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> impl Future<Output = io::Result<T>> + 'static {
-        self.blocking().run(work)
-    }
+thread_local! {
+    static CURRENT: Current<Driver> = const { RefCell::new(None) };
 }
 
-impl Runtime for RingRuntime {
-    type File = RingFile;
+impl Reactor for Driver {
+    type Bell = Bell;
+    type Descriptor = Rc<OwnedFd>;
     type Listener = RingListener;
     type Stream = RingStream;
 
-    fn core(&self) -> CoreId {
-        self.0.id()
+    fn open() -> io::Result<(Rc<Self>, Bell)> {
+        let driver = Driver::new().map_err(|error| match error.raw_os_error() {
+            // The probe has made one ring, and each core needs its own.
+            Some(libc::ENOMEM) => io::Error::new(
+                error.kind(),
+                "no memory for a ring per core: raise the limit of locked memory (`ulimit -l`), \
+                 or use `--runtime epoll`",
+            ),
+            _ => error,
+        })?;
+        let bell = driver.bell()?;
+        Ok((driver, bell))
     }
 
-    fn now(&self) -> Monotonic {
-        sys::monotonic()
+    #[inline]
+    fn current() -> &'static LocalKey<Current<Self>> {
+        &CURRENT
     }
 
-    fn wall(&self) -> TimestampMs {
-        sys::wall()
-    }
-
-    fn busy(&self) -> Duration {
-        self.0.busy()
-    }
-
-    fn random(&self) -> u64 {
-        self.0.random()
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.0.spawn(Box::pin(task));
-    }
-
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        Sleep::new(&self.0, duration)
-    }
-
-    fn yield_now(&self) -> impl Future<Output = ()> + 'static {
-        let mut yielded = false;
-        poll_fn(move |cx| {
-            if yielded {
-                return Poll::Ready(());
-            }
-            yielded = true;
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        })
-    }
-
-    fn open(
-        &self,
-        path: &Path,
-        mode: OpenMode,
-    ) -> impl Future<Output = io::Result<RingFile>> + 'static {
-        let core = Rc::clone(&self.0);
-        let path = path.to_path_buf();
-        let opened = self.cold(move || cold::open(&path, mode));
-        async move {
-            let (file, alignment) = opened.await?;
-            Ok(RingFile::new(core, file, alignment))
+    /// From another core by a message between the rings, which needs no system call of its own.
+    fn wake(remote: &Arc<Remote<Self>>) {
+        let sent = executor::with_current(|core: &Core<Self>| core.reactor().send_wake(remote));
+        if sent != Some(true) {
+            remote.bell().signal();
         }
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let (from, to) = (from.to_path_buf(), to.to_path_buf());
-        self.cold(move || std::fs::rename(from, to))
+    fn poll(&self) {
+        self.submit_queued();
     }
 
-    fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || std::fs::remove_file(path))
+    fn park(&self, limit: Duration) {
+        self.submit_and_wait(limit);
     }
 
-    fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || std::fs::create_dir_all(path))
+    fn reap(&self) -> usize {
+        self.complete()
     }
 
-    fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || cold::remove_dir_all(&path))
+    fn shutdown(&self) {
+        self.close();
     }
 
-    fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || cold::read_dir(&path))
-    }
-
-    fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || cold::sync_dir(&path))
-    }
-
-    fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || std::fs::read(path))
-    }
-
-    fn write_small(
-        &self,
-        path: &Path,
-        bytes: Vec<u8>,
-    ) -> impl Future<Output = io::Result<()>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || cold::write_small(&path, &bytes))
-    }
-
-    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
-        let path = path.to_path_buf();
-        self.cold(move || cold::space(&path))
-    }
-
-    fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = io::Result<T>> + 'static {
-        self.cold(move || Ok(work()))
-    }
-
-    fn listen(
-        &self,
-        address: SocketAddr,
-    ) -> impl Future<Output = io::Result<RingListener>> + 'static {
-        std::future::ready(RingListener::bind(Rc::clone(&self.0), address))
+    fn listen(core: Rc<Core<Self>>, address: SocketAddr) -> io::Result<RingListener> {
+        RingListener::bind(core, address)
     }
 
     fn connect(
-        &self,
+        core: Rc<Core<Self>>,
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<RingStream>> + 'static {
-        let core = Rc::clone(&self.0);
-        async move {
-            let fd = Rc::new(sys::tcp_socket(address)?);
-            ops::connect(core.driver(), &fd, address).await?;
-            RingStream::new(core, fd, address)
+        RingStream::connect(core, address)
+    }
+
+    fn adopt(&self, file: OwnedFd) -> Rc<OwnedFd> {
+        Rc::new(file)
+    }
+
+    fn read(
+        file: &RingFile,
+        buf: AlignedBuf,
+        at: At,
+    ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> {
+        ops::read(file.reactor(), file.descriptor(), buf, at)
+    }
+
+    async fn write(
+        file: &RingFile,
+        buf: AlignedBuf,
+        at: At,
+        goal: Goal,
+    ) -> (io::Result<Step>, AlignedBuf) {
+        let (driver, file) = (file.reactor(), file.descriptor());
+        match goal {
+            Goal::Written => {
+                let (result, buf) = ops::write(driver, file, buf, at, Durable::No).await;
+                (result.map(Step::Written), buf)
+            }
+            Goal::Durable(CommitMode::Dsync) => {
+                let (result, buf) = ops::write(driver, file, buf, at, Durable::Yes).await;
+                (result.map(Step::Durable), buf)
+            }
+            Goal::Durable(CommitMode::LinkedFlush) => {
+                let (pair, buf) = ops::write_flush(driver, file, buf, at).await;
+                let step = match (pair.written, pair.flushed) {
+                    (Err(error), _) => Err(error),
+                    // Covers all that was written before it, the earlier steps included.
+                    (Ok(count), Ok(_)) => Ok(Step::Durable(count)),
+                    // The write was short, which breaks the link: nothing was flushed.
+                    (Ok(count), Err(error)) if error.raw_os_error() == Some(libc::ECANCELED) => {
+                        Ok(Step::Written(count))
+                    }
+                    (Ok(_), Err(error)) => Err(error),
+                };
+                (step, buf)
+            }
         }
+    }
+
+    fn flush(
+        driver: &Rc<Self>,
+        file: &Rc<OwnedFd>,
+        what: Flush,
+    ) -> impl Future<Output = io::Result<()>> {
+        ops::flush(driver, file, what)
     }
 }

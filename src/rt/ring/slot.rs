@@ -9,9 +9,10 @@ use std::task::Waker;
 
 use bytes::BytesMut;
 
+use super::driver::Driver;
 use super::ops::Gather;
-use super::remote::Remote;
 use crate::AlignedBuf;
+use crate::executor::Remote;
 use crate::sys::RawAddress;
 
 /// More accepted connections than this wait for nobody: the multishot accept is cancelled and
@@ -45,7 +46,7 @@ pub(super) enum Work {
     /// The standing read of the event counter.
     Event(Box<[u8; 8]>),
     /// A wake-up on its way to another core, which is alive at least as long.
-    Wake(Arc<Remote>),
+    Wake(Arc<Remote<Driver>>),
 }
 
 /// An operation that completes once, or twice if it is a pair.

@@ -9,8 +9,9 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::executor::Core;
+use super::driver::Driver;
 use super::ops::{self, Expect};
+use crate::executor::Core;
 use crate::{Stream, sys};
 
 /// A connected socket on a ring.
@@ -18,7 +19,7 @@ use crate::{Stream, sys};
 pub struct RingStream(Rc<Socket>);
 
 struct Socket {
-    core: Rc<Core>,
+    core: Rc<Core<Driver>>,
     fd: Rc<OwnedFd>,
     peer: SocketAddr,
     expect: Cell<Expect>,
@@ -26,7 +27,11 @@ struct Socket {
 
 impl RingStream {
     /// A socket that is connected to `peer`.
-    pub(super) fn new(core: Rc<Core>, fd: Rc<OwnedFd>, peer: SocketAddr) -> io::Result<Self> {
+    pub(super) fn new(
+        core: Rc<Core<Driver>>,
+        fd: Rc<OwnedFd>,
+        peer: SocketAddr,
+    ) -> io::Result<Self> {
         sys::set_nodelay(&fd)?;
         Ok(Self(Rc::new(Socket {
             core,
@@ -34,6 +39,21 @@ impl RingStream {
             peer,
             expect: Cell::new(Expect::Silence),
         })))
+    }
+
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async fn would hold its arguments twice"
+    )]
+    pub(super) fn connect(
+        core: Rc<Core<Driver>>,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<Self>> {
+        async move {
+            let fd = Rc::new(sys::tcp_socket(address)?);
+            ops::connect(core.reactor(), &fd, address).await?;
+            Self::new(core, fd, address)
+        }
     }
 }
 
@@ -47,7 +67,7 @@ impl Stream for RingStream {
         async move {
             let expect = socket.expect.get();
             let (result, buf, expect) =
-                ops::receive(socket.core.driver(), &socket.fd, buf, expect).await;
+                ops::receive(socket.core.reactor(), &socket.fd, buf, expect).await;
             socket.expect.set(expect);
             (result, buf)
         }
@@ -55,7 +75,7 @@ impl Stream for RingStream {
 
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let socket = Rc::clone(&self.0);
-        async move { ops::send(socket.core.driver(), &socket.fd, parts).await }
+        async move { ops::send(socket.core.reactor(), &socket.fd, parts).await }
     }
 
     fn close(&self) {

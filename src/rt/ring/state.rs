@@ -17,8 +17,9 @@ use io_uring::squeue::{Entry, Flags};
 use io_uring::{IoUring, cqueue, opcode, types};
 use slab::Slab;
 
-use super::remote::Remote;
+use super::driver::Driver;
 use super::slot::{ACCEPTED_MAX, Accept, IGNORED, Slot, Ticket, WOKEN, Work};
+use crate::executor::Remote;
 
 /// Entries of the submission queue; a full one is submitted early.
 const SUBMISSIONS: u32 = 512;
@@ -46,7 +47,7 @@ pub(super) struct State {
 }
 
 /// A ring as fast as this kernel lets it be.
-fn build() -> io::Result<IoUring> {
+pub(crate) fn build() -> io::Result<IoUring> {
     let mut error = None;
     for level in 0..3 {
         let mut builder = IoUring::builder();
@@ -97,7 +98,7 @@ pub(super) struct Sweep {
     pub(super) count: usize,
     pub(super) woken: Vec<Waker>,
     pub(super) garbage: Vec<Slot>,
-    pub(super) undelivered: Vec<Arc<Remote>>,
+    pub(super) undelivered: Vec<Arc<Remote<Driver>>>,
     /// The event counter was read and must be watched again.
     pub(super) event: Option<Ticket>,
     pub(super) cancel: Vec<Ticket>,

@@ -36,6 +36,8 @@ class Broker:
         self.port, self.dir = port, f"{build}/data-{port}"
         self.log = open(f"{build}/broker-{port}.log", "ab")
         self.process = None
+        # A program that runs the command, with its arguments.
+        self.launcher = []
         shutil.rmtree(self.dir, ignore_errors=True)
         os.makedirs(self.dir)
 
@@ -45,7 +47,7 @@ class Broker:
 
     def spawn(self):
         """Starts the process and doesn't wait for it to serve."""
-        self.process = subprocess.Popen(self.command(), stdout=self.log, stderr=self.log)
+        self.process = subprocess.Popen([*self.launcher, *self.command()], stdout=self.log, stderr=self.log)
 
     def start(self):
         """Starts the process at once, as a supervisor does after a kill, and waits for service."""

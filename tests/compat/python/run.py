@@ -1,16 +1,17 @@
 """Real clients against the broker: every producer's records are read by every consumer.
 
-    run.py --build DIR --binary PATH [--runtime ring|glommio] [--only NAME …] [--without NAME …]
+    run.py --build DIR --binary PATH [--runtime ring|glommio|epoll] [--like-docker] [--only NAME …] [--without NAME …]
            [--clients NAME …] [--rounds KILLS] [--seed N] [--big BYTES] [--nodes N] [--kafka | --secure]
 
 --only, --without and --clients narrow what runs.
 With --nodes 3, clients see a cluster, and where one broker is
 killed otherwise, each node is killed in its turn while the others serve. --kafka runs the same checks against Apache Kafka, which must
 pass them all. With --secure, the cluster has TLS, logins and ACLs: the checks of secure.py run, and those others that
-don't expect an open cluster.
+don't expect an open cluster. With --like-docker, a seccomp filter refuses io_uring to every broker.
 """
 
 import argparse
+import os
 import sys
 import time
 import traceback
@@ -21,6 +22,8 @@ from broker import Corelog, Kafka
 from clients import Skipped, all_clients
 from cluster import Cluster, corelog_nodes, kafka_nodes
 from secure_cluster import SecureCluster
+
+LIKE_DOCKER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "like_docker.py")
 
 # Kafka keeps one replica unless it is told otherwise. Few internal partitions make its restarts quick.
 KAFKA_CLUSTER = {
@@ -66,6 +69,7 @@ def main():
     parser.add_argument("--without", nargs="*", default=[])
     parser.add_argument("--clients", nargs="*", default=[])
     parser.add_argument("--runtime", default=None)
+    parser.add_argument("--like-docker", action="store_true")
     parser.add_argument("--rounds", type=int, default=50)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--port", type=int, default=21092)
@@ -86,6 +90,9 @@ def main():
             broker = Cluster(nodes, options.binary)
         else:
             broker = Corelog(options.build, options.port, options.binary, extra)
+    if options.like_docker:
+        for node in broker.nodes if isinstance(broker, Cluster) else [broker]:
+            node.launcher = [sys.executable, LIKE_DOCKER]
     clients = all_clients(options.build)
     if options.clients:
         clients = [client for client in clients if client.name in options.clients]

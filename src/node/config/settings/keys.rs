@@ -67,14 +67,14 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!("runtime", "ring or glommio (ring)", |s, v| {
-        s.runtime = match v.to_lowercase().as_str() {
-            "ring" => RuntimeKind::Ring,
-            "glommio" => RuntimeKind::Glommio,
-            _ => return Err("is ring or glommio".into()),
-        };
-        Ok(())
-    }),
+    key!(
+        "runtime",
+        "ring, glommio or epoll (ring, or epoll where io_uring is refused)",
+        |s, v| {
+            s.runtime = Some(runtime_kind(v)?);
+            Ok(())
+        }
+    ),
     key!("spin", "never park an idle core (false)", |s, v| {
         s.spin = flag(v)?;
         Ok(())

@@ -137,6 +137,11 @@ fn frames_arrive_on_the_ring() {
 }
 
 #[test]
+fn frames_arrive_on_epoll() {
+    check(RuntimeKind::Epoll);
+}
+
+#[test]
 fn frames_arrive_on_glommio() {
     check(RuntimeKind::Glommio);
 }

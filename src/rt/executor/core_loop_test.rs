@@ -6,8 +6,9 @@ use bytes::BytesMut;
 use corelog_base::CoreId;
 use futures_lite::future::poll_once;
 
+use crate::any::{self, AnyRuntime};
 use crate::ring::{RingRuntime, start};
-use crate::{CorePlan, Listener, Options, Runtime, Stream};
+use crate::{CorePlan, Listener, Options, Runtime, RuntimeKind, Stream};
 
 fn on_a_core<Fut: Future<Output = ()> + 'static>(
     main: impl Fn(RingRuntime) -> Fut + Send + Sync + 'static,
@@ -46,7 +47,7 @@ fn dropped_operations_leave_the_slab_empty() {
         }
         drop((listener, stream));
         // The read of the event counter stands for as long as the core.
-        while rt.0.driver.in_flight() > 1 {
+        while rt.0.reactor.in_flight() > 1 {
             rt.yield_now().await;
         }
     });
@@ -56,7 +57,11 @@ fn dropped_operations_leave_the_slab_empty() {
 #[test]
 fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
     const SPAN: Duration = Duration::from_millis(20);
-    for spin in [false, true] {
+    let kinds = [RuntimeKind::Ring, RuntimeKind::Epoll];
+    for (kind, spin) in kinds
+        .into_iter()
+        .flat_map(|kind| [(kind, false), (kind, true)])
+    {
         let plan = CorePlan {
             core: CoreId(0),
             cpu: None,
@@ -65,7 +70,7 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             spin,
             ..Options::default()
         };
-        let main = |rt: RingRuntime| async move {
+        let main = |rt: AnyRuntime| async move {
             let (mut least_idle, mut most_working) = (Duration::MAX, Duration::ZERO);
             for _ in 0..500 {
                 let before = rt.busy();
@@ -80,6 +85,6 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             }
             panic!("idle {least_idle:?}, working {most_working:?}");
         };
-        start(vec![plan], options, main).unwrap().join();
+        any::start(kind, vec![plan], options, main).unwrap().join();
     }
 }

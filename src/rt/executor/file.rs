@@ -1,44 +1,47 @@
-//! Direct files: reads, writes and flushes through the ring.
+//! Direct files: whole reads, writes and commits, made of the reactor's single operations.
 
 use std::future::Future;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 
-use super::executor::Core;
-use super::ops::{self, At, Durable, Flush};
+use super::core_loop::Core;
+use super::reactor::{At, Flush, Goal, Reactor, Step};
 use crate::{AlignedBuf, CommitMode, File, sys};
 
-/// A file open for direct I/O on a ring.
-#[derive(Clone)]
-pub struct RingFile {
-    core: Rc<Core>,
-    file: Rc<OwnedFd>,
+/// A file open for direct I/O.
+pub struct DirectFile<R: Reactor> {
+    core: Rc<Core<R>>,
+    file: R::Descriptor,
     /// In bytes, a power of two.
     alignment: u32,
 }
 
-/// What became of one write of the rest of a buffer.
-enum Step {
-    Written(u32),
-    /// Written and durable.
-    Durable(u32),
-}
-
-/// How the bytes of a write are to be left.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Goal {
-    Written,
-    Durable(CommitMode),
-}
-
-impl RingFile {
-    pub(super) fn new(core: Rc<Core>, file: OwnedFd, alignment: u32) -> Self {
+impl<R: Reactor> Clone for DirectFile<R> {
+    fn clone(&self) -> Self {
         Self {
+            core: Rc::clone(&self.core),
+            file: self.file.clone(),
+            alignment: self.alignment,
+        }
+    }
+}
+
+impl<R: Reactor> DirectFile<R> {
+    pub(super) fn new(core: Rc<Core<R>>, file: OwnedFd, alignment: u32) -> Self {
+        Self {
+            file: core.reactor().adopt(file),
             core,
-            file: Rc::new(file),
             alignment,
         }
+    }
+
+    pub(crate) fn reactor(&self) -> &Rc<R> {
+        self.core.reactor()
+    }
+
+    pub(crate) fn descriptor(&self) -> &R::Descriptor {
+        &self.file
     }
 
     fn assert_aligned(&self, bytes: u64) {
@@ -50,7 +53,7 @@ impl RingFile {
     }
 
     /// `commit` in a mode other than the runtime's, for the probe.
-    pub(super) fn commit_as(
+    pub(crate) fn commit_as(
         &self,
         mode: CommitMode,
         buf: AlignedBuf,
@@ -77,7 +80,7 @@ impl RingFile {
                 position: position + done as u64,
             };
             let step;
-            (step, buf) = self.write_some(buf, at, goal).await;
+            (step, buf) = R::write(&self, buf, at, goal).await;
             let count = match step {
                 Ok(Step::Written(count)) => {
                     durable = false;
@@ -99,41 +102,8 @@ impl RingFile {
         if goal == Goal::Written || durable {
             return (Ok(()), buf);
         }
-        let flushed = ops::flush(self.core.driver(), &self.file, Flush::Data).await;
+        let flushed = R::flush(self.reactor(), &self.file, Flush::Data).await;
         (flushed, buf)
-    }
-
-    async fn write_some(
-        &self,
-        buf: AlignedBuf,
-        at: At,
-        goal: Goal,
-    ) -> (io::Result<Step>, AlignedBuf) {
-        let driver = self.core.driver();
-        match goal {
-            Goal::Written => {
-                let (result, buf) = ops::write(driver, &self.file, buf, at, Durable::No).await;
-                (result.map(Step::Written), buf)
-            }
-            Goal::Durable(CommitMode::Dsync) => {
-                let (result, buf) = ops::write(driver, &self.file, buf, at, Durable::Yes).await;
-                (result.map(Step::Durable), buf)
-            }
-            Goal::Durable(CommitMode::LinkedFlush) => {
-                let (pair, buf) = ops::write_flush(driver, &self.file, buf, at).await;
-                let step = match (pair.written, pair.flushed) {
-                    (Err(error), _) => Err(error),
-                    // Covers all that was written before it, the earlier steps included.
-                    (Ok(count), Ok(_)) => Ok(Step::Durable(count)),
-                    // The write was short, which breaks the link: nothing was flushed.
-                    (Ok(count), Err(error)) if error.raw_os_error() == Some(libc::ECANCELED) => {
-                        Ok(Step::Written(count))
-                    }
-                    (Ok(_), Err(error)) => Err(error),
-                };
-                (step, buf)
-            }
-        }
     }
 
     async fn read_all(self, mut buf: AlignedBuf, position: u64) -> (io::Result<u32>, AlignedBuf) {
@@ -145,7 +115,7 @@ impl RingFile {
                 position: position + buf.len() as u64,
             };
             let result;
-            (result, buf) = ops::read(self.core.driver(), &self.file, buf, at).await;
+            (result, buf) = R::read(&self, buf, at).await;
             match result {
                 Ok(0) => break,
                 Ok(_) => {}
@@ -163,7 +133,7 @@ impl RingFile {
     }
 }
 
-impl File for RingFile {
+impl<R: Reactor> File for DirectFile<R> {
     fn alignment(&self) -> u32 {
         self.alignment
     }
@@ -200,16 +170,16 @@ impl File for RingFile {
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { ops::flush(this.core.driver(), &this.file, Flush::Data).await }
+        async move { R::flush(this.core.reactor(), &this.file, Flush::Data).await }
     }
 
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { ops::flush(this.core.driver(), &this.file, Flush::All).await }
+        async move { R::flush(this.core.reactor(), &this.file, Flush::All).await }
     }
 
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
-        let file = self.file.try_clone();
+        let file = self.file.as_fd().try_clone_to_owned();
         self.core
             .blocking()
             .run(move || std::fs::File::from(file?).set_len(bytes))

@@ -19,14 +19,14 @@ use async_task::{Builder, Runnable};
 use corelog_base::{CoreId, Monotonic, Random, entropy};
 use slab::Slab;
 
-use super::driver::Driver;
+use super::reactor::Reactor;
 use super::remote::Remote;
 use super::timers::Timers;
 use crate::blocking::Blocking;
 use crate::cores::Pulse;
 use crate::{Options, sys};
 
-/// Tasks that run between two looks at ring and timers, so that busy tasks starve neither.
+/// Tasks that run between two looks at the kernel and the timers, so that busy tasks starve neither.
 const TASKS_A_TURN: usize = 64;
 /// The longest park: a core that lives has a heartbeat at least this often. In tests a park ends
 /// by a wake-up or never, so that a lost one cannot hide.
@@ -36,12 +36,12 @@ const PARK_MAX: Duration = if cfg!(test) {
     Duration::from_millis(250)
 };
 
-/// One core: its tasks, ring and timers.
-pub(super) struct Core {
+/// One core: its tasks, reactor and timers.
+pub struct Core<R: Reactor> {
     id: CoreId,
     options: Options,
-    remote: Arc<Remote>,
-    driver: Rc<Driver>,
+    remote: Arc<Remote<R>>,
+    reactor: Rc<R>,
     timers: Timers,
     blocking: Blocking,
     random: RefCell<Random>,
@@ -53,21 +53,23 @@ pub(super) struct Core {
     working: Cell<(Option<Monotonic>, Duration)>,
 }
 
-thread_local! {
-    static CURRENT: RefCell<Option<Rc<Core>>> = const { RefCell::new(None) };
-}
+/// The core of a thread, if it has one.
+pub(crate) type Current<R> = RefCell<Option<Rc<Core<R>>>>;
 
-/// Visits the core of the calling thread, if it has one.
-pub(super) fn with_current<O>(visit: impl FnOnce(&Core) -> O) -> Option<O> {
+/// Visits the core of the calling thread, if it has one with this kind of reactor.
+pub(crate) fn with_current<R: Reactor, O>(visit: impl FnOnce(&Core<R>) -> O) -> Option<O> {
     // A waker may be called while the thread ends and its locals are gone.
-    let core = CURRENT.try_with(|c| c.borrow().clone()).ok().flatten()?;
+    let core = R::current()
+        .try_with(|c| c.borrow().clone())
+        .ok()
+        .flatten()?;
     Some(visit(&core))
 }
 
 /// Where a waker puts its task: into the core's own queue, or over to its thread.
-fn schedule(remote: &Arc<Remote>, task: Runnable) {
+fn schedule<R: Reactor>(remote: &Arc<Remote<R>>, task: Runnable) {
     let mut task = Some(task);
-    with_current(|core| {
+    with_current(|core: &Core<R>| {
         if Arc::ptr_eq(&core.remote, remote)
             && let Some(task) = task.take()
         {
@@ -79,17 +81,15 @@ fn schedule(remote: &Arc<Remote>, task: Runnable) {
     }
 }
 
-impl Core {
+impl<R: Reactor> Core<R> {
     /// Sets up the calling thread's core.
     pub(super) fn new(id: CoreId, options: Options, blocking: Blocking) -> io::Result<Rc<Self>> {
-        let driver = Driver::new()?;
-        let (remote, event) = Remote::new(&driver)?;
-        driver.watch(&event);
+        let (reactor, bell) = R::open()?;
         let core = Rc::new(Self {
             id,
             options,
-            remote,
-            driver,
+            remote: Arc::new(Remote::new(bell)),
+            reactor,
             timers: Timers::default(),
             blocking,
             random: RefCell::new(Random::new(entropy())),
@@ -98,7 +98,7 @@ impl Core {
             closing: Cell::new(false),
             working: Cell::default(),
         });
-        CURRENT.with(|current| {
+        R::current().with(|current| {
             let before = current.replace(Some(Rc::clone(&core)));
             assert!(before.is_none(), "one core a thread");
         });
@@ -113,8 +113,8 @@ impl Core {
         self.options
     }
 
-    pub(super) fn driver(&self) -> &Rc<Driver> {
-        &self.driver
+    pub(crate) fn reactor(&self) -> &Rc<R> {
+        &self.reactor
     }
 
     pub(super) fn blocking(&self) -> &Blocking {
@@ -222,21 +222,21 @@ impl Core {
             self.patience()
         };
         if limit.is_zero() || self.options.spin {
-            self.driver.poll();
-            let idle = self.driver.reap() == 0 && !limit.is_zero();
+            self.reactor.poll();
+            let idle = self.reactor.reap() == 0 && !limit.is_zero();
             if idle {
-                // Kernel workers that flush for this core would wait behind a pure spinner.
+                // Threads that flush for this core would wait behind a pure spinner.
                 sys::yield_cpu();
             }
             return;
         }
         if self.remote.try_park() {
-            self.driver.park(limit);
+            self.reactor.park(limit);
             self.remote.unpark();
         } else {
-            self.driver.poll();
+            self.reactor.poll();
         }
-        self.driver.reap();
+        self.reactor.reap();
     }
 
     /// How long an idle core may park.
@@ -260,8 +260,8 @@ impl Core {
                 sys::yield_cpu();
             }
         }
-        self.driver.shutdown();
-        let current = CURRENT.with(|current| current.borrow_mut().take());
+        self.reactor.shutdown();
+        let current = R::current().with(|current| current.borrow_mut().take());
         drop(current);
     }
 
@@ -277,12 +277,12 @@ impl Core {
 }
 
 /// A task's entry in the list of those that live.
-struct Listed {
-    core: Rc<Core>,
+struct Listed<R: Reactor> {
+    core: Rc<Core<R>>,
     key: usize,
 }
 
-impl Drop for Listed {
+impl<R: Reactor> Drop for Listed<R> {
     fn drop(&mut self) {
         let waker = self.core.tasks.borrow_mut().remove(self.key);
         drop(waker);
@@ -290,14 +290,14 @@ impl Drop for Listed {
 }
 
 /// Ready after a duration.
-pub(super) struct Sleep {
-    core: Rc<Core>,
+pub(super) struct Sleep<R: Reactor> {
+    core: Rc<Core<R>>,
     deadline: Monotonic,
     number: u64,
 }
 
-impl Sleep {
-    pub(super) fn new(core: &Rc<Core>, duration: Duration) -> Self {
+impl<R: Reactor> Sleep<R> {
+    pub(super) fn new(core: &Rc<Core<R>>, duration: Duration) -> Self {
         Self {
             core: Rc::clone(core),
             deadline: sys::monotonic() + duration,
@@ -306,7 +306,7 @@ impl Sleep {
     }
 }
 
-impl Future for Sleep {
+impl<R: Reactor> Future for Sleep<R> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -318,12 +318,12 @@ impl Future for Sleep {
     }
 }
 
-impl Drop for Sleep {
+impl<R: Reactor> Drop for Sleep<R> {
     fn drop(&mut self) {
         self.core.timers.clear(self.deadline, self.number);
     }
 }
 
 #[cfg(test)]
-#[path = "executor_test.rs"]
+#[path = "core_loop_test.rs"]
 mod tests;

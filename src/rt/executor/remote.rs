@@ -5,45 +5,32 @@
 //! core says that it parks, then looks whether a task was pushed. Both have a full fence between
 //! the two steps, so at least one of them sees the other.
 
-use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 use async_task::Runnable;
 use crossbeam_queue::SegQueue;
 
-use super::driver::Driver;
-use super::executor;
-use crate::sys;
+use super::reactor::Reactor;
 
-pub(super) struct Remote {
+pub struct Remote<R: Reactor> {
     /// Each task is in it at most once, so the tasks of the core bound it.
     queue: SegQueue<Runnable>,
     parked: AtomicBool,
-    /// A second descriptor of the core's ring, so that the number stays right for as long as
-    /// anybody may send to it.
-    ring: OwnedFd,
-    event: OwnedFd,
+    bell: R::Bell,
 }
 
-impl Remote {
-    /// The core's end and the counter that its ring must watch.
-    pub(super) fn new(driver: &Driver) -> io::Result<(Arc<Self>, Rc<OwnedFd>)> {
-        let event = sys::event()?;
-        let watched = Rc::new(event.try_clone()?);
-        let remote = Arc::new(Self {
+impl<R: Reactor> Remote<R> {
+    pub(super) fn new(bell: R::Bell) -> Self {
+        Self {
             queue: SegQueue::new(),
             parked: AtomicBool::new(false),
-            ring: driver.duplicate()?,
-            event,
-        });
-        Ok((remote, watched))
+            bell,
+        }
     }
 
-    pub(super) fn ring_fd(&self) -> RawFd {
-        self.ring.as_raw_fd()
+    pub(crate) fn bell(&self) -> &R::Bell {
+        &self.bell
     }
 
     /// Called on any thread but the core's own.
@@ -51,16 +38,8 @@ impl Remote {
         self.queue.push(task);
         fence(Ordering::SeqCst);
         if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::SeqCst) {
-            let sent = executor::with_current(|core| core.driver().send_wake(self));
-            if sent != Some(true) {
-                self.signal();
-            }
+            R::wake(self);
         }
-    }
-
-    /// Wakes the core without a ring.
-    pub(super) fn signal(&self) {
-        sys::signal(&self.event);
     }
 
     pub(super) fn pop(&self) -> Option<Runnable> {

@@ -1,0 +1,47 @@
+//! Which runtime a broker takes on this host, and how that runtime commits.
+
+use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
+
+use crate::config::Settings;
+
+/// The settings with the runtime that the cores will run on. Warns if that is epoll because io_uring is refused.
+///
+/// # Errors
+/// What the named runtime lacks here, and how to allow it.
+pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
+    let choice = choose_runtime(settings.runtime).map_err(|why| match why.is_of_io_uring() {
+        true => format!("{why}. `--runtime epoll` runs without io_uring"),
+        false => why.to_string(),
+    })?;
+    if let Choice::Fallback(why) = &choice {
+        tracing::warn!("using the epoll runtime, which is as durable but slower: {why}");
+    }
+    Ok(Settings {
+        runtime: Some(choice.kind()),
+        ..settings.clone()
+    })
+}
+
+/// What the disk is faster with. It is found once and kept beside the data; removing the file
+/// repeats the measurement.
+pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
+    if settings.runtime() == RuntimeKind::Glommio {
+        return Ok(CommitMode::default());
+    }
+    let path = settings.data.join("commit-mode");
+    match std::fs::read_to_string(&path).as_deref().map(str::trim) {
+        Ok("linked") => return Ok(CommitMode::LinkedFlush),
+        Ok("dsync") => return Ok(CommitMode::Dsync),
+        // On a thread, a DSYNC write is one system call instead of two. The file is left for a start on the ring to write.
+        _ if settings.runtime() == RuntimeKind::Epoll => return Ok(CommitMode::Dsync),
+        _ => {}
+    }
+    let found = corelog_rt::ring::probe_commit(&settings.data);
+    let found = found.map_err(|e| format!("measure {}: {e}", settings.data.display()))?;
+    let text = match found {
+        CommitMode::LinkedFlush => "linked\n",
+        CommitMode::Dsync => "dsync\n",
+    };
+    std::fs::write(&path, text).map_err(|e| format!("write {}: {e}", path.display()))?;
+    Ok(found)
+}

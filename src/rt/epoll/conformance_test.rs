@@ -1,0 +1,237 @@
+//! The epoll runtime under the suite, and what only it could get wrong.
+
+use std::any::Any;
+use std::cell::Cell;
+use std::future::Future;
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_lite::future::poll_once;
+
+use super::pool::{Pool, THREADS_MAX};
+use super::{EpollFile, EpollRuntime, EpollStream, start};
+use crate::conformance::{self, Harness};
+use crate::real_host::{self, Panics};
+use crate::{
+    AlignedBuf, CommitMode, File, Listener, OpenMode, Options, Runtime, Stream, conformance_tests,
+};
+
+struct Epoll {
+    options: Options,
+    _folder: tempfile::TempDir,
+    files: PathBuf,
+}
+
+impl Epoll {
+    fn new(spin: bool, commit: CommitMode) -> Self {
+        let (folder, files) = real_host::folder();
+        Self {
+            options: Options { spin, commit },
+            _folder: folder,
+            files,
+        }
+    }
+
+    fn parked() -> Self {
+        Self::new(false, CommitMode::Dsync)
+    }
+}
+
+impl Harness for Epoll {
+    type Runtime = EpollRuntime;
+
+    fn run<F, Fut>(&self, cores: u16, main: F)
+    where
+        F: Fn(EpollRuntime) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = ()> + 'static,
+    {
+        let panics = Panics::default();
+        let caught = panics.clone();
+        let main = move |rt| caught.clone().catch(main(rt));
+        let cores = start(real_host::plans(cores), self.options, main).unwrap();
+        cores.join();
+        panics.throw();
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.files.clone()
+    }
+
+    fn exhaust_descriptors(_: &EpollRuntime) -> Box<dyn Any> {
+        real_host::exhaust_descriptors()
+    }
+}
+
+mod parked {
+    use super::*;
+    conformance_tests!(Epoll::parked());
+}
+
+mod spinning {
+    use super::*;
+    conformance_tests!(Epoll::new(true, CommitMode::LinkedFlush));
+}
+
+#[test]
+fn threads_wake_a_core() {
+    conformance::threads_wake_a_core(&Epoll::parked());
+}
+
+#[test]
+fn wakers_outlive_their_core() {
+    conformance::wakers_outlive_their_core(&Epoll::parked());
+}
+
+#[test]
+fn exhausted_descriptors_are_an_error() {
+    let name = "epoll::conformance_test::exhausted_descriptors_are_an_error";
+    real_host::alone(name, || {
+        conformance::exhausted_descriptors_are_an_error(&Epoll::parked());
+    });
+}
+
+#[test]
+fn a_short_write_is_continued_and_its_failure_told() {
+    let name = "epoll::conformance_test::a_short_write_is_continued_and_its_failure_told";
+    real_host::alone(name, || {
+        for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
+            real_host::a_short_write_is_continued_and_its_failure_told(&Epoll::new(false, commit));
+        }
+    });
+}
+
+/// A plain socket, and the core's end of its connection.
+async fn connection(rt: &EpollRuntime) -> (TcpStream, EpollStream) {
+    let listener = rt.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    (peer, listener.accept().await.unwrap())
+}
+
+/// Occupies every thread of the pool, as a disk does that hangs, until the result is dropped.
+fn hang(pool: &Pool) -> impl Any {
+    let (release, hold) = flume::bounded::<()>(0);
+    let job = |_| pool.run(hold.clone(), |hold| Ok(hold.recv()));
+    (release, (0..THREADS_MAX).map(job).collect::<Vec<_>>())
+}
+
+fn block(file: &EpollFile) -> AlignedBuf {
+    let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
+    buf.set_len(buf.capacity());
+    buf
+}
+
+#[test]
+fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
+    let folder = real_host::scratch();
+    let path = folder.path().join("file");
+    Epoll::parked().run(1, move |rt| {
+        let path = path.clone();
+        async move {
+            let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
+            let disk = &rt.0.reactor().disk;
+            let others = (hang(&disk.reads), hang(&disk.writes));
+            // Commits have threads of their own.
+            file.commit(block(&file), 0).await.0.unwrap();
+            let commits = hang(&disk.commits);
+            let mut reading = Box::pin(file.read(block(&file), 0));
+            let mut committing = Box::pin(file.commit(block(&file), 0));
+            let mut flushing = Box::pin(file.sync_data());
+            let (mut peer, stream) = connection(&rt).await;
+            for _ in 0..10 {
+                assert!(poll_once(&mut reading).await.is_none());
+                assert!(poll_once(&mut committing).await.is_none());
+                assert!(poll_once(&mut flushing).await.is_none());
+                rt.sleep(Duration::from_millis(1)).await;
+                peer.write_all(b"x").unwrap();
+                let (received, buf) = stream.recv(BytesMut::with_capacity(10)).await;
+                assert_eq!(received.unwrap(), 1);
+                stream.send(vec![buf.freeze()]).await.unwrap();
+            }
+            drop((others, commits));
+            assert_eq!(reading.await.0.unwrap(), file.alignment());
+            committing.await.0.unwrap();
+            flushing.await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_removed_file_is_closed_by_a_disk_thread() {
+    let folder = real_host::scratch();
+    let path = folder.path().join("removed");
+    Epoll::parked().run(1, move |rt| {
+        let path = path.clone();
+        async move {
+            let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
+            // The file is locked for as long as it is open for writing.
+            let witness = std::fs::File::open(&path).unwrap();
+            rt.remove_file(&path).await.unwrap();
+            let writes = hang(&rt.0.reactor().disk.writes);
+            drop(file);
+            assert!(witness.try_lock().is_err());
+            drop(writes);
+            witness.lock().unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_socket_that_is_always_ready_lets_other_tasks_run() {
+    const CALLS: usize = 100;
+    Epoll::parked().run(1, |rt| async move {
+        let (mut peer, stream) = connection(&rt).await;
+        peer.write_all(&[1; CALLS]).unwrap();
+        let turns = Rc::new(Cell::new(0));
+        let (counted, other) = (Rc::clone(&turns), rt.clone());
+        rt.spawn(async move {
+            loop {
+                counted.set(counted.get() + 1);
+                other.yield_now().await;
+            }
+        });
+        for _ in 0..CALLS {
+            assert_eq!(stream.recv(BytesMut::with_capacity(1)).await.0.unwrap(), 1);
+        }
+        assert!(turns.take() >= CALLS - 2);
+        for _ in 0..CALLS {
+            stream.send(vec![Bytes::from_static(b"x")]).await.unwrap();
+        }
+        assert!(turns.take() >= CALLS - 2);
+    });
+}
+
+/// One event tells of both, and the receive that takes the bytes is short.
+#[test]
+fn an_end_that_came_with_the_last_bytes_is_seen() {
+    Epoll::parked().run(1, |rt| async move {
+        let (mut peer, stream) = connection(&rt).await;
+        peer.write_all(b"last").unwrap();
+        drop(peer);
+        rt.sleep(Duration::from_millis(5)).await;
+        for expected in [4, 0, 0] {
+            let (received, _) = stream.recv(BytesMut::with_capacity(100)).await;
+            assert_eq!(received.unwrap(), expected);
+        }
+        drop(stream);
+        assert_eq!(rt.0.reactor().poller.socket_count(), 0);
+    });
+}
+
+/// Other processes may take the CPU at any time, so one of many tries has to show it.
+#[test]
+fn a_sleep_is_not_rounded_up_to_a_millisecond() {
+    Epoll::parked().run(1, |rt| async move {
+        for _ in 0..5000 {
+            let begin = rt.now();
+            rt.sleep(Duration::from_micros(200)).await;
+            if rt.now().since(begin) < Duration::from_micros(900) {
+                return;
+            }
+        }
+        panic!("every sleep took a millisecond");
+    });
+}

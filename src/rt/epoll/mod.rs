@@ -1,0 +1,21 @@
+//! The epoll runtime: our own executor, for hosts that refuse io_uring.
+//!
+//! Sockets never block. Bytes move while a future is polled, and epoll only tells when to try again (`poller`,
+//! `source`). So the kernel never holds a socket's buffer, and a dropped receive loses nothing.
+//!
+//! Files have no such calls. Each read, write and flush is a job for one of the core's disk threads (`pool`, `disk`).
+//! The job owns the buffer and shares the file, so both live until the thread is done, whatever became of the future.
+//! Files are opened for direct I/O and flushed as on the ring, so a commit promises the same.
+
+#[cfg(test)]
+mod conformance_test;
+mod disk;
+mod poller;
+mod pool;
+mod runtime;
+mod socket;
+mod source;
+mod syscalls;
+
+pub use runtime::{EpollFile, EpollRuntime, start};
+pub use socket::{EpollListener, EpollStream};

@@ -1,0 +1,146 @@
+//! Connected and listening sockets.
+
+use std::future::{Future, poll_fn};
+use std::io::{self, IoSlice};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+
+use super::poller::Poller;
+use super::source::Source;
+use super::syscalls;
+use crate::parts::Parts;
+use crate::{Listener, Stream, sys};
+
+/// Receives and sends of one connection per turn, as on the ring. What gathers meanwhile goes in one call.
+const TRANSFERS_MAX: u32 = 1;
+/// Connections that one listener accepts per turn.
+const ACCEPTS_MAX: u32 = 64;
+/// The most slices in one gathered send (IOV_MAX).
+const SLICES_MAX: usize = 1024;
+
+/// A connected socket on epoll.
+#[derive(Clone)]
+pub struct EpollStream(Rc<Connection>);
+
+struct Connection {
+    source: Source<TcpStream>,
+    peer: SocketAddr,
+}
+
+/// A listening socket on epoll. One accept at a time.
+pub struct EpollListener(Rc<Source<TcpListener>>);
+
+impl EpollStream {
+    fn new(poller: &Rc<Poller>, socket: TcpStream, peer: SocketAddr) -> io::Result<Self> {
+        socket.set_nodelay(true)?;
+        let source = Source::new(poller, socket, TRANSFERS_MAX)?;
+        Ok(Self(Rc::new(Connection { source, peer })))
+    }
+
+    pub(super) async fn connect(poller: Rc<Poller>, address: SocketAddr) -> io::Result<Self> {
+        let socket = TcpStream::from(sys::tcp_socket(address)?);
+        socket.set_nonblocking(true)?;
+        syscalls::start_connecting(&socket, address)?;
+        let stream = Self::new(&poller, socket, address)?;
+        poll_fn(|cx| stream.0.source.poll_output(cx, check_connected)).await?;
+        Ok(stream)
+    }
+}
+
+/// `WouldBlock` while the handshake goes on.
+fn check_connected(socket: &TcpStream) -> io::Result<()> {
+    if let Some(error) = socket.take_error()? {
+        return Err(error);
+    }
+    match socket.peer_addr() {
+        Err(error) if error.kind() == io::ErrorKind::NotConnected => {
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+        other => other.map(drop),
+    }
+}
+
+impl Connection {
+    fn poll_recv(&self, buf: &mut BytesMut, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let receive = |socket: &TcpStream| syscalls::receive_now(socket, buf);
+        let count = ready!(self.source.poll_input(cx, receive))?;
+        if count > 0 && buf.len() < buf.capacity() {
+            self.source.readiness().note_short_receive();
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_send(&self, parts: &mut Parts, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while parts.left().next().is_some() {
+            let send = |socket: &TcpStream| {
+                let slices: Vec<_> = parts.left().take(SLICES_MAX).map(IoSlice::new).collect();
+                sys::send_now(socket, &slices)
+            };
+            match ready!(self.source.poll_output(cx, send))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => parts.advance(count),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Stream for EpollStream {
+    fn peer_addr(&self) -> SocketAddr {
+        self.0.peer
+    }
+
+    fn recv(
+        &self,
+        mut buf: BytesMut,
+    ) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
+        assert!(buf.capacity() > buf.len(), "a receive needs room");
+        let connection = Rc::clone(&self.0);
+        async move {
+            let result = poll_fn(|cx| connection.poll_recv(&mut buf, cx)).await;
+            (result, buf)
+        }
+    }
+
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
+        let (connection, mut parts) = (Rc::clone(&self.0), Parts::new(parts));
+        async move { poll_fn(|cx| connection.poll_send(&mut parts, cx)).await }
+    }
+
+    fn close(&self) {
+        sys::shutdown(self.0.source.socket());
+    }
+}
+
+impl EpollListener {
+    pub(super) fn bind(poller: &Rc<Poller>, address: SocketAddr) -> io::Result<Self> {
+        let socket = TcpListener::from(sys::listen(address)?);
+        socket.set_nonblocking(true)?;
+        Ok(Self(Rc::new(Source::new(poller, socket, ACCEPTS_MAX)?)))
+    }
+}
+
+impl Listener for EpollListener {
+    type Stream = EpollStream;
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.socket().local_addr()
+    }
+
+    fn accept(&self) -> impl Future<Output = io::Result<EpollStream>> + 'static {
+        let source = Rc::clone(&self.0);
+        async move {
+            loop {
+                match poll_fn(|cx| source.poll_input(cx, TcpListener::accept)).await {
+                    Ok((socket, peer)) => return EpollStream::new(source.poller(), socket, peer),
+                    // A peer that has gone already is no reason to bother the caller.
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+    }
+}

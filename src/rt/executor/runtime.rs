@@ -1,0 +1,205 @@
+//! The seam's [`Runtime`] on a core of our executor.
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use corelog_base::{CoreId, Monotonic, TimestampMs};
+
+use super::core_loop::{Core, Sleep};
+use super::file::DirectFile;
+use super::reactor::Reactor;
+use crate::blocking::Blocking;
+use crate::cores::{self, CorePlan, Cores};
+use crate::{DirEntry, OpenMode, Options, Runtime, Space, cold, sys};
+
+/// A handle to one core.
+pub struct Executor<R: Reactor>(pub(crate) Rc<Core<R>>);
+
+impl<R: Reactor> Clone for Executor<R> {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
+
+/// Starts a core for each plan and runs `main` on each. All of them start, or none.
+///
+/// # Errors
+/// A thread or a reactor could not be made.
+pub(crate) fn start<R, F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+where
+    R: Reactor,
+    F: Fn(Executor<R>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = ()> + 'static,
+{
+    cores::launch(plans, move |plan, ready, pulse| {
+        let core = Blocking::start().and_then(|blocking| {
+            cores::pin(plan);
+            Core::new(plan.core, options, blocking)
+        });
+        match core {
+            Err(error) => ready.failed(error),
+            Ok(core) => {
+                let runtime = Executor(Rc::clone(&core));
+                if ready.up() {
+                    core.run(main(runtime), &pulse);
+                } else {
+                    drop(runtime);
+                    core.run(async {}, &pulse);
+                }
+            }
+        }
+    })
+}
+
+impl<R: Reactor> Executor<R> {
+    pub(crate) fn blocking(&self) -> &Blocking {
+        self.0.blocking()
+    }
+
+    pub(crate) fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
+        self.0.spawn(task);
+    }
+
+    fn cold<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        self.blocking().run(work)
+    }
+}
+
+impl<R: Reactor> Runtime for Executor<R> {
+    type File = DirectFile<R>;
+    type Listener = R::Listener;
+    type Stream = R::Stream;
+
+    fn core(&self) -> CoreId {
+        self.0.id()
+    }
+
+    fn now(&self) -> Monotonic {
+        sys::monotonic()
+    }
+
+    fn wall(&self) -> TimestampMs {
+        sys::wall()
+    }
+
+    fn busy(&self) -> Duration {
+        self.0.busy()
+    }
+
+    fn random(&self) -> u64 {
+        self.0.random()
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
+        Sleep::new(&self.0, duration)
+    }
+
+    fn yield_now(&self) -> impl Future<Output = ()> + 'static {
+        let mut yielded = false;
+        poll_fn(move |cx| {
+            if yielded {
+                return Poll::Ready(());
+            }
+            yielded = true;
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+    }
+
+    fn open(
+        &self,
+        path: &Path,
+        mode: OpenMode,
+    ) -> impl Future<Output = io::Result<DirectFile<R>>> + 'static {
+        let core = Rc::clone(&self.0);
+        let path = path.to_path_buf();
+        let opened = self.cold(move || cold::open(&path, mode));
+        async move {
+            let (file, alignment) = opened.await?;
+            Ok(DirectFile::new(core, file, alignment))
+        }
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        let (from, to) = (from.to_path_buf(), to.to_path_buf());
+        self.cold(move || std::fs::rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || std::fs::remove_file(path))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || std::fs::create_dir_all(path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || cold::remove_dir_all(&path))
+    }
+
+    fn read_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || cold::read_dir(&path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || cold::sync_dir(&path))
+    }
+
+    fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || std::fs::read(path))
+    }
+
+    fn write_small(
+        &self,
+        path: &Path,
+        bytes: Vec<u8>,
+    ) -> impl Future<Output = io::Result<()>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || cold::write_small(&path, &bytes))
+    }
+
+    fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
+        let path = path.to_path_buf();
+        self.cold(move || cold::space(&path))
+    }
+
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        self.cold(move || Ok(work()))
+    }
+
+    fn listen(
+        &self,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<R::Listener>> + 'static {
+        std::future::ready(R::listen(Rc::clone(&self.0), address))
+    }
+
+    fn connect(
+        &self,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<R::Stream>> + 'static {
+        R::connect(Rc::clone(&self.0), address)
+    }
+}
