@@ -24,6 +24,8 @@ const PATIENCE_MAX: Duration = Duration::from_millis(300);
 const COURTESY: Duration = Duration::from_millis(50);
 /// All of these times are so many rounds at least.
 const ROUNDS_MIN: u32 = 4;
+/// A voter whose log is still being flushed can't stand yet, and checks again after this time.
+const FLUSH_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// A leader goes if its disk has not flushed an entry within this time, and others have. It also goes when its core
 /// says that the disk takes nothing.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -44,6 +46,10 @@ struct EarlyCampaign {
     /// How long to wait after that.
     pause: Duration,
     round: Duration,
+    /// How long to wait if its own log is still being flushed. It doubles each time, up to [`COURTESY`].
+    flush_pause: Duration,
+    /// It stands only because its leader is gone, so a preferred voter may as well win.
+    yields: bool,
 }
 
 impl EarlyCampaign {
@@ -52,6 +58,8 @@ impl EarlyCampaign {
             at,
             pause: round * PATIENCE,
             round,
+            flush_pause: FLUSH_PAUSE_MIN,
+            yields: false,
         }
     }
 
@@ -108,6 +116,13 @@ impl Engine {
         if self.node.raft.leader_id != INVALID_ID || haste.pause > haste.calm(PATIENCE_MAX) {
             return Ok(());
         }
+        if haste.yields && !self.is_flushed() && haste.flush_pause <= COURTESY {
+            // The last entries of the lost leader are on their way to the disk. That takes less than a round of many groups.
+            haste.at = now + haste.flush_pause;
+            haste.flush_pause *= 2;
+            self.election.early = Some(haste);
+            return Ok(());
+        }
         // Votes may be on their way to a candidate; one that only asks whether it would win may
         // ask again. But if two stand at a time and have voted for themselves, they refuse each other, and
         // one of them gives way.
@@ -147,7 +162,15 @@ impl Engine {
         let turn = self.turn(Some(node));
         let round = ROUND_PER_GROUP.saturating_mul(groups);
         let round = round.clamp(ROUND, ROUND_MAX);
-        self.election.early = Some(EarlyCampaign::new(now + round * turn, round));
+        // Two voters that are left can't take each other's votes: see `yield_to`. So the second one doesn't wait for a
+        // round of many groups. The first one may have asked before the second had lost its leader, and was ignored.
+        let voters = self.members.all.iter();
+        let left = voters.filter(|peer| peer.is_voter && peer.member.node != node);
+        let delay = if left.count() <= 2 { ROUND } else { round };
+        self.election.early = Some(EarlyCampaign {
+            yields: true,
+            ..EarlyCampaign::new(now + delay * turn, round)
+        });
         match turn {
             0 => self.campaign_now(now),
             _ => Ok(()),
@@ -178,6 +201,22 @@ impl Engine {
                 true => now,
                 false => now + haste.calm(COURTESY),
             };
+            if !is_refused && haste.yields {
+                self.yield_to(candidate);
+            }
+        }
+    }
+
+    /// Two voters may ask each other at the same time whether they would win. If both went on after a yes, each would vote
+    /// for itself. So the one that is not preferred stops asking. It has the other's question before the other's yes.
+    fn yield_to(&mut self, candidate: u64) {
+        let raft = &mut self.node.raft;
+        let ids = self.members.all.iter().map(|peer| peer.member.id);
+        let is_preferred = ids
+            .take_while(|id| *id != raft.id)
+            .any(|id| id == candidate);
+        if is_preferred && raft.state == StateRole::PreCandidate {
+            raft.become_follower(raft.term, INVALID_ID);
         }
     }
 
