@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use corelog_base::{GroupId, IdMap, NodeId};
+use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
 
 use crate::api::Leadership;
 use crate::remote::LeaderNews;
@@ -14,6 +14,9 @@ use crate::testimony::Witnessed;
 #[derive(Default)]
 pub(crate) struct Leaders {
     known: IdMap<GroupId, Leadership>,
+    /// Since when clients have waited for a group's leader, and who led at that time. A group without a leader may
+    /// go through epochs that nobody wins, so these count as one change.
+    awaited: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
     /// Only for answers to clients: see `routing.rs`.
     witnessed: Arc<Witnessed>,
 }
@@ -28,7 +31,9 @@ impl Leaders {
 
     /// The groups that one of these nodes leads.
     pub(crate) fn led_by(&self, nodes: &[NodeId]) -> impl Iterator<Item = (GroupId, Leadership)> {
-        let all = self.known.iter().map(|(group, known)| (*group, *known));
+        // A roll call names no node, and must not cost a pass over all groups.
+        let all = (!nodes.is_empty()).then_some(&self.known).into_iter();
+        let all = all.flatten().map(|(group, known)| (*group, *known));
         all.filter(|(_, known)| known.leader.is_some_and(|leader| nodes.contains(&leader)))
     }
 
@@ -42,11 +47,25 @@ impl Leaders {
 
     /// For a group with a replica on this core.
     pub(crate) fn set(&mut self, group: GroupId, leadership: Leadership) {
+        if leadership.leader.is_some() && leadership != self.of(group) {
+            self.awaited.remove(&group);
+        }
         self.known.insert(group, leadership);
     }
 
     pub(crate) fn remove(&mut self, group: GroupId) {
+        self.awaited.remove(&group);
         self.known.remove(&group);
+    }
+
+    /// When a client first waited for this group since its leader last changed.
+    pub(crate) fn awaited_since(&mut self, group: GroupId, now: Monotonic) -> Monotonic {
+        let leader = self.of(group).leader;
+        let awaited = self.awaited.entry(group).or_insert((leader, now));
+        if awaited.0 != leader {
+            *awaited = (leader, now);
+        }
+        awaited.1
     }
 
     /// Another node says which partitions it leads. Gives what the other cores may not know.

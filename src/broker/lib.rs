@@ -60,7 +60,7 @@ pub use api::{
 pub use core::{Lanes, NoPeers, Opened, Peers, Setup, Traffic, lanes};
 pub use error::{Error, Result};
 pub use findings::{Finding, FindingKind, Reported, Scope, Severity, Subject, Summary};
-pub use handle::{Broker, Stats, SubmittedProduce};
+pub use handle::{Broker, LEADER_WAIT_MAX, Stats, SubmittedProduce};
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::Leaderless;
 pub use repair::recovery::{Left, Remains};

@@ -79,6 +79,14 @@ pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
     route
 }
 
+/// The group of a partition that has several replicas, if this node reaches a quorum of them.
+pub(crate) fn electable(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
+    let partition = view.image.topic(key.topic)?.partition(key.partition)?;
+    let replicas = &partition.replicas;
+    let reached = replicas.iter().filter(|one| view.can_reach(one.node));
+    (replicas.len() > 1 && 2 * reached.count() > replicas.len()).then_some(partition.group)
+}
+
 /// The node to which admin clients send changes. Any node passes them on to the controller, if it reaches that.
 pub(crate) fn controller(view: &View<'_>) -> NodeId {
     let led = witnessed(view, GroupId::METADATA);

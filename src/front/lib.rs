@@ -14,6 +14,7 @@ mod guarded;
 mod housekeeping;
 pub mod http;
 pub mod kafka;
+mod linger;
 pub mod login;
 #[cfg(test)]
 mod meter_test;
@@ -27,11 +28,14 @@ mod sasl;
 mod socket;
 mod status;
 mod tls;
+#[cfg(test)]
+mod trio;
 
 pub use access::{Access, Viewer};
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;
+pub use linger::linger;
 pub use operation::{api_name, error_name};
 pub use quota::Ledger;
 pub use sasl::Sasl;

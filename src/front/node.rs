@@ -82,7 +82,7 @@ where
     check_all(Options::default(), |_| {}, log, test);
 }
 
-fn log_options() -> corelog_log::Options {
+pub(crate) fn log_options() -> corelog_log::Options {
     corelog_log::Options {
         dir: "/data".into(),
         journal: JournalOptions {

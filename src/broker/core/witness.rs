@@ -78,12 +78,17 @@ fn move_controller<R: Runtime>(
     }
 }
 
+/// Whether all nodes know the question.
+pub(crate) fn can_ask<R: Runtime>(here: &Core<R>) -> bool {
+    here.view(|view| view.image.level()) >= LEVEL_OF_SAFETY_RULES
+}
+
 /// The answers of all other nodes that answer in time. None do below feature level 5.
 pub(crate) async fn ask_all<R: Runtime>(
     here: &Core<R>,
     lost: &[NodeId],
 ) -> Vec<(NodeId, Testimony)> {
-    if here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
+    if !can_ask(here) {
         return Vec::new();
     }
     let until = here.rt.now() + ANSWER_MAX;

@@ -3,6 +3,7 @@
 mod admin;
 mod broker;
 mod coordinate;
+mod elections;
 mod fetch;
 mod file;
 mod health;
@@ -16,5 +17,5 @@ mod status;
 mod transactions;
 
 pub use broker::{Broker, Stats};
-
+pub use elections::LEADER_WAIT_MAX;
 pub use produce::SubmittedProduce;

@@ -9,6 +9,7 @@ mod budget;
 mod connection;
 mod door;
 mod frames;
+mod hurry;
 mod lane;
 mod meter;
 mod options;

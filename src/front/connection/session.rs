@@ -7,6 +7,7 @@ use std::rc::Rc;
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
+use super::hurry::Hurry;
 use crate::access::{Grants, Viewer};
 use crate::quota::Account;
 
@@ -21,6 +22,7 @@ struct Inner {
     principal: RefCell<Principal>,
     is_node: Cell<bool>,
     grants: RefCell<Grants>,
+    hurry: Hurry,
 }
 
 impl Session {
@@ -32,6 +34,7 @@ impl Session {
             principal: RefCell::new(Principal::anonymous()),
             is_node: Cell::new(false),
             grants: RefCell::default(),
+            hurry: Hurry::default(),
         }))
     }
 
@@ -51,6 +54,10 @@ impl Session {
 
     pub(crate) fn account(&self) -> &Account {
         &self.0.account
+    }
+
+    pub(crate) fn hurry(&self) -> &Hurry {
+        &self.0.hurry
     }
 
     pub(crate) fn principal(&self) -> Principal {

@@ -115,7 +115,7 @@ table! {
         Needs::on_topic(Read).and_cluster(ClusterAction);
     ListOffsets 1..=11, Estimate::Frames(4), whole!(handlers::list_offsets::handle),
         Needs::on_topic(Describe);
-    Metadata 0..=13, Estimate::Image, whole!(handlers::metadata::handle),
+    Metadata 0..=13, Estimate::Image, whole!(handlers::metadata::handle, after handlers::metadata::await_elections),
         Needs::on_topic(Describe);
     OffsetCommit 2..=10, Estimate::Frames(6), whole!(handlers::offset_commit::handle),
         Needs::on_group(Read).and_topic(Read);
@@ -354,6 +354,19 @@ pub(super) fn unsupported(head: Head) -> Reply {
     }
 }
 
+/// A consumer sends these to follow a new leader or coordinator, also on a connection where its Fetch waits for other
+/// partitions. That Fetch is then answered at once.
+fn is_urgent(frame: &[u8]) -> bool {
+    let urgent = [
+        ApiKey::Metadata,
+        ApiKey::FindCoordinator,
+        ApiKey::OffsetForLeaderEpoch,
+        ApiKey::ListOffsets,
+    ];
+    let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
+    urgent.iter().any(|api| Some(api.number()) == key)
+}
+
 impl<R: Runtime> Service for Requests<R> {
     fn order(&self, frame: &[u8]) -> Order {
         match frame.first_chunk() {
@@ -363,6 +376,9 @@ impl<R: Runtime> Service for Requests<R> {
     }
 
     fn charge(&self, frame: &[u8]) -> Admission {
+        if is_urgent(frame) {
+            self.session.hurry().note_read();
+        }
         quotas::charge(&self.throttle, &self.session, frame)
     }
 
@@ -371,6 +387,9 @@ impl<R: Runtime> Service for Requests<R> {
     }
 
     fn start(&self, frame: Frame) -> Task<Started> {
+        if is_urgent(&frame.bytes) {
+            self.session.hurry().note_started();
+        }
         let head = Head::of(&frame.bytes).ok();
         let served = head.and_then(|head| Some((head, Api::at(head.key, head.version)?)));
         match served {

@@ -9,6 +9,7 @@ use corelog_rt::{Credit, Credits, Runtime, Shared};
 use corelog_wire::kafka::NodeEndpoint;
 
 use super::door::Listener;
+use super::elections::RollCalls;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
@@ -24,6 +25,7 @@ pub(super) struct Context<R: Runtime> {
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,
     pub(super) ledger: Ledger,
+    pub(super) roll_calls: RollCalls,
     /// Memory for decoding and for responses without records. Who waits for it holds a frame at
     /// most, and who holds it waits for `records` at most, so it always comes free.
     pub(super) work: Credits,

@@ -10,6 +10,7 @@ use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::Requests;
 use super::context::Context;
+use super::elections::RollCalls;
 use super::login::KafkaLogin;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
@@ -88,6 +89,7 @@ pub async fn open<R: Runtime>(
         sessions: Shared::new(Sessions::default()),
         shares: Shared::new(ShareSessions::default()),
         ledger: options.ledger.clone(),
+        roll_calls: RollCalls::default(),
         work: budget.work.clone(),
         records: budget.records.clone(),
         meter: budget.meter.clone(),

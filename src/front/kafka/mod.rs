@@ -9,6 +9,7 @@ mod call;
 mod checkpoint;
 mod context;
 mod door;
+mod elections;
 mod error;
 mod handlers;
 mod login;

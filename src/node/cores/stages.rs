@@ -64,6 +64,8 @@ pub(crate) enum Order {
     /// Other nodes take over what this one leads, while all its listeners are open: clients hear from this node who
     /// leads now, and cores still answer each other.
     HandOver,
+    /// The listeners stay open while clients still come to hear that.
+    Linger,
     /// Nothing acknowledged is lost; what is in flight is answered.
     Stop,
 }
@@ -77,6 +79,7 @@ pub(crate) enum Report {
     Started,
     Serving,
     HandedOver,
+    Lingered,
     CoreStats(CoreId, Box<CoreStats>),
     Stopped,
     Failed(String),
@@ -265,6 +268,12 @@ async fn execute<R: Runtime>(
                 broker.hand_over().await;
             }
             Ok((stage, Report::HandedOver))
+        }
+        (Order::Linger, stage) => {
+            if let Stage::Serving(broker, _, listeners) = &stage {
+                corelog_front::linger(broker, &listeners.kafka).await;
+            }
+            Ok((stage, Report::Lingered))
         }
         (Order::Stop, stage) => {
             stop(stage).await?;

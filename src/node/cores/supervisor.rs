@@ -235,6 +235,7 @@ impl Supervisor {
     /// What failed. What was acknowledged is safe all the same.
     pub(crate) async fn stop(&mut self) -> Result<(), String> {
         self.all(|| Order::HandOver).await?;
+        self.all(|| Order::Linger).await?;
         for core in 0..self.order_senders.len() {
             self.order(core, Order::Stop)?;
         }

@@ -1,5 +1,8 @@
 //! FindCoordinator: which broker coordinates a group, a transaction, or a share group's partition.
 
+use std::collections::BTreeSet;
+
+use corelog_broker::PartitionKey;
 use corelog_coordinator::Kind;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -8,6 +11,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Endpoint;
+use super::super::elections::await_leaders;
 use super::super::error::coordinator_code;
 use crate::connection::Reply;
 
@@ -18,10 +22,18 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         0..=3 => vec![request.key],
         _ => request.coordinator_keys.iter().collect(),
     };
-    let mut found = Vec::new();
-    for key in keys {
-        found.push((key, find(call, kind, key).await));
+    let mut partitions = Vec::new();
+    for key in &keys {
+        partitions.push(partition(call, kind, key).await);
     }
+    let distinct: BTreeSet<PartitionKey> = partitions.iter().flatten().copied().collect();
+    if !distinct.is_empty() {
+        let broker = &call.context.broker;
+        call.context.roll_calls.take(broker).await;
+        await_leaders(broker, &Vec::from_iter(distinct)).await;
+    }
+    let found = partitions.into_iter().map(|found| leader(call, found?));
+    let found: Vec<_> = keys.into_iter().zip(found).collect();
     let rows: Vec<Coordinator<'_>> = found.iter().map(|(key, found)| row(key, found)).collect();
     let single = rows.first().cloned().unwrap_or_default();
     Ok(call.reply(&FindCoordinatorResponse {
@@ -45,11 +57,11 @@ fn kind(key_type: i8, version: i16) -> Option<Kind> {
     }
 }
 
-async fn find<R: Runtime>(
+async fn partition<R: Runtime>(
     call: &Call<R>,
     kind: Option<Kind>,
     key: &str,
-) -> Result<Endpoint, ErrorCode> {
+) -> Result<PartitionKey, ErrorCode> {
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
@@ -60,8 +72,11 @@ async fn find<R: Runtime>(
     }?;
     let broker = &call.context.broker;
     let found = broker.coordinator_partition(kind, key).await;
-    let route = broker.route(found.map_err(coordinator_code)?);
-    let leader = route.leadership.leader;
+    found.map_err(coordinator_code)
+}
+
+fn leader<R: Runtime>(call: &Call<R>, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
+    let leader = call.context.broker.route(partition).leadership.leader;
     let endpoints = call.context.endpoints_of(leader.into_iter());
     let endpoint = endpoints.into_iter().next();
     endpoint.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)

@@ -10,6 +10,7 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Fault, Malformed};
+use super::super::elections::ask_leaders;
 use super::fetch::isolation;
 use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
@@ -33,7 +34,9 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
             });
         }
     }
-    let found = call.context.broker.list_offsets(good(&parts)).await;
+    let broker = &call.context.broker;
+    let ask = async |parts| broker.list_offsets(parts).await;
+    let found = ask_leaders(broker, good(&parts), |part| part.key, ask).await;
     let mut found = merge(parts, found).into_iter();
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: topic.name,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::TopicId;
-use corelog_broker::Route;
+use corelog_base::{PartitionIndex, TopicId};
+use corelog_broker::{PartitionKey, Route};
 use corelog_cluster::{Image, Partition, ResourceType, Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -12,6 +12,7 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
+use super::super::elections::await_leaders;
 use super::{operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
@@ -44,14 +45,63 @@ impl<'a> Found<'a> {
     }
 }
 
+/// Waits for the leaders that the answer would lack. It comes before the request takes memory for its answer, because all
+/// clients of a dead node ask at the same time.
+pub(in super::super) async fn await_elections<R: Runtime>(call: &Call<R>) {
+    let broker = &call.context.broker;
+    if broker.image(|image| image.nodes().nth(1).is_none()) {
+        return;
+    }
+    let topics = visible_topics(call);
+    if topics.is_empty() {
+        return;
+    }
+    call.context.roll_calls.take(broker).await;
+    let mut leaderless = Vec::new();
+    for topic in topics {
+        let leaders = (0..)
+            .map(PartitionIndex)
+            .zip(replicas::routes(broker, topic));
+        let missing = leaders.filter(|(_, route)| route.leadership.leader.is_none());
+        leaderless.extend(missing.map(|(partition, _)| PartitionKey { topic, partition }));
+    }
+    await_leaders(broker, &leaderless).await;
+}
+
+/// The topics that the request asks for, that exist, and that the client may see. Nothing goes to the audit log.
+fn visible_topics<R: Runtime>(call: &Call<R>) -> BTreeSet<TopicId> {
+    let Ok(request) = MetadataRequest::decode(call.version, call.body()) else {
+        return BTreeSet::new();
+    };
+    call.context.broker.image(|image| {
+        let find = |asked: MetadataRequestTopic<'_>| match asked.name {
+            Some(name) if asked.topic_id == TopicId::ZERO => image.topic_named(name),
+            _ => image.topic(asked.topic_id),
+        };
+        let mut topics: BTreeSet<TopicId> = BTreeSet::new();
+        match asked(&request, call.version) {
+            Some(asked) => topics.extend(asked.iter().filter_map(find).map(|topic| topic.id)),
+            None => topics.extend(image.topics().map(|topic| topic.id)),
+        }
+        let sees = |topic: &Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
+        topics.retain(|id| image.topic(*id).is_some_and(sees));
+        topics
+    })
+}
+
+/// None asks for all topics.
+fn asked<'r, 'a>(
+    request: &'r MetadataRequest<'a>,
+    version: i16,
+) -> Option<&'r Array<'a, MetadataRequestTopic<'a>>> {
+    let topics = request.topics.as_ref();
+    topics.filter(|topics| version > 0 || !topics.is_empty())
+}
+
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = MetadataRequest::decode(call.version, call.body())?;
     let context = &call.context;
-    let asked = match &request.topics {
-        None => None,
-        Some(topics) if call.version == 0 && topics.is_empty() => None,
-        Some(topics) => Some(topics),
-    };
+    let asked = asked(&request, call.version);
     let look = || match asked {
         None => every_topic(call),
         Some(topics) => {

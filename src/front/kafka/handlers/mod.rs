@@ -79,6 +79,8 @@ mod dead_letters_test;
 #[cfg(test)]
 mod describe_test;
 #[cfg(test)]
+mod failover_test;
+#[cfg(test)]
 mod fetch_test;
 #[cfg(test)]
 mod fetch_wait_test;

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::TopicId;
-use corelog_broker::{Acks, Error, Leadership, ProduceRequest, Produced, SubmittedProduce};
+use corelog_base::{PartitionIndex, TopicId};
+use corelog_broker::{
+    Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced, SubmittedProduce,
+};
 use corelog_rt::{Credit, Credits, Runtime};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
@@ -14,6 +16,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
+use super::super::elections::{lacks_leader, outlast};
 use super::produce_transaction::{Batch, check_transactions, verify};
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd};
@@ -44,6 +47,7 @@ enum Outcome {
 struct Pending<R: Runtime> {
     caller: Caller<R>,
     acks: i16,
+    timeout: Duration,
     topics: Vec<TopicAnswer>,
     /// For batches that were recompressed.
     _recompressed: Vec<Credit>,
@@ -56,7 +60,11 @@ pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
     Box::pin(async move {
         match submit(call).await {
             Ok((pending, submitted, credit)) => Started::Later(Box::pin(async move {
-                let outcomes = submitted.outcomes().await;
+                let mut outcomes = submitted.outcomes().await;
+                if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader))
+                {
+                    Box::pin(pending.name_leaders(&mut outcomes)).await;
+                }
                 let reply = pending.reply(&outcomes);
                 drop(credit);
                 reply
@@ -92,6 +100,7 @@ async fn submit<R: Runtime>(
     let pending = Pending {
         caller,
         acks: plan.acks,
+        timeout: plan.timeout,
         topics: plan.topics,
         _recompressed: recompressed,
     };
@@ -261,6 +270,30 @@ fn named<R: Runtime>(call: &Call<R>, accepted: &Accepted) -> Option<Batch> {
 }
 
 impl<R: Runtime> Pending<R> {
+    /// Batches that were refused during an election stay refused, and are told who has won it.
+    async fn name_leaders(&self, outcomes: &mut [Result<Produced, Error>]) {
+        let broker = &self.caller.context.broker;
+        let mut keys = vec![None; outcomes.len()];
+        for (name, id, answers) in &self.topics {
+            let named = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
+            let topic = named.unwrap_or(*id);
+            for answer in answers {
+                if let Outcome::Submitted(place) = answer.outcome {
+                    let partition = PartitionIndex(answer.index);
+                    keys[place] = Some(PartitionKey { topic, partition });
+                }
+            }
+        }
+        let key_of = |place: usize, error: &Error| keys[place].filter(|_| lacks_leader(error));
+        let ask = async |places: &[usize]| {
+            let keys = places.iter().filter_map(|place| keys[*place]);
+            let known = keys.map(|key| broker.route(key).leadership);
+            let refusal = |Leadership { leader, epoch }| Err(Error::NotLeader { leader, epoch });
+            known.map(refusal).collect()
+        };
+        outlast(broker, outcomes, self.timeout, key_of, ask).await;
+    }
+
     fn reply(&self, outcomes: &[Result<Produced, Error>]) -> Reply {
         if self.acks == 0 {
             // The client hears of an error only by losing the connection.
