@@ -263,18 +263,8 @@ async fn execute<R: Runtime>(
                 Report::Serving,
             ))
         }
-        (Order::HandOver, stage) => {
-            if let Stage::Started(broker, _) | Stage::Serving(broker, ..) = &stage {
-                broker.hand_over().await;
-            }
-            Ok((stage, Report::HandedOver))
-        }
-        (Order::Linger, stage) => {
-            if let Stage::Serving(broker, _, listeners) = &stage {
-                corelog_front::linger(broker, &listeners.kafka).await;
-            }
-            Ok((stage, Report::Lingered))
-        }
+        (Order::HandOver, stage) => Ok((hand_over(stage).await, Report::HandedOver)),
+        (Order::Linger, stage) => Ok((linger(stage).await, Report::Lingered)),
         (Order::Stop, stage) => {
             stop(stage).await?;
             Ok((Stage::Idle, Report::Stopped))
@@ -453,6 +443,20 @@ async fn publish_stats<R: Runtime>(
             is_heard = publish();
         }
     });
+}
+
+async fn hand_over<R: Runtime>(stage: Stage<R>) -> Stage<R> {
+    if let Stage::Started(broker, _) | Stage::Serving(broker, ..) = &stage {
+        broker.hand_over().await;
+    }
+    stage
+}
+
+async fn linger<R: Runtime>(stage: Stage<R>) -> Stage<R> {
+    if let Stage::Serving(broker, _, listeners) = &stage {
+        corelog_front::linger(broker, &listeners.kafka).await;
+    }
+    stage
 }
 
 async fn stop<R: Runtime>(stage: Stage<R>) -> Result<(), String> {
