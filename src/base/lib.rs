@@ -4,6 +4,7 @@
 
 mod crc;
 mod entry;
+mod gathered;
 mod id;
 mod id_map;
 mod incarnation;
@@ -16,8 +17,9 @@ mod text;
 mod time;
 mod units;
 
-pub use crc::{Crc32c, crc32c, crc32c_append};
+pub use crc::{Crc32c, crc32c, crc32c_append, crc32c_combine};
 pub use entry::{Entry, EntryKind, HardState, LogStart, Member};
+pub use gathered::Gathered;
 pub use id::{
     CoreId, GroupId, LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex, ProducerEpoch,
     ProducerId, Term, TopicId,
