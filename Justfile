@@ -124,7 +124,7 @@ peers-transactions *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run transactions {{ARGUMENTS}}
 
 # Three nodes beside three of Apache Kafka, and the aims of three replicas: rates, bytes written, CPU, repair and pauses.
-# docs/benchmarks.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
+# docs/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
 bench-cluster *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run cluster {{ARGUMENTS}}
 

@@ -9,6 +9,7 @@ import costs
 import kafka_tools
 import latency
 import outages
+import real_clients
 import repairs
 
 # One value of a figure: its `cluster`, `round`, `what` and `value`.
@@ -55,6 +56,8 @@ AIMS = [
     Aim(f"{repairs.NEW_DISK}: {repairs.SHARE_FROM_START}"),
     Aim(f"{latency.PROTOCOLS['native']}: {latency.RATIO}", at_most=1.3),
     Aim(f"{latency.PROTOCOLS['kafka']}: {latency.RATIO}"),
+    *(Aim(real_clients.figure(client, "SIGKILL"), at_most=200, summary=max) for client in real_clients.CLIENTS),
+    *(Aim(real_clients.figure(client, "restart"), at_most=100, summary=max) for client in real_clients.CLIENTS),
     Aim(outages.native_pause(1000), at_most=50, summary=max),
     *(Aim(f"{case}: {what}") for case in kafka_tools.PRODUCERS for what in (kafka_tools.RATE, costs.WRITTEN)),
     Aim(kafka_tools.END_TO_END),

@@ -3,10 +3,11 @@
 Both have three replicas, `min.insync.replicas=2` and producers with `acks=all`. corelog flushes each record
 first, Apache Kafka does not. One cluster runs at a time, in turns, with fresh folders. A pause is the
 longest that a record waited for its acknowledgement. Each figure is printed as soon as it is measured; a table
-of all figures and a table of the aims follow at the end. docs/benchmarks.md describes the parts.
+of all figures and a table of the aims follow at the end. docs/bench-cluster.md describes the parts.
 """
 
 import contextlib
+import functools
 import json
 import os
 import signal
@@ -17,6 +18,7 @@ import costs
 import kafka_tools
 import latency
 import outages
+import real_clients
 import repairs
 from clusters import Cluster, CorelogNode, KafkaNode
 from loads import FEW, SINGLE, Load, batches, flat_out, steady, temporary_topic
@@ -51,6 +53,8 @@ SHARED = [
     ("latency", latency.one_in_flight, KINDS),
     ("tools", kafka_tools.second_opinion, KINDS),
     ("disk", repairs.lose_disk, ["kafka"]),
+    ("clients-kill", real_clients.kill, KINDS),
+    ("clients-restart", real_clients.restart, KINDS),
     ("native-kill", outages.native_kill, ["corelog"]),
     ("kill", outages.kill, KINDS),
     ("hang", outages.hang, KINDS),
@@ -84,11 +88,11 @@ class Record:
             return False
 
     def measure(self, kind, part, figures):
-        """Whether the part gave all its figures."""
+        """Whether the part gave all its figures. `figures` starts it."""
 
         def work():
-            with contextlib.closing(figures):
-                for what, value in figures:
+            with contextlib.closing(figures()) as running:
+                for what, value in running:
                     self.add(kind, what, value)
 
         return self.attempt(kind, part, work)
@@ -133,7 +137,7 @@ def turn(kind, cluster, parts, options, record):
         for name, part in parts:
             if not is_ready and not record.attempt(kind, f"the start, for {name} and the parts after it", start):
                 return
-            is_ready = record.measure(kind, name, part(cluster, options))
+            is_ready = record.measure(kind, name, functools.partial(part, cluster, options))
             if not is_ready and name != parts[-1][0]:
                 is_ready = record.attempt(kind, f"the recovery after {name}", cluster.recover)
     finally:
@@ -145,7 +149,7 @@ def one_round(options, record):
         turn(kind, Cluster(KINDS[kind], options), shared_parts(kind, options), options, record)
     for name, part in ALONE.items():
         if name in options.parts and "corelog" in options.only:
-            record.measure("corelog", name, part(options))
+            record.measure("corelog", name, functools.partial(part, options))
 
 
 def table(rows):
@@ -180,6 +184,7 @@ def parse(arguments=None):
     add("--repair-rate", type=int, default=0, help="MB/s that a new disk may get; 0 is no limit")
     add("--spread", nargs="+", type=int, default=costs.PARTITIONS, metavar="N", help="partitions of bytes and fresh")
     add("--batches", nargs="+", choices=costs.BATCHES, default=list(costs.BATCHES), help="of the part cpu")
+    add("--events", type=int, default=real_clients.EVENTS, help="kills, and restarts, beside Java and librdkafka")
     add("--warm-up", type=int, default=60, metavar="SECONDS", help="of Apache Kafka, once for all parts of a round")
     add("--load-gigabytes", type=float, default=6, metavar="GB", help="a load ends early when the nodes wrote so much")
     add("--part-limit", type=int, default=900, metavar="SECONDS", help="a part that takes longer is left out")

@@ -92,6 +92,9 @@ def lose_disk(cluster: Cluster, options: Namespace, what: str = NEW_DISK) -> Fig
     lost = cluster.nodes[0]
     written = fill(cluster, options, NODES)
     cluster.wait_until_whole()
+    # Not right before the load: a virtual disk is slower after a burst, and a higher p99 before would flatter.
+    device.wait_until_idle(cluster.folder)
+    rates = [disk_rate(options)]
     # Apache Kafka would miss a killed node only after ten seconds, in the middle of the load before the repair.
     if cluster.kind is CorelogNode:
         lost.process.kill()
@@ -105,7 +108,7 @@ def lose_disk(cluster: Cluster, options: Namespace, what: str = NEW_DISK) -> Fig
         lost.wait_until_ready()
         cluster.wait(cluster.is_healthy, "not whole")
 
-    rates, figures = [disk_rate(options)], {}
+    figures = {}
     with watching(lost.stored_bytes) as progress:
         for figure, value in felt(cluster, options, what, refill):
             figures[figure] = value
