@@ -9,7 +9,11 @@ use std::time::Duration;
 use crate::histogram::{self, Times, times};
 use crate::{Error, clock};
 
-const O_DIRECT: i32 = 0x4000;
+const O_DIRECT: i32 = if cfg!(target_arch = "aarch64") {
+    0x10000
+} else {
+    0x4000
+};
 /// Direct I/O wants memory and places that are multiples of this.
 const ALIGNED_BYTES: usize = 4096;
 const LARGE_BYTES: usize = 1 << 20;
@@ -31,8 +35,10 @@ impl Disk {
     pub(crate) fn prewrite(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(".bench.floor");
         let failed = || Error::io(format!("write and flush {} directly", path.display()));
+        // Root measures in a folder of the service's user, so a link of this name must not be followed.
+        let _ = std::fs::remove_file(&path);
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true);
+        options.read(true).write(true).create_new(true);
         options.custom_flags(O_DIRECT);
         let file = options.open(&path).map_err(failed())?;
         std::fs::remove_file(&path).map_err(failed())?;

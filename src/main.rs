@@ -12,6 +12,8 @@ mod config;
 mod offline;
 mod security;
 mod serve;
+mod tuning;
+mod tuning_report;
 
 /// Each core frees most of what it allocates itself: one heap per thread, without locks.
 #[global_allocator]
@@ -25,6 +27,7 @@ enum OnTheNode {
     Config(Box<config::Config>),
     Log(offline::Log),
     Security(security::Security),
+    Tune(tuning::Tune),
 }
 
 impl Local for OnTheNode {
@@ -34,6 +37,7 @@ impl Local for OnTheNode {
             Self::Config(config) => config.run(),
             Self::Log(log) => log.run(),
             Self::Security(security) => security.run(),
+            Self::Tune(tune) => tune.run(),
         }
     }
 }

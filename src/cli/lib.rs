@@ -68,4 +68,5 @@ pub use arguments::{Local, run};
 pub use common::{
     EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, print, print_json, run as run_command,
 };
+pub use corelog_bench::{Latency, latencies};
 pub use terminal::{counted, table};

@@ -39,6 +39,7 @@ mod status;
 mod status_acls;
 mod throttled;
 mod tls;
+mod tune;
 mod typed;
 mod unheard;
 mod units;

@@ -8,6 +8,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("fuzz", &["base"]),
     ("logging", &[]),
+    ("tune", &["base"]),
     ("record", &["base"]),
     ("wire", &["base"]),
     ("tls", &["base"]),
@@ -139,7 +140,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     // The binary.
-    ("", &["base", "tls", "cli", "log", "node"]),
+    ("", &["base", "tls", "cli", "log", "node", "tune"]),
 ];
 
 /// A line of a manifest that names a dependency.
@@ -304,7 +305,7 @@ fn planted_bugs_stay_in_the_tests_of_the_simulator() {
 }
 
 fn is_binary(path: &str) -> bool {
-    ["src/main.rs", "src/serve.rs", "src/stopped.rs"].contains(&path)
+    ["src/main.rs", "src/serve.rs", "src/tuning.rs"].contains(&path)
         || path.starts_with("tests/")
             && !path.starts_with("tests/faults/")
             && !path.starts_with("tests/hostile/")

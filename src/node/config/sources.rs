@@ -410,6 +410,12 @@ impl Sources {
         Ok((settings, lines))
     }
 
+    /// The settings as they were given, whether or not a start would take them together; or what can't be read.
+    pub fn unchecked(self) -> Result<Settings, Vec<String>> {
+        let is_read = self.wrong.is_empty();
+        is_read.then_some(self.settings).ok_or(self.wrong)
+    }
+
     /// Kafka's settings that were given and have no effect.
     pub(super) fn idle(&self) -> impl Iterator<Item = &Idle> {
         self.idle.values()

@@ -32,7 +32,8 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
     if descriptors < DESCRIPTORS_MIN {
         return Err(format!(
             "this process may open {descriptors} files and sockets, and needs {DESCRIPTORS_MIN}: \
-             raise it with ulimit -n, or LimitNOFILE in the unit file"
+             raise it with ulimit -n, or LimitNOFILE in the unit file. `corelog tune` checks this \
+             host's other limits too"
         ));
     }
     let dir = &settings.data;
@@ -101,7 +102,7 @@ pub(crate) fn place_cores(
     }
     Err(format!(
         "cores names CPU {}, and this process may run on {}: name of these, or say how many \
-         cores, such as --cores {}",
+         cores, such as --cores {}. `corelog tune` proposes a list",
         ranges(&refused),
         ranges(allowed),
         allowed.len().min(cpus.len()),
@@ -405,7 +406,7 @@ mod tests {
         assert_eq!(
             refused,
             "cores names CPU 8-9, and this process may run on 0-2,4: name of these, or say how \
-             many cores, such as --cores 4"
+             many cores, such as --cores 4. `corelog tune` proposes a list"
         );
     }
 }

@@ -59,7 +59,8 @@ fn explain(device: &Path, error: &io::Error) -> String {
         _ => "the kernel refused it",
     };
     format!(
-        "latency = \"low\" needs {}, and {how} ({error}). Or leave latency at normal",
+        "latency = \"low\" needs {}, and {how} ({error}). Or leave latency at normal: \
+         `corelog tune apply idle_states` on the host has the same effect",
         device.display()
     )
 }
@@ -92,6 +93,7 @@ mod tests {
         assert!(refused.contains("--device"), "{refused}");
         let refused = LatencyHold::on(dir.path()).unwrap_err();
         assert!(refused.contains("latency at normal"), "{refused}");
+        assert!(refused.contains("corelog tune apply"), "{refused}");
         let denied = explain(Path::new(DEVICE), &io::ErrorKind::PermissionDenied.into());
         assert!(denied.contains("60-corelog.rules"), "{denied}");
     }

@@ -81,7 +81,7 @@ impl Limits {
             return Err(format!(
                 "this process may open {} files and sockets, and needs {} for {cores} cores and up to {sockets} \
                  connections with {} other nodes: raise it with ulimit -n, or LimitNOFILE in the unit file, or take \
-                 fewer --cores",
+                 fewer --cores. `corelog tune` checks this host's other limits too",
                 self.descriptors,
                 needed.div_ceil(5) * 8,
                 others.len(),

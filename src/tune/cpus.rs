@@ -1,0 +1,76 @@
+//! Sets of CPUs, in the kernel's two spellings: a list (`0-3,8`) and a mask (`00000001,0000010f`).
+
+use std::collections::BTreeSet;
+
+pub(crate) type Cpus = BTreeSet<usize>;
+
+/// The kernel's highest `NR_CPUS`.
+const CPUS_MAX: usize = 8192;
+const WORD_BITS: usize = 32;
+
+/// None if the text is not a list. An empty text is an empty list.
+pub(crate) fn from_list(text: &str) -> Option<Cpus> {
+    let mut cpus = Cpus::new();
+    for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        let last = last.parse().ok().filter(|last| *last < CPUS_MAX)?;
+        cpus.extend(first.parse::<usize>().ok()?..=last);
+    }
+    Some(cpus)
+}
+
+pub(crate) fn list(cpus: &Cpus) -> String {
+    let cpus: Vec<usize> = cpus.iter().copied().collect();
+    let runs = cpus.chunk_by(|before, next| before + 1 == *next);
+    let texts = runs.map(|run| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    texts.collect::<Vec<_>>().join(",")
+}
+
+pub(crate) fn from_mask(text: &str) -> Option<Cpus> {
+    let mut cpus = Cpus::new();
+    for (index, word) in text.rsplit(',').enumerate() {
+        let word = u32::from_str_radix(word, 16).ok()?;
+        let bits = (0..WORD_BITS).filter(|bit| (word >> bit) & 1 == 1);
+        cpus.extend(bits.map(|bit| index * WORD_BITS + bit));
+    }
+    Some(cpus)
+}
+
+pub(crate) fn mask(cpus: &Cpus) -> String {
+    let mut words = vec![0u32; cpus.last().map_or(0, |last| last / WORD_BITS) + 1];
+    for cpu in cpus {
+        words[cpu / WORD_BITS] |= 1 << (cpu % WORD_BITS);
+    }
+    let words = words.iter().rev().map(|word| format!("{word:08x}"));
+    words.collect::<Vec<_>>().join(",")
+}
+
+/// For people: `CPU 3`, `CPUs 0-15`.
+pub(crate) fn named(cpus: &Cpus) -> String {
+    match cpus.len() {
+        0 => "off".to_owned(),
+        1 => format!("CPU {}", list(cpus)),
+        _ => format!("CPUs {}", list(cpus)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_spellings_are_read_and_written() {
+        let cpus = from_list("0-3,8,32").unwrap();
+        assert_eq!(list(&cpus), "0-3,8,32");
+        assert_eq!(mask(&cpus), "00000001,0000010f");
+        assert_eq!(from_mask("00,00000001,0000010f"), Some(cpus));
+        assert_eq!(mask(&Cpus::new()), "00000000");
+        assert_eq!(from_list(""), Some(Cpus::new()));
+        for wrong in ["(null)", "0-99999999999", "1-", "a"] {
+            assert_eq!(from_list(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The machine as its files show it: CPUs, mounts, disks and network cards. Nothing here judges.
+
+mod devices;
+mod files;
+mod mounts;
+mod permission;
+mod topology;
+
+pub(crate) use devices::{Device, Disks, network_cards};
+pub use files::Host;
+pub(crate) use mounts::Mount;
+pub(crate) use topology::{Core, Topology};

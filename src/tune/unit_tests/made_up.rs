@@ -1,0 +1,280 @@
+//! Made-up `/sys` and `/proc` trees, with the links and spellings of real ones. The tests of the command line include
+//! this file too, so it uses nothing of its crate.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+pub(crate) const NVME0: &str =
+    "/sys/devices/pci0000:80/0000:80:01.0/0000:81:00.0/nvme/nvme0/nvme0n1";
+const NVME1: &str = "/sys/devices/pci0000:80/0000:80:01.0/0000:82:00.0/nvme/nvme1/nvme1n1";
+const CPU: &str = "/sys/devices/system/cpu";
+const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0";
+
+pub(crate) struct Tree(TempDir);
+
+impl Tree {
+    /// Two sockets of 16 cores; CPU n + 32 is the other hyperthread of CPU n. `/srv` is XFS on LVM on a mirror of two
+    /// NVMe partitions. The disks and `eth0` are on the second socket. Nothing is tuned.
+    pub(crate) fn server(parent: &Path) -> Self {
+        let tree = Self::linux(parent, 32, "6.8.0-45-generic");
+        tree.put("/sys/devices/system/node/node0/cpulist", "0-15,32-47");
+        tree.put("/sys/devices/system/node/node1/cpulist", "16-31,48-63");
+        for cpu in 0..64 {
+            let policy = format!("{CPU}/cpufreq/policy{cpu}");
+            tree.put(&format!("{policy}/scaling_governor"), "powersave");
+            tree.put(
+                &format!("{policy}/scaling_available_governors"),
+                "performance powersave",
+            );
+            tree.link(&format!("{CPU}/cpu{cpu}/cpufreq"), &policy);
+            for (state, name, us) in [(0, "POLL", "0"), (1, "C1", "1"), (2, "C6", "170")] {
+                for (file, value) in [("name", name), ("latency", us), ("disable", "0")] {
+                    tree.put(
+                        &format!("{CPU}/cpu{cpu}/cpuidle/state{state}/{file}"),
+                        value,
+                    );
+                }
+            }
+        }
+        tree.function("/sys/devices/pci0000:80/0000:80:01.0", "1", &[(30, "0-63")]);
+        for (disk, first) in [(NVME0, 100), (NVME1, 110)] {
+            let queues = [(first, "0-63"), (first + 1, "18,50"), (first + 2, "19,51")];
+            tree.function(disk.split("/nvme/").next().unwrap(), "1", &queues);
+            tree.mark_managed(first + 1);
+            tree.mark_managed(first + 2);
+            tree.disk(disk, "none [mq-deadline] kyber", "0");
+        }
+        let (md, dm) = (
+            "/sys/devices/virtual/block/md0",
+            "/sys/devices/virtual/block/dm-0",
+        );
+        for (disk, name) in [(NVME0, "nvme0n1p2"), (NVME1, "nvme1n1p2")] {
+            tree.put(&format!("{disk}/{name}/partition"), "2");
+            tree.link(&format!("{md}/slaves/{name}"), &format!("{disk}/{name}"));
+        }
+        tree.disk(md, "none", "0");
+        tree.disk(dm, "none", "0");
+        tree.link(&format!("{dm}/slaves/md0"), md);
+        tree.link("/sys/dev/block/253:0", dm);
+        let system = "/sys/devices/pci0000:00/0000:00:17.0";
+        tree.function(system, "0", &[(40, "0-63")]);
+        tree.disk(
+            &format!("{system}/ata1/block/sda"),
+            "[mq-deadline] none",
+            "1",
+        );
+        tree.link("/sys/dev/block/8:0", &format!("{system}/ata1/block/sda"));
+        tree.add(
+            "/proc/self/mountinfo",
+            "20 1 8:0 / / rw,relatime shared:1 - ext4 /dev/sda rw",
+        );
+        tree.add(
+            "/proc/self/mountinfo",
+            "30 20 253:0 / /srv rw,noatime - xfs /dev/mapper/data rw",
+        );
+        let card = "/sys/devices/pci0000:80/0000:83:00.0";
+        tree.function(
+            card,
+            "1",
+            &[200, 201, 202, 203, 204].map(|irq| (irq, "0-63")),
+        );
+        tree.card(card, "eth0", "up");
+        tree.put(
+            &format!("{card}/net/eth0/queues/rx-0/rps_cpus"),
+            "ffffffff,ffffffff",
+        );
+        tree.function(
+            "/sys/devices/pci0000:00/0000:01:00.0",
+            "0",
+            &[(210, "0-63")],
+        );
+        tree.card("/sys/devices/pci0000:00/0000:01:00.0", "eno1", "down");
+        tree.put("/proc/812/comm", "irqbalance");
+        tree.add("/proc/swaps", "/swap.img file 8388604 0 -2");
+        tree.put("/proc/sys/kernel/numa_balancing", "1");
+        tree.put(
+            "/sys/kernel/mm/transparent_hugepage/enabled",
+            "[always] madvise never",
+        );
+        tree
+    }
+
+    /// Four cores with two hyperthreads each, whose frequency and idle states the guest doesn't see. One virtio disk
+    /// with one queue and a virtio card. Its kernel is older, and forbids io_uring.
+    pub(crate) fn cloud(parent: &Path) -> Self {
+        let tree = Self::linux(parent, 4, "5.14.0-503.el9.x86_64");
+        let (disk, card) = (
+            "/sys/devices/pci0000:00/0000:00:04.0",
+            "/sys/devices/pci0000:00/0000:00:03.0",
+        );
+        tree.function(disk, "-1", &[(24, "0-7"), (25, "0-7")]);
+        let vda = format!("{disk}/virtio1/block/vda");
+        tree.disk(&vda, "[mq-deadline] kyber none", "1");
+        tree.put(&format!("{vda}/queue/fua"), "0");
+        tree.put(&format!("{vda}/cache_type"), "write back");
+        tree.put(&format!("{vda}/vda1/partition"), "1");
+        tree.link("/sys/dev/block/252:1", &format!("{vda}/vda1"));
+        tree.add(
+            "/proc/self/mountinfo",
+            "20 1 252:1 / / rw - ext4 /dev/vda1 rw,discard,nobarrier",
+        );
+        tree.function(card, "-1", &[(26, "0-7"), (27, "0-7")]);
+        tree.card(&format!("{card}/virtio0"), "ens3", "up");
+        tree.put(&format!("{CLOCK}/current_clocksource"), "acpi_pm");
+        tree.put(
+            &format!("{CLOCK}/available_clocksource"),
+            "kvm-clock acpi_pm ",
+        );
+        tree.put("/proc/sys/kernel/io_uring_disabled", "2");
+        tree
+    }
+
+    /// What both have. `cores` counts physical ones.
+    fn linux(parent: &Path, cores: usize, release: &str) -> Self {
+        let tree = Self(tempfile::tempdir_in(parent).unwrap());
+        tree.put(&format!("{CPU}/online"), &format!("0-{}", 2 * cores - 1));
+        for cpu in 0..2 * cores {
+            let siblings = format!("{},{}", cpu % cores, cpu % cores + cores);
+            tree.put(
+                &format!("{CPU}/cpu{cpu}/topology/thread_siblings_list"),
+                &siblings,
+            );
+        }
+        for (path, value) in [
+            ("cmdline", "root=/dev/sda ro quiet"),
+            ("swaps", "Filename\tType\tSize\tUsed\tPriority"),
+            (
+                "self/status",
+                "Name:\tcorelog\nUid:\t0\t0\t0\t0\nSeccomp:\t0",
+            ),
+            ("self/uid_map", "         0          0 4294967295"),
+            (
+                "self/limits",
+                "Max open files  1024  524288  files\nMax locked memory  8388608  8388608  bytes",
+            ),
+            (
+                "self/mountinfo",
+                "21 20 0:21 / /sys rw - sysfs sysfs rw\n22 20 0:22 / /proc rw - proc proc rw",
+            ),
+            ("sys/kernel/random/boot_id", "first"),
+            ("sys/kernel/osrelease", release),
+            ("sys/kernel/io_uring_disabled", "0"),
+            ("sys/kernel/io_uring_group", "-1"),
+            ("sys/vm/swappiness", "60"),
+            ("sys/vm/zone_reclaim_mode", "0"),
+            ("sys/fs/nr_open", "1073741816"),
+            ("sys/net/core/somaxconn", "4096"),
+            ("sys/net/ipv4/tcp_max_syn_backlog", "4096"),
+            ("sys/net/ipv4/tcp_slow_start_after_idle", "1"),
+            ("sys/net/ipv4/tcp_rmem", "4096\t262144\t6291456"),
+            ("sys/net/ipv4/tcp_wmem", "4096\t16384\t67108864"),
+        ] {
+            tree.put(&format!("/proc/{path}"), value);
+        }
+        tree.put(&format!("{CLOCK}/current_clocksource"), "tsc");
+        tree.put(
+            "/sys/kernel/mm/transparent_hugepage/enabled",
+            "always [madvise] never",
+        );
+        tree.put(
+            "/sys/kernel/mm/transparent_hugepage/defrag",
+            "always defer [madvise] never",
+        );
+        tree.put("/sys/devices/virtual/net/lo/operstate", "unknown");
+        tree.link("/sys/class/net/lo", "/sys/devices/virtual/net/lo");
+        tree.put("/run/systemd/system/unit", "");
+        tree
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
+        self.root().join(path.trim_start_matches('/'))
+    }
+
+    pub(crate) fn put(&self, path: &str, value: &str) {
+        fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
+        fs::write(self.path(path), format!("{value}\n")).unwrap();
+    }
+
+    pub(crate) fn get(&self, path: &str) -> String {
+        let text = fs::read_to_string(self.path(path)).unwrap();
+        text.trim_end().to_owned()
+    }
+
+    /// Appends a line.
+    pub(crate) fn add(&self, path: &str, line: &str) {
+        self.put(path, &format!("{}\n{line}", self.get(path)));
+    }
+
+    /// A relative link, as sysfs has them.
+    pub(crate) fn link(&self, path: &str, target: &str) {
+        fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
+        let up = "../".repeat(path.matches('/').count() - 1);
+        symlink(up + target.trim_start_matches('/'), self.path(path)).unwrap();
+    }
+
+    /// The value of each file of `/sys` and `/proc`. Of a list of choices, it is the chosen one.
+    pub(crate) fn values(&self) -> BTreeMap<PathBuf, String> {
+        let mut values = BTreeMap::new();
+        let mut folders = vec![self.path("/sys"), self.path("/proc")];
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+                let kind = entry.file_type().unwrap();
+                if kind.is_dir() {
+                    folders.push(entry.path());
+                } else if kind.is_file() {
+                    let text = fs::read_to_string(entry.path()).unwrap().replace('\t', " ");
+                    let chosen = text.split(['[', ']']).nth(1).unwrap_or(&text);
+                    values.insert(entry.path(), chosen.trim().to_owned());
+                }
+            }
+        }
+        values
+    }
+
+    pub(crate) fn disk(&self, folder: &str, schedulers: &str, rotational: &str) {
+        for (file, value) in [
+            ("scheduler", schedulers),
+            ("rotational", rotational),
+            ("nomerges", "0"),
+            ("write_cache", "write back"),
+            ("fua", "1"),
+            ("discard_max_bytes", "2199023255040"),
+        ] {
+            self.put(&format!("{folder}/queue/{file}"), value);
+        }
+        let name = folder.rsplit('/').next().unwrap();
+        self.link(&format!("/sys/block/{name}"), folder);
+        self.link(&format!("/sys/class/block/{name}"), folder);
+    }
+
+    /// A PCI function, with its interrupts and their CPUs.
+    fn function(&self, folder: &str, node: &str, interrupts: &[(usize, &str)]) {
+        self.put(&format!("{folder}/numa_node"), node);
+        self.put(&format!("{folder}/irq"), "0");
+        for (number, cpus) in interrupts {
+            self.put(&format!("{folder}/msi_irqs/{number}"), "msix");
+            self.put(&format!("/proc/irq/{number}/smp_affinity_list"), cpus);
+        }
+    }
+
+    fn mark_managed(&self, interrupt: usize) {
+        let path = self.path(&format!("/proc/irq/{interrupt}/smp_affinity_list"));
+        fs::set_permissions(path, fs::Permissions::from_mode(0o444)).unwrap();
+    }
+
+    fn card(&self, device: &str, name: &str, state: &str) {
+        let folder = format!("{device}/net/{name}");
+        self.put(&format!("{folder}/operstate"), state);
+        self.put(&format!("{folder}/queues/rx-0/rps_cpus"), "00");
+        self.link(&format!("{folder}/device"), device);
+        self.link(&format!("/sys/class/net/{name}"), &folder);
+    }
+}

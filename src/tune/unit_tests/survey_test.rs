@@ -1,0 +1,324 @@
+//! What is found and proposed.
+
+use std::env::temp_dir;
+
+use super::made_up::{NVME0, Tree};
+use crate::{Broker, Cores, Finding, Host, Selection, Survey, survey};
+
+fn look(tree: &Tree, data: &str, cores: Cores) -> Survey {
+    let broker = Broker {
+        data: data.into(),
+        cores,
+    };
+    survey(
+        &Host::at(tree.root()).unwrap(),
+        &broker,
+        &Selection::default(),
+    )
+}
+
+fn line(one: &Finding) -> String {
+    let cell = |value: &Option<String>| value.clone().unwrap_or("-".into());
+    let (status, now, proposed) = (one.verdict.word(), cell(&one.now), cell(&one.proposed));
+    format!("{status} | {} | {now} | {proposed}", one.name)
+}
+
+fn deviations(tree: &Tree) -> Vec<String> {
+    let findings = look(tree, "/srv/corelog", Cores::All).findings;
+    findings
+        .iter()
+        .filter(|one| one.verdict.deviates())
+        .map(line)
+        .collect()
+}
+
+#[track_caller]
+fn check_with(tree: &Tree, data: &str, cores: Cores, expected: &[&str]) {
+    let lines: Vec<String> = look(tree, data, cores).findings.iter().map(line).collect();
+    for one in expected {
+        assert!(lines.iter().any(|line| line == one), "{one} in {lines:#?}");
+    }
+}
+
+#[track_caller]
+fn check(tree: &Tree, expected: &[&str]) {
+    check_with(tree, "/srv/corelog", Cores::All, expected);
+}
+
+#[test]
+fn a_server_with_two_sockets() {
+    let tree = Tree::server(&temp_dir());
+    let before = tree.values();
+    let expected = [
+        "manual | --cores | 0-63 | 18-31",
+        "change | CPU governor | powersave | performance",
+        "change | deep idle states | C6 | disabled",
+        "change | interrupts of eth0 | CPUs 0-63 | CPUs 16-17,48-49",
+        "change | packet steering of eth0 | CPUs 0-63 | CPUs 16-17,48-49",
+        "change | interrupts of nvme0n1 | CPUs 0-63 | CPU 16",
+        "change | interrupts of nvme1n1 | CPUs 0-63 | CPU 16",
+        "manual | irqbalance | running | avoid 18-31,50-63",
+        "change | scheduler of nvme0n1 | mq-deadline | none",
+        "change | scheduler of nvme1n1 | mq-deadline | none",
+        "change | nomerges of nvme0n1 | 0 | 2",
+        "change | nomerges of nvme1n1 | 0 | 2",
+        "manual | trimming of /srv/corelog | never | fstrim.timer",
+        "change | transparent huge pages | always | madvise",
+        "manual | swap | on | off",
+        "change | vm.swappiness | 60 | 1",
+        "change | kernel.numa_balancing | 1 | 0",
+        "manual | open files of this shell | 524288 | 1048576",
+        "change | net.ipv4.tcp_slow_start_after_idle | 1 | 0",
+        "change | net.ipv4.tcp_rmem | 4096 262144 6291456 | 4096 262144 33554432",
+    ];
+    assert_eq!(deviations(&tree), expected);
+    check(
+        &tree,
+        &[
+            "note | managed interrupts of nvme0n1 | CPUs 18-19,50-51 | -",
+            "note | NUMA node of eth0 | 1 | -",
+            "ok | fs.nr_open | 1073741816 | -",
+        ],
+    );
+    assert_eq!(tree.values(), before);
+    assert!(!tree.path("/var").exists());
+}
+
+#[test]
+fn a_cloud_machine() {
+    let tree = Tree::cloud(&temp_dir());
+    let expected = [
+        "manual | Linux version | 5.14.0-503.el9.x86_64 | 6.1 or later",
+        "change | kernel.io_uring_disabled | 2 | 0",
+        "manual | --cores | 0-7 | 1-3",
+        "change | interrupts of ens3 | CPUs 0-7 | CPUs 0,4",
+        "change | interrupts of vda | CPUs 0-7 | CPUs 0,4",
+        "change | scheduler of vda | mq-deadline | none",
+        "change | nomerges of vda | 0 | 2",
+        "manual | access times on /srv/corelog | strictatime | noatime",
+        "manual | write barriers on /srv/corelog | off | on",
+        "change | clock source | acpi_pm | kvm-clock",
+        "change | vm.swappiness | 60 | 1",
+        "manual | open files of this shell | 524288 | 1048576",
+        "change | net.ipv4.tcp_slow_start_after_idle | 1 | 0",
+        "change | net.ipv4.tcp_rmem | 4096 262144 6291456 | 4096 262144 33554432",
+    ];
+    assert_eq!(deviations(&tree), expected);
+    check(
+        &tree,
+        &[
+            "unknown | CPU governor | - | -",
+            "unknown | deep idle states | - | -",
+            "unknown | kind of vda | - | -",
+            "unknown | kernel.numa_balancing | - | -",
+        ],
+    );
+}
+
+#[test]
+fn a_host_that_shows_nothing_deviates_in_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(Host::at(dir.path()).is_err());
+    for folder in ["sys", "proc"] {
+        std::fs::create_dir(dir.path().join(folder)).unwrap();
+    }
+    let broker = Broker {
+        data: "/srv".into(),
+        cores: Cores::Count(4),
+    };
+    let found = survey(
+        &Host::at(dir.path()).unwrap(),
+        &broker,
+        &Selection::default(),
+    );
+    assert_eq!(found.findings.len(), crate::Setting::all().len());
+    assert!(found.findings.iter().all(|one| !one.verdict.deviates()));
+}
+
+#[test]
+fn interrupts_follow_the_cores_that_the_operator_chose() {
+    let tree = Tree::server(&temp_dir());
+    let check = |cores, expected: &[&str]| check_with(&tree, "/srv", cores, expected);
+    let cpus = |cpus: &[usize]| Cores::Cpus(cpus.to_vec());
+    check(
+        Cores::Cpus((16..31).collect()),
+        &[
+            "ok | --cores | 16-30 | -",
+            "change | interrupts of eth0 | CPUs 0-63 | CPUs 31,63",
+        ],
+    );
+    // No CPU is left on the card's node.
+    check(
+        Cores::Cpus((16..32).collect()),
+        &["change | interrupts of eth0 | CPUs 0-63 | CPUs 0-4"],
+    );
+    // Only the other hyperthreads are left.
+    check(
+        Cores::Count(32),
+        &["change | interrupts of eth0 | CPUs 0-63 | CPUs 48-52"],
+    );
+    // Both threads of a core, the far socket, and a CPU that doesn't exist.
+    check(cpus(&[20, 52]), &["manual | --cores | 20,52 | 18-31"]);
+    check(Cores::Count(4), &["manual | --cores | 0-3 | 18-31"]);
+    check(cpus(&[20, 64]), &["manual | --cores | 20,64 | 18-31"]);
+}
+
+#[test]
+fn the_proposed_cores_follow_the_machine() {
+    let tree = Tree::server(&temp_dir());
+    tree.put("/sys/class/net/eno1/operstate", "up");
+    check(
+        &tree,
+        &[
+            "manual | --cores | 0-63 | 2-15,18-31",
+            "change | interrupts of eno1 | CPUs 0-63 | CPU 0",
+        ],
+    );
+    tree.put("/sys/devices/system/cpu/isolated", "30-31,62-63");
+    check(&tree, &["manual | --cores | 0-29,32-61 | 2-15,18-29"]);
+    let small = Tree::cloud(&temp_dir());
+    small.put("/sys/devices/system/cpu/online", "0-1,4-5");
+    check(
+        &small,
+        &[
+            "ok | --cores | 0-1,4-5 | -",
+            "ok | interrupts of ens3 | CPUs 0-7 | -",
+        ],
+    );
+}
+
+#[test]
+fn disks_are_found_as_the_kernel_finds_them() {
+    let tree = Tree::server(&temp_dir());
+    let disks = |data: &str| look(&tree, data, Cores::All).disks.join(" ");
+    let mount = |line: &str| tree.add("/proc/self/mountinfo", line);
+    assert_eq!(disks("/srv/not/made/yet"), "nvme0n1 nvme1n1");
+    assert_eq!(disks("/srv2"), "sda");
+    tree.put("/srv/corelog/node.json", "");
+    tree.link("/var/lib/corelog", "/srv/corelog");
+    assert_eq!(disks("/var/lib/corelog/data"), "nvme0n1 nvme1n1");
+    tree.put("/dev/nvme1n1", "");
+    mount("40 30 0:51 / /srv/my\\040data rw - btrfs /dev/nvme1n1 rw");
+    assert_eq!(disks("/srv/my data/a"), "nvme1n1");
+    let head = "/sys/devices/virtual/nvme-subsystem/nvme-subsys2/nvme2n1";
+    tree.disk(head, "none", "0");
+    tree.link("/sys/dev/block/259:9", head);
+    for path in ["nvme2c2n1", "nvme2c2n11", "nvme2c3n1"] {
+        tree.disk(
+            &format!("/sys/devices/pci0000:00/nvme/{path}"),
+            "[none]",
+            "0",
+        );
+    }
+    // It hides both earlier mounts below /srv.
+    mount("41 30 259:9 / /srv rw - xfs /dev/nvme2n1 rw");
+    assert_eq!(disks("/srv/my data/a"), "nvme2c2n1 nvme2c3n1");
+    mount("42 20 0:60 / /mnt rw - tmpfs tmpfs rw");
+    check_with(
+        &tree,
+        "/mnt",
+        Cores::All,
+        &["manual | file system of /mnt | tmpfs | xfs or ext4"],
+    );
+    check_with(
+        &tree,
+        "/data",
+        Cores::All,
+        &[
+            "manual | kind of sda | rotating | flash",
+            "note | scheduler of sda | mq-deadline | -",
+        ],
+    );
+}
+
+#[test]
+fn a_volatile_cache_that_is_called_write_through_is_told() {
+    let (server, cloud) = (Tree::server(&temp_dir()), Tree::cloud(&temp_dir()));
+    server.put(&format!("{NVME0}/queue/write_cache"), "write through");
+    server.put("/sys/block/dm-0/queue/write_cache", "write through");
+    check(
+        &server,
+        &[
+            "manual | write cache of nvme0n1 | write through | write back",
+            "manual | write cache of dm-0 | write through | write back",
+            "ok | write cache of nvme1n1 | write back | -",
+        ],
+    );
+    server.put(&format!("{NVME0}/queue/fua"), "0");
+    check(
+        &server,
+        &["ok | write cache of nvme0n1 | write through | -"],
+    );
+    cloud.put("/sys/block/vda/queue/write_cache", "write through");
+    check(
+        &cloud,
+        &["manual | write cache of vda | write through | write back"],
+    );
+}
+
+#[test]
+fn what_was_done_by_hand_is_seen() {
+    let tree = Tree::server(&temp_dir());
+    tree.put(
+        "/etc/default/irqbalance",
+        "#IRQBALANCE_BANNED_CPULIST=\nIRQBALANCE_BANNED_CPULIST=\"18-31,50-63\"",
+    );
+    tree.put("/etc/systemd/system/timers.target.wants/fstrim.timer", "");
+    tree.put(
+        "/usr/lib/systemd/system/corelog.service",
+        "LimitNOFILE=1024:1048576\nLimitMEMLOCK=infinity",
+    );
+    tree.put(
+        "/etc/systemd/system/corelog.service.d/override.conf",
+        "LimitMEMLOCK=64K",
+    );
+    tree.put("/proc/sys/kernel/io_uring_disabled", "1");
+    tree.put("/proc/sys/kernel/io_uring_group", "990");
+    check(
+        &tree,
+        &[
+            "ok | irqbalance | avoids 18-31,50-63 | -",
+            "ok | trimming of /srv/corelog | fstrim.timer | -",
+            "ok | open files of corelog.service | 1048576 | -",
+            "manual | locked memory of corelog.service | 64K | 524288",
+            "note | kernel.io_uring_disabled | 1, allowed to group 990 | -",
+        ],
+    );
+}
+
+#[test]
+fn only_what_the_kernel_offers_is_set() {
+    let tree = Tree::server(&temp_dir());
+    tree.put(
+        "/sys/devices/system/cpu/cpu3/cpufreq/scaling_available_governors",
+        "powersave",
+    );
+    tree.put(
+        "/sys/devices/system/clocksource/clocksource0/current_clocksource",
+        "hpet",
+    );
+    for cpu in 0..64 {
+        tree.put(
+            &format!("/sys/devices/system/cpu/cpu{cpu}/cpuidle/state1/latency"),
+            "10",
+        );
+    }
+    check(
+        &tree,
+        &[
+            "manual | CPU governor | powersave | performance",
+            "manual | clock source | hpet | tsc",
+            "change | deep idle states | C6 | disabled",
+        ],
+    );
+}
+
+#[test]
+fn a_wrong_id_is_refused_with_the_one_that_was_meant() {
+    let refused = |id: &str| Selection::only(&[id.into()]).unwrap_err().to_string();
+    assert!(refused("govenor").ends_with("did you mean governor?"));
+    assert!(refused("swappiness").ends_with("did you mean vm.swappiness?"));
+    let matching = |word: &str| Selection::matching(&[word.into()]).unwrap();
+    assert!(matching("io_uring").has("kernel.io_uring_disabled"));
+    assert!(!matching("swap").has("vm.swappiness"));
+}
