@@ -53,8 +53,8 @@ pub(crate) fn explanations(findings: &[Finding]) -> String {
         };
         let lines = [
             ("id", setting.id.as_str()),
-            ("now", cell(&one.now)),
-            ("proposed", cell(&one.proposed)),
+            ("now", cell(one.now.as_deref())),
+            ("proposed", cell(one.proposal())),
             ("status", &status),
             ("why", &setting.detail),
             ("risk", &setting.risk),
@@ -67,14 +67,22 @@ pub(crate) fn explanations(findings: &[Finding]) -> String {
 }
 
 pub(crate) fn applied(applied: &Applied, is_at_boot: bool) -> String {
-    if applied.outcomes.is_empty() {
-        return "nothing to change\n".to_owned() + &by_hand(&applied.by_hand);
+    let text = match applied.outcomes.is_empty() {
+        true => "nothing to change\n".to_owned(),
+        false => outcomes(&applied.outcomes),
+    };
+    let text = text + &by_hand(&applied.by_hand);
+    if applied
+        .outcomes
+        .iter()
+        .all(|one| one.effect != Effect::Changed)
+    {
+        return text;
     }
     let lasting = match is_at_boot {
         true => format!("{UNIT} applies the settings again at each boot."),
         false => "So does a reboot, unless you run 'systemctl enable corelog-tune'.".to_owned(),
     };
-    let text = outcomes(&applied.outcomes) + &by_hand(&applied.by_hand);
     format!("{text}\n'corelog tune undo' takes the changes back. {lasting}\n")
 }
 
@@ -179,15 +187,15 @@ pub(crate) fn failures(outcomes: &[Outcome]) -> Result<(), Failure> {
     }
 }
 
-fn cell(value: &Option<String>) -> &str {
-    value.as_deref().unwrap_or("-")
+fn cell(value: Option<&str>) -> &str {
+    value.unwrap_or("-")
 }
 
 fn cells(one: &Finding) -> Vec<String> {
     let cells = [
         &one.name,
-        cell(&one.now),
-        cell(&one.proposed),
+        cell(one.now.as_deref()),
+        cell(one.proposal()),
         &one.setting.why,
     ];
     cells.map(str::to_owned).into()
@@ -224,7 +232,7 @@ fn finding_json(one: &Finding) -> Value {
         "name": one.name,
         "status": one.verdict.word(),
         "now": one.now,
-        "proposed": one.proposed,
+        "proposed": one.proposal(),
         "why": one.setting.why,
         "detail": one.setting.detail,
         "risk": one.setting.risk,

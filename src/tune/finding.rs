@@ -12,7 +12,7 @@ pub struct Finding {
     /// None if the host doesn't show it.
     pub now: Option<String>,
     /// None if nothing is to change.
-    pub proposed: Option<String>,
+    pub(crate) proposed: Option<String>,
     pub verdict: Verdict,
 }
 
@@ -55,6 +55,14 @@ impl Verdict {
 }
 
 impl Finding {
+    /// What the setting should be: a good value is its own proposal. None where there is nothing to judge.
+    pub fn proposal(&self) -> Option<&str> {
+        match self.verdict {
+            Verdict::Good => self.now.as_deref(),
+            _ => self.proposed.as_deref(),
+        }
+    }
+
     /// Nothing is known yet. `subject` is the disk, card or folder, if the setting's name has a place for one.
     pub(crate) fn about(setting: &'static Setting, subject: &str) -> Self {
         let name = setting.name.as_ref().unwrap_or(&setting.id);

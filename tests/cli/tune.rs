@@ -97,11 +97,16 @@ fn a_server_is_checked_tuned_and_set_back() {
         (&idle["status"], &idle["survives_reboot"]),
         (&"change".into(), &false.into())
     );
-    assert!(
-        tune(&tree, &["check", "--all"])
-            .1
-            .contains("  ok       governor\n")
-    );
+    let why = "waking a core takes 50 µs or more";
+    let tuned = [
+        "CPU governor",
+        "performance",
+        "performance",
+        why,
+        "ok",
+        "governor",
+    ];
+    has_row(&tune(&tree, &["check", "--all"]).1, &tuned);
 
     tree.put(CONFIG, "data = [");
     assert_eq!(tune(&tree, &["apply"]).0, 2);

@@ -40,42 +40,7 @@ impl Tree {
                 }
             }
         }
-        tree.function("/sys/devices/pci0000:80/0000:80:01.0", "1", &[(30, "0-63")]);
-        for (disk, first) in [(NVME0, 100), (NVME1, 110)] {
-            let queues = [(first, "0-63"), (first + 1, "18,50"), (first + 2, "19,51")];
-            tree.function(disk.split("/nvme/").next().unwrap(), "1", &queues);
-            tree.mark_managed(first + 1);
-            tree.mark_managed(first + 2);
-            tree.disk(disk, "none [mq-deadline] kyber", "0");
-        }
-        let (md, dm) = (
-            "/sys/devices/virtual/block/md0",
-            "/sys/devices/virtual/block/dm-0",
-        );
-        for (disk, name) in [(NVME0, "nvme0n1p2"), (NVME1, "nvme1n1p2")] {
-            tree.put(&format!("{disk}/{name}/partition"), "2");
-            tree.link(&format!("{md}/slaves/{name}"), &format!("{disk}/{name}"));
-        }
-        tree.disk(md, "none", "0");
-        tree.disk(dm, "none", "0");
-        tree.link(&format!("{dm}/slaves/md0"), md);
-        tree.link("/sys/dev/block/253:0", dm);
-        let system = "/sys/devices/pci0000:00/0000:00:17.0";
-        tree.function(system, "0", &[(40, "0-63")]);
-        tree.disk(
-            &format!("{system}/ata1/block/sda"),
-            "[mq-deadline] none",
-            "1",
-        );
-        tree.link("/sys/dev/block/8:0", &format!("{system}/ata1/block/sda"));
-        tree.add(
-            "/proc/self/mountinfo",
-            "20 1 8:0 / / rw,relatime shared:1 - ext4 /dev/sda rw",
-        );
-        tree.add(
-            "/proc/self/mountinfo",
-            "30 20 253:0 / /srv rw,noatime - xfs /dev/mapper/data rw",
-        );
+        tree.disks_of_the_server();
         let card = "/sys/devices/pci0000:80/0000:83:00.0";
         tree.function(
             card,
@@ -101,6 +66,45 @@ impl Tree {
             "[always] madvise never",
         );
         tree
+    }
+
+    fn disks_of_the_server(&self) {
+        self.function("/sys/devices/pci0000:80/0000:80:01.0", "1", &[(30, "0-63")]);
+        for (disk, first) in [(NVME0, 100), (NVME1, 110)] {
+            let queues = [(first, "0-63"), (first + 1, "18,50"), (first + 2, "19,51")];
+            self.function(disk.split("/nvme/").next().unwrap(), "1", &queues);
+            self.mark_managed(first + 1);
+            self.mark_managed(first + 2);
+            self.disk(disk, "none [mq-deadline] kyber", "0");
+        }
+        let (md, dm) = (
+            "/sys/devices/virtual/block/md0",
+            "/sys/devices/virtual/block/dm-0",
+        );
+        for (disk, name) in [(NVME0, "nvme0n1p2"), (NVME1, "nvme1n1p2")] {
+            self.put(&format!("{disk}/{name}/partition"), "2");
+            self.link(&format!("{md}/slaves/{name}"), &format!("{disk}/{name}"));
+        }
+        self.disk(md, "none", "0");
+        self.disk(dm, "none", "0");
+        self.link(&format!("{dm}/slaves/md0"), md);
+        self.link("/sys/dev/block/253:0", dm);
+        let system = "/sys/devices/pci0000:00/0000:00:17.0";
+        self.function(system, "0", &[(40, "0-63")]);
+        self.disk(
+            &format!("{system}/ata1/block/sda"),
+            "[mq-deadline] none",
+            "1",
+        );
+        self.link("/sys/dev/block/8:0", &format!("{system}/ata1/block/sda"));
+        self.add(
+            "/proc/self/mountinfo",
+            "20 1 8:0 / / rw,relatime shared:1 - ext4 /dev/sda rw",
+        );
+        self.add(
+            "/proc/self/mountinfo",
+            "30 20 253:0 / /srv rw,noatime - xfs /dev/mapper/data rw",
+        );
     }
 
     /// Four cores with two hyperthreads each, whose frequency and idle states the guest doesn't see. One virtio disk
