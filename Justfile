@@ -132,7 +132,7 @@ bench-cluster *ARGUMENTS: dist
 bench-encryption *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run encryption {{ARGUMENTS}}
 
-# Both runtimes, parked and spinning, with and without latency = "low", by both protocols
+# All runtimes, parked and spinning, with and without latency = "low", by both protocols
 bench-runtimes *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run runtimes {{ARGUMENTS}}
 

@@ -1,4 +1,4 @@
-"""Both runtimes, parked and spinning, with and without `latency = low`, each by both protocols.
+"""All runtimes, parked and spinning, with and without `latency = low`, each by both protocols.
 
 The broker has one core for its shard, the generator the other: a core that spins would otherwise
 take its time from the generator. All take turns, A B C A B C; a broker is started for each turn.
@@ -24,7 +24,7 @@ DRIVERS = ["kafka", "native"]
 
 
 class Configured(BothProtocols):
-    """One of the eight."""
+    """One of the twelve."""
 
     def __init__(self, options, runtime, waits, latency):
         super().__init__(options)
@@ -93,7 +93,7 @@ def table(rows, workload, driver):
 def main():
     parser = parser_of(__doc__, 3, 5, 25600, "two")
     options = parser.parse_args()
-    every = list(itertools.product(["ring", "glommio"], ["parked", "spinning"], ["normal", "low"]))
+    every = list(itertools.product(["ring", "epoll", "glommio"], ["parked", "spinning"], ["normal", "low"]))
     rows = []
     for round_, configured in itertools.product(range(options.rounds), every):
         print(f"round {round_ + 1}: {', '.join(configured)}", file=sys.stderr)

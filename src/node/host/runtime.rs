@@ -4,6 +4,9 @@ use corelog_rt::{Choice, CommitMode, RuntimeKind, choose_runtime};
 
 use crate::config::Settings;
 
+/// As measured in `docs/runtimes.md`.
+const EPOLL_COST: &str = "about 20 % more CPU per request";
+
 /// The settings with the runtime that the cores will run on. Warns if that is epoll because io_uring is refused.
 ///
 /// # Errors
@@ -14,7 +17,9 @@ pub(crate) fn with_runtime(settings: &Settings) -> Result<Settings, String> {
         false => why.to_string(),
     })?;
     if let Choice::Fallback(why) = &choice {
-        tracing::warn!("using the epoll runtime, which is as durable but slower: {why}");
+        tracing::warn!(
+            "using the epoll runtime, which is as durable and takes {EPOLL_COST}, because {why}"
+        );
     }
     Ok(Settings {
         runtime: Some(choice.kind()),
