@@ -9,6 +9,7 @@ use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
 
 use crate::api::Leadership;
 use crate::remote::LeaderNews;
+use crate::route_changes::RouteChanges;
 use crate::testimony::Witnessed;
 
 #[derive(Default)]
@@ -19,6 +20,7 @@ pub(crate) struct Leaders {
     awaited: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
     /// Only for answers to clients: see `routing.rs`.
     witnessed: Arc<Witnessed>,
+    changes: RouteChanges,
 }
 
 impl Leaders {
@@ -37,12 +39,17 @@ impl Leaders {
         all.filter(|(_, known)| known.leader.is_some_and(|leader| nodes.contains(&leader)))
     }
 
+    pub(crate) fn changes(&self) -> &RouteChanges {
+        &self.changes
+    }
+
     pub(crate) fn witnessed(&self) -> &Witnessed {
         &self.witnessed
     }
 
     pub(crate) fn hear_witnesses(&mut self, witnessed: Arc<Witnessed>) {
         self.witnessed = witnessed;
+        self.changes.note();
     }
 
     /// For a group with a replica on this core.
@@ -50,12 +57,15 @@ impl Leaders {
         if leadership.leader.is_some() && leadership != self.of(group) {
             self.awaited.remove(&group);
         }
-        self.known.insert(group, leadership);
+        if self.known.insert(group, leadership) != Some(leadership) {
+            self.changes.note();
+        }
     }
 
     pub(crate) fn remove(&mut self, group: GroupId) {
         self.awaited.remove(&group);
         self.known.remove(&group);
+        self.changes.note();
     }
 
     /// When a client first waited for this group since its leader last changed.
@@ -98,6 +108,7 @@ impl Leaders {
             let known = self.known.get_mut(group);
             if let Some(known) = known.filter(|known| known.leader == Some(from)) {
                 known.leader = None;
+                self.changes.note();
             }
         }
     }
@@ -108,6 +119,7 @@ impl Leaders {
         for (group, known) in &mut self.known {
             if known.leader == Some(node) && !is_local(*group) {
                 known.leader = None;
+                self.changes.note();
             }
         }
     }

@@ -45,6 +45,16 @@ fn witnessed<'v>(view: &View<'v>, group: GroupId) -> Option<&'v LedThere> {
     (epoch > own.epoch || epoch == own.epoch && !knows_leader).then_some(led)
 }
 
+/// The leader to which clients are sent.
+pub(crate) fn leadership(view: &View<'_>, group: GroupId) -> Leadership {
+    if let Some(led) = witnessed(view, group) {
+        return led.leadership;
+    }
+    let own = view.leadership(group);
+    let leader = own.leader.filter(|node| view.can_reach(*node));
+    Leadership { leader, ..own }
+}
+
 pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
     let mut route = Route {
         leadership: Leadership::UNKNOWN,
@@ -56,18 +66,15 @@ pub(crate) fn route(view: &View<'_>, key: PartitionKey) -> Route {
     };
     let missing = view.missing(key).into_iter().map(|behind| behind.node);
     (route.offline, route.out_of_sync) = missing.partition(|node| !is_up(view, *node));
+    route.leadership = leadership(view, group);
     match witnessed(view, group) {
         Some(led) => {
-            route.leadership = led.leadership;
             route.out_of_sync.clone_from(&led.out_of_sync);
             // A replica on this node gets no records from that leader.
             route.out_of_sync.push(view.node);
         }
         None => {
-            let own = view.leadership(group);
-            let leader = own.leader.filter(|node| view.can_reach(*node));
-            route.leadership = Leadership { leader, ..own };
-            if leader != Some(view.node) {
+            if route.leadership.leader != Some(view.node) {
                 // A replica that this node can't reach may follow its leader all the same.
                 let told = view.status.behind(group);
                 let is_told = |node: &NodeId| told.iter().any(|behind| behind.node == *node);

@@ -1,16 +1,32 @@
 //! What clients are told of leaders and nodes. It includes what other nodes know, where this one has lost a link.
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, TopicId};
 use corelog_rt::Runtime;
 
-use crate::api::{PartitionKey, Route};
+use crate::api::{Leadership, PartitionKey, Route};
 use crate::core::witness;
-use crate::{Broker, routing};
+use crate::{Broker, RouteChanges, routing};
 
 impl<R: Runtime> Broker<R> {
     /// A partition's leader and ISR. It has no leader if the partition doesn't exist.
     pub fn route(&self, key: PartitionKey) -> Route {
         self.0.view(|view| routing::route(view, key))
+    }
+
+    /// The leaders of [`Broker::route`] for all partitions of a topic, in their order. Empty if there is no such topic.
+    pub fn leaders_of(&self, topic: TopicId) -> Vec<Leadership> {
+        self.0.view(|view| {
+            let partitions = view.image.topic(topic).map(|topic| topic.partitions());
+            let partitions = partitions.unwrap_or_default().iter();
+            partitions
+                .map(|partition| routing::leadership(view, partition.group))
+                .collect()
+        })
+    }
+
+    /// Tells when the answers of this file, or the image, may have changed.
+    pub fn route_changes(&self) -> RouteChanges {
+        self.0.view(|view| view.leaders.changes().clone())
     }
 
     /// Whether a node runs: this one reaches it, or another one says so.

@@ -42,6 +42,7 @@ impl<R: Runtime> Shard<R> {
             true => self.status.forget(&[node], &[]),
             false => self.status.reach(node, reached),
         }
+        self.leaders.changes().note();
         if let Some(controller) = &mut self.controller {
             controller
                 .observer_mut()

@@ -121,6 +121,7 @@ pub(crate) fn apply_metadata<R: Runtime>(
         Step::Image(image, news) => {
             let members_epoch = shard.image.members_epoch();
             shard.image = Arc::clone(image);
+            shard.leaders.changes().note();
             for (topic, name) in &news.deleted {
                 shard.deleted.note(*topic, name);
             }

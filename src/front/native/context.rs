@@ -6,6 +6,7 @@ use corelog_broker::Broker;
 use corelog_rt::Runtime;
 use corelog_wire::native::Api;
 
+use super::board::Board;
 use crate::access::Access;
 use crate::connection::{ApiId, Budget};
 use crate::operation::Memory;
@@ -32,6 +33,7 @@ impl Address {
 /// One a core, shared by its connections.
 pub(super) struct Context<R: Runtime> {
     pub(super) access: Access,
+    pub(super) board: Board,
     pub(super) broker: Broker<R>,
     pub(super) budget: Budget,
     pub(super) address: Address,

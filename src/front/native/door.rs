@@ -8,6 +8,7 @@ use corelog_broker::Broker;
 use corelog_rt::Runtime;
 use corelog_wire::native::{Api, Header, Limits, META_BYTES_MAX, PREFIX_BYTES, View, v1};
 
+use super::board::Board;
 use super::context::{Address, Context, silence_max};
 use super::login::NativeLogin;
 use super::requests::{Requests, api_of};
@@ -68,6 +69,7 @@ pub async fn open<R: Runtime>(
     let logins = Logins::start(&broker, "native", &options);
     let context = Rc::new(Context {
         access: options.access.clone(),
+        board: Board::default(),
         broker,
         budget: budget.clone(),
         address: told,

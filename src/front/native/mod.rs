@@ -5,6 +5,7 @@
 //! (those are every listener's), only the protocol: archives are validated and read where they lie, and
 //! batches leave their frame without a copy. It decides nothing about records.
 
+mod board;
 mod call;
 mod context;
 mod door;
@@ -13,6 +14,7 @@ mod login;
 mod needs;
 mod recovering;
 mod requests;
+mod routes;
 mod subscriptions;
 
 #[cfg(test)]
@@ -29,6 +31,8 @@ mod requests_test;
 mod rights_test;
 #[cfg(test)]
 mod subscribe_test;
+#[cfg(test)]
+mod watch_test;
 
 pub use context::Address;
 pub use door::open;

@@ -12,7 +12,7 @@ use corelog_wire::native::{Api, HEADER_BYTES};
 use super::call::{Call, Malformed};
 use super::context::Context;
 use super::handlers::subscribe::{self, Version};
-use super::handlers::{fetch, hello, init_producer, list_offsets, metadata, produce, topics};
+use super::handlers::{fetch, hello, init_producer, list_offsets, metadata, produce, topics, watch};
 use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
 use crate::operation::Throttle;
@@ -78,6 +78,7 @@ impl<R: Runtime> Service for Requests<R> {
         match api_of(frame) {
             Some(Api::Produce) => Order::Overlaps,
             Some(Api::Subscribe | Api::Credit | Api::Unsubscribe) => Order::Aside,
+            Some(Api::Metadata) if watch::is_asked(frame) => Order::Aside,
             _ => Order::Alone,
         }
     }
@@ -111,7 +112,8 @@ impl<R: Runtime> Service for Requests<R> {
             (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle_v2),
             (Some(Api::Hello), 1) => whole!(call, hello::handle),
             (Some(Api::Hello), 2) => whole!(call, hello::needless_login),
-            (Some(Api::Metadata), 1) => whole!(call, metadata::handle),
+            (Some(Api::Metadata), 1) => whole!(call, metadata::handle_v1),
+            (Some(Api::Metadata), 2) => whole!(call, metadata::handle_v2),
             (Some(Api::CreateTopic), 1) => whole!(call, topics::create),
             (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),
             (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
@@ -129,6 +131,7 @@ impl<R: Runtime> Service for Requests<R> {
         let done = match (Api::from_number(call.header.api), call.header.version) {
             (Some(Api::Subscribe), 1) => subscribe::begin(&call, Version::V1, known, pushes),
             (Some(Api::Subscribe), 2) => subscribe::begin(&call, Version::V2, known, pushes),
+            (Some(Api::Metadata), 2) => watch::begin(&call, known, pushes),
             (Some(Api::Credit), 1) => subscribe::credit(&call, known),
             (Some(Api::Unsubscribe), 1) => subscribe::end(&call, known),
             _ => Ok(Aside::Reply(hello::unsupported(&call))),

@@ -69,6 +69,7 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
             assert_eq!((count == 1, told == id), (code == 0, code == 0));
             (code, 0)
         }
+        (Api::Metadata, 2) => ask_routes(client, id).await,
         (Api::CreateTopic, 1) => {
             let request = v1::CreateTopicRequest {
                 name: name(),
@@ -104,6 +105,36 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
         }
         _ => ask_partition(client, api, version, id).await,
     }
+}
+
+/// All topics, one by name, and a watch of that one tell the same.
+async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
+    let request = |topics, watch| v2::MetadataRequest {
+        topics,
+        create: !watch,
+        watch,
+    };
+    let named = || Some(vec!["secret".to_owned()]);
+    let all = client.ask(&request(None, false)).await;
+    let (count, _) = read!(all, v2::MetadataResponse, |r| r.topics.len());
+    let asked = client.ask(&request(named(), false)).await;
+    client.send(&request(named(), true), Vec::new()).await;
+    let [asked, pushed] = [asked, client.frame().await.unwrap()].map(|answer| {
+        let each = |topic: &v2::ArchivedTopic| {
+            let facts = [
+                topic.id == id,
+                topic.generation > 0,
+                topic.partition_count > 0,
+                !topic.partitions.is_empty(),
+            ];
+            (topic.error.to_native(), facts)
+        };
+        read!(answer, v2::MetadataResponse, |r| each(&r.topics[0])).0
+    });
+    let (code, facts) = asked;
+    assert_eq!((pushed, facts), (asked, [code == 0; 4]));
+    assert_eq!(count == 1, code == 0);
+    (code, 0)
 }
 
 async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16, usize) {

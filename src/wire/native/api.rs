@@ -6,6 +6,7 @@
 pub enum Api {
     /// Version 2 is the login.
     Hello = 1,
+    /// Version 2 has the addresses of all nodes, and can push changes.
     Metadata = 2,
     CreateTopic = 3,
     DeleteTopic = 4,
@@ -50,7 +51,7 @@ impl Api {
     /// What this build speaks.
     pub const fn range(self) -> ApiRange {
         let max = match self {
-            Api::Hello | Api::Produce | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
+            Api::Hello | Api::Metadata | Api::Produce | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
             _ => 1,
         };
         ApiRange {

@@ -218,3 +218,11 @@ fn mutated_frames_are_refused_or_whole() {
     });
     assert!(runs > 1, "{runs} runs");
 }
+
+#[test]
+fn mutated_metadata_is_refused_or_harmless() {
+    let fuzz = Fuzz::from_env(16);
+    let (request, response) = super::golden_v2_test::metadata();
+    read_and_write!(fuzz, v2::MetadataRequest, vec![request]);
+    read_and_write!(fuzz, v2::MetadataResponse, vec![response]);
+}

@@ -191,6 +191,46 @@ fn the_login_is_frozen() {
     );
 }
 
+pub(super) fn metadata() -> (MetadataRequest, MetadataResponse) {
+    let request = MetadataRequest {
+        topics: Some(vec!["orders".into()]),
+        create: false,
+        watch: true,
+    };
+    let response = MetadataResponse {
+        error: 0,
+        message: String::new(),
+        nodes: vec![Node {
+            id: 2,
+            host: "two.example.test".into(),
+            port: 9192,
+            cores: 4,
+            is_up: true,
+        }],
+        topics: vec![Topic {
+            name: "orders".into(),
+            id: [9; 16],
+            error: 0,
+            generation: 17,
+            partition_count: 6,
+            partitions: vec![v1::Partition {
+                index: 5,
+                leader: 2,
+                epoch: 3,
+                core: 1,
+            }],
+        }],
+    };
+    (request, response)
+}
+
+#[test]
+fn metadata_is_frozen() {
+    let (request, response) = metadata();
+    check!(MetadataRequest, request, "REQ");
+    check!(MetadataResponse, response, "RESP");
+}
+
 #[test]
 fn sizes_and_alignments_are_frozen() {
     macro_rules! sizes {
@@ -205,10 +245,12 @@ fn sizes_and_alignments_are_frozen() {
         Aborted,
         SubscribeRequest,
         Sent,
-        ListOffsetsRequest
+        ListOffsetsRequest,
+        Node,
+        Topic
     );
     assert_eq!(
         found,
-        [(24, 4), (48, 8), (16, 8), (24, 8), (56, 8), (12, 4)]
+        [(24, 4), (48, 8), (16, 8), (24, 8), (56, 8), (12, 4), (20, 4), (56, 8)]
     );
 }

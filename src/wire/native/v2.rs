@@ -24,6 +24,9 @@ macro_rules! messages {
 messages! {
     LoginRequest: Hello 0;
     LoginResponse: Hello FLAG_RESPONSE;
+    MetadataRequest: Metadata 0;
+    MetadataResponse: Metadata FLAG_RESPONSE,
+        |m| [m.error].into_iter().chain(m.topics.iter().map(|topic| topic.error));
     ProduceRequest: Produce 0;
     ProduceResponse: Produce FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     FetchRequest: Fetch 0;
@@ -59,6 +62,63 @@ pub struct LoginResponse {
     pub mechanisms: Vec<String>,
     /// At the last step: the connection is closed after this time, unless the client has logged in again. 0 for never.
     pub lifetime_ms: u64,
+}
+
+/// Asks where partitions are led, and where the nodes listen.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct MetadataRequest {
+    /// None: all.
+    pub topics: Option<Vec<String>>,
+    /// As in version 1.
+    pub create: bool,
+    /// Makes it a subscription, which pushes changes until an Unsubscribe. It needs named topics, and creates none.
+    pub watch: bool,
+}
+
+impl From<v1::MetadataRequest> for MetadataRequest {
+    fn from(before: v1::MetadataRequest) -> Self {
+        Self {
+            topics: before.topics,
+            create: before.create,
+            watch: false,
+        }
+    }
+}
+
+/// The one answer, or a frame of a watch. A watch sends each topic whole at first, and then what has changed.
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct MetadataResponse {
+    pub error: i16,
+    /// In words; empty without an error.
+    pub message: String,
+    /// All nodes of the cluster. A watch leaves them out while none has changed.
+    pub nodes: Vec<Node>,
+    pub topics: Vec<Topic>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct Node {
+    pub id: i32,
+    /// The host that its native clients are told.
+    pub host: String,
+    /// Of core 0; the other cores have the ports after it. 0 if the node has no native listener.
+    pub port: u16,
+    pub cores: u16,
+    /// False if the node that answers is sure of its own links, and knows of no node that reaches this one.
+    pub is_up: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct Topic {
+    pub name: String,
+    pub id: [u8; 16],
+    pub error: i16,
+    /// Of two topics of one cluster, the one that was created later has the higher number. 0 with an error.
+    pub generation: u64,
+    /// How many partitions it has, whether `partitions` has all of them or not.
+    pub partition_count: u32,
+    /// Ascending.
+    pub partitions: Vec<v1::Partition>,
 }
 
 /// As in version 1.

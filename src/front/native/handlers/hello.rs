@@ -33,15 +33,15 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
         let topics = topics.filter(|topic| rights.sees(image, ResourceType::Topic, &topic.name));
         topics.map(|topic| topic.id).collect()
     });
-    let mut map = Map::default();
+    let mut map = Map::of_version_1();
     for id in ids {
         if map.is_cut {
             break;
         }
-        map.add(context, id);
+        map.add(&context.broker, id);
     }
     let response = HelloResponse {
-        topics: map.topics,
+        topics: map.into_version_1(),
         ..answer(context)
     };
     Ok(call.reply(&response).holding(credit))

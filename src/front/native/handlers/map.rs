@@ -1,35 +1,64 @@
-//! Topics with the core that owns each partition.
+//! The topics of one answer: as many as fit its archive.
 
-use corelog_base::{NodeId, PartitionIndex, TopicId};
-use corelog_broker::{Leadership, PartitionKey};
-use corelog_cluster::{Image, core_of};
+use corelog_base::TopicId;
+use corelog_broker::Broker;
+use corelog_cluster::PARTITIONS_PER_TOPIC_MAX;
 use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{Partition, Topic};
+use corelog_wire::native::v2::{Node, Topic};
+use corelog_wire::native::{META_BYTES_MAX, v1};
 
-use super::super::context::Context;
+use super::super::routes;
 
-/// What the archive of all topics of one answer may take: less than any archive may, because a name
-/// is beside it in the answer.
-const MAP_BYTES_MAX: usize = 768 << 10;
-/// What a topic and a partition take of it, at most.
-const TOPIC_BYTES: usize = 48;
+/// What the topics of an answer of version 1 may take. A Hello has more beside them.
+const VERSION_1_BYTES_MAX: usize = 768 << 10;
+/// What the nodes and topics of version 2 may take. The rest is for the answer's other fields.
+const VERSION_2_BYTES_MAX: usize = META_BYTES_MAX as usize - 1024;
+/// What each takes of an archive at most, with padding and without its text.
+const VERSION_1_TOPIC_BYTES: usize = 48;
+const TOPIC_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 16;
+const NODE_BYTES: usize = 24;
+/// The largest topic fits beside 500 nodes with the longest names.
+const _: () = assert!(
+    PARTITIONS_PER_TOPIC_MAX as usize * PARTITION_BYTES + 501 * (TOPIC_BYTES + 256)
+        <= VERSION_2_BYTES_MAX
+);
 
-/// Topics for one answer, as many as fit.
-#[derive(Default)]
 pub(super) struct Map {
     pub(super) topics: Vec<Topic>,
-    bytes: usize,
+    bytes_left: usize,
+    topic_bytes: usize,
     /// A topic did not fit.
     pub(super) is_cut: bool,
 }
 
 impl Map {
+    pub(super) fn of_version_1() -> Self {
+        Self {
+ topic_bytes: VERSION_1_TOPIC_BYTES,
+ ..Self::within(VERSION_1_BYTES_MAX)
+}
+    }
+
+    /// For an answer of version 2 that has these nodes.
+    pub(super) fn beside(nodes: &[Node]) -> Self {
+        let taken = nodes.iter().map(|node| NODE_BYTES + node.host.len());
+        Self::within(VERSION_2_BYTES_MAX.saturating_sub(taken.sum()))
+    }
+
+    fn within(bytes_left: usize) -> Self {
+        Self {
+            topics: Vec::new(),
+            bytes_left,
+ topic_bytes: TOPIC_BYTES,
+            is_cut: false,
+        }
+    }
+
     /// Adds a topic that is there.
-    pub(super) fn add<R: Runtime>(&mut self, context: &Context<R>, id: TopicId) {
-        let found = topic(context, id);
-        match found {
+    pub(super) fn add<R: Runtime>(&mut self, broker: &Broker<R>, id: TopicId) {
+        match routes::topic(broker, id) {
             Some(topic) => self.push(topic),
             // It was deleted a moment ago.
             None => self.add_failed("", ErrorCode::UNKNOWN_TOPIC_ID),
@@ -37,61 +66,25 @@ impl Map {
     }
 
     pub(super) fn add_failed(&mut self, name: &str, code: ErrorCode) {
-        self.push(Topic {
-            name: name.to_owned(),
-            id: TopicId::ZERO.0,
-            error: code.0,
-            partitions: Vec::new(),
-        });
+        self.push(routes::failed(name, code));
     }
 
-    fn push(&mut self, topic: Topic) {
-        let bytes = TOPIC_BYTES + topic.name.len() + topic.partitions.len() * PARTITION_BYTES;
-        if self.is_cut || self.bytes + bytes > MAP_BYTES_MAX {
-            self.is_cut = true;
-            return;
-        }
-        self.bytes += bytes;
-        self.topics.push(topic);
-    }
-}
-
-fn topic<R: Runtime>(context: &Context<R>, id: TopicId) -> Option<Topic> {
-    let broker = &context.broker;
-    let mut found = broker.image(|image| {
-        let topic = image.topic(id)?;
-        let partition = |p: &corelog_cluster::Partition| Partition {
-            index: p.index.0,
-            leader: -1,
-            epoch: -1,
-            // For the node that leads it, once that is known.
-            core: core_of(p.group, broker.cores()).0,
-        };
-        Some(Topic {
-            name: topic.name.clone(),
-            id: id.0,
-            error: 0,
-            partitions: topic.partitions().iter().map(partition).collect(),
-        })
-    })?;
-    for partition in &mut found.partitions {
-        let key = PartitionKey {
-            topic: id,
-            partition: PartitionIndex(partition.index),
-        };
-        let Leadership { leader, epoch } = broker.route(key).leadership;
-        partition.leader = leader.map_or(-1, |node| node.0);
-        partition.epoch = epoch.0;
-        if let Some(node) = leader.filter(|node| *node != broker.node()) {
-            partition.core = broker.image(|image| core_on(image, node, key)).unwrap_or(0);
+    pub(super) fn push(&mut self, topic: Topic) {
+        let bytes = self.topic_bytes + topic.name.len() + topic.partitions.len() * PARTITION_BYTES;
+        self.is_cut |= bytes > self.bytes_left;
+        if !self.is_cut {
+            self.bytes_left -= bytes;
+            self.topics.push(topic);
         }
     }
-    Some(found)
-}
 
-/// The core that owns a partition on another node.
-fn core_on(image: &Image, node: NodeId, key: PartitionKey) -> Option<u16> {
-    let cores = image.node(node)?.cores.max(1);
-    let partition = image.topic(key.topic)?.partition(key.partition)?;
-    Some(core_of(partition.group, cores).0)
+    pub(super) fn into_version_1(self) -> Vec<v1::Topic> {
+        let older = |topic: Topic| v1::Topic {
+            name: topic.name,
+            id: topic.id,
+            error: topic.error,
+            partitions: topic.partitions,
+        };
+        self.topics.into_iter().map(older).collect()
+    }
 }

@@ -9,3 +9,4 @@ pub(super) mod metadata;
 pub(super) mod produce;
 pub(super) mod subscribe;
 pub(super) mod topics;
+pub(super) mod watch;

@@ -1,0 +1,85 @@
+//! Where native clients are sent: the address of each node, and the node and core that lead each partition.
+
+use corelog_base::TopicId;
+use corelog_broker::{Broker, Leadership};
+use corelog_cluster::{Image, core_of};
+use corelog_rt::Runtime;
+use corelog_wire::kafka::ErrorCode;
+use corelog_wire::native::v1::Partition;
+use corelog_wire::native::v2::{Node, Topic};
+
+use super::context::Address;
+
+/// All nodes, ascending. `own` is where this one listens, which the metadata may not say yet.
+pub(super) fn nodes<R: Runtime>(broker: &Broker<R>, own: &Address) -> Vec<Node> {
+    let mut nodes: Vec<Node> = broker.image(|image| {
+        let others = image.nodes().filter(|node| node.id != broker.node());
+        let others = others.map(|node| Node {
+            id: node.id.0,
+            host: node.native.as_ref().map_or("", |at| &at.host).to_owned(),
+            port: node.native.as_ref().map_or(0, |at| at.port),
+            cores: node.cores,
+            is_up: true,
+        });
+        others.collect()
+    });
+    // A node that is cut off misses all others, and its clients would drop their connections to nodes that are well.
+    if !broker.is_cut_off() {
+        for node in &mut nodes {
+            node.is_up = broker.is_up(corelog_base::NodeId(node.id));
+        }
+    }
+    nodes.push(Node {
+        id: broker.node().0,
+        host: own.host.clone(),
+        port: own.port,
+        cores: broker.cores(),
+        is_up: true,
+    });
+    nodes.sort_by_key(|node| node.id);
+    nodes
+}
+
+/// A topic with all of its partitions. None if there is no such topic.
+pub(super) fn topic<R: Runtime>(broker: &Broker<R>, id: TopicId) -> Option<Topic> {
+    let leaders = broker.leaders_of(id);
+    broker.image(|image| {
+        let topic = image.topic(id)?;
+        let partitions = topic.partitions().iter().zip(leaders);
+        let partitions = partitions.map(|(partition, leadership)| Partition {
+            index: partition.index.0,
+            leader: leadership.leader.map_or(-1, |node| node.0),
+            epoch: leadership.epoch.0,
+            core: core_of(partition.group, cores(broker, image, leadership)).0,
+        });
+        Some(Topic {
+            name: topic.name.clone(),
+            id: id.0,
+            error: 0,
+            // The numbers of groups only rise, and a partition keeps its group.
+            generation: topic.partitions().first().map_or(0, |first| first.group.0),
+            partition_count: u32::try_from(topic.partitions().len()).unwrap_or(u32::MAX),
+            partitions: partitions.collect(),
+        })
+    })
+}
+
+/// It tells nothing but the name that was asked for.
+pub(super) fn failed(name: &str, code: ErrorCode) -> Topic {
+    Topic {
+        name: name.to_owned(),
+        id: TopicId::ZERO.0,
+        error: code.0,
+        generation: 0,
+        partition_count: 0,
+        partitions: Vec::new(),
+    }
+}
+
+/// How many cores the leader has; this node's if there is no leader.
+fn cores<R: Runtime>(broker: &Broker<R>, image: &Image, leadership: Leadership) -> u16 {
+    match leadership.leader.filter(|node| *node != broker.node()) {
+        Some(other) => image.node(other).map_or(1, |node| node.cores.max(1)),
+        None => broker.cores(),
+    }
+}
