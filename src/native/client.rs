@@ -1,46 +1,31 @@
-//! Finding the broker, its topics and its cores.
+//! The client: its requests about topics, and what its producers and consumers share.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
-use corelog_base::{CoreId, NodeId};
-use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{MetadataRequest, MetadataResponse};
-use corelog_wire::native::{Api, Outbound, encode};
+use corelog_wire::native::v1::MetadataRequest;
+use corelog_wire::native::{Api, Outbound, encode, v2};
 use tokio::runtime::Handle;
-use tokio::sync::Mutex as AsyncMutex;
 
 use crate::backoff::Backoff;
+use crate::cluster::{Answer, Cluster, Followed, Front, Told, Watchers};
 use crate::connection::Connection;
-use crate::error::check;
 use crate::options::{Builder, Options};
 use crate::pool::Pool;
 use crate::reply::Reply;
-use crate::topics::{Topic, topics};
-use crate::{Error, Kind, Mismatch};
+use crate::topics::{Leader, Partition, Topic};
+use crate::{Error, Kind};
 
-/// A client of one broker. Clones share connections and what is known.
+/// A client of one cluster, which may be a single broker. Clones share connections and what is known.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    options: Options,
-    runtime: Handle,
-    /// The connection by which metadata is asked for.
-    front: AsyncMutex<Option<Connection>>,
+    cluster: Arc<Cluster>,
+    front: Front,
     pool: Pool,
-    known: RwLock<Known>,
-}
-
-/// As of the last answers.
-#[derive(Default)]
-struct Known {
-    node: Option<NodeId>,
-    host: String,
-    ports: Vec<u16>,
-    topics: BTreeMap<String, Topic>,
+    _watchers: Watchers,
 }
 
 /// Which topics to ask for.
@@ -52,45 +37,60 @@ pub(crate) enum Wanted<'a> {
     OrCreate(&'a str),
 }
 
+impl Builder {
+    /// Connects to the first address that answers. Must be called on a tokio runtime, which then
+    /// carries the client's tasks.
+    ///
+    /// # Errors
+    /// `Invalid` without an address; else the last address's error once [`Builder::retry_for`] has
+    /// passed.
+    pub async fn connect(self) -> Result<Client, Error> {
+        Client::connect(self.options).await
+    }
+}
+
 impl Client {
     /// Says how to connect; see [`Builder`].
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    pub(crate) async fn connect(options: Options) -> Result<Self, Error> {
+    async fn connect(options: Options) -> Result<Self, Error> {
         let mut backoff = Backoff::new(&options);
-        let client = Self {
-            shared: Arc::new(Shared {
-                options,
-                runtime: Handle::current(),
-                front: AsyncMutex::default(),
-                pool: Pool::default(),
-                known: RwLock::default(),
-            }),
-        };
-        loop {
-            match client.front().await {
-                Ok(_) => return Ok(client),
-                Err(error) => backoff.again(error).await?,
-            }
+        let cluster = Arc::new(Cluster::new(options));
+        let front = Front::new(Arc::clone(&cluster));
+        while let Err(error) = front.get().await {
+            backoff.again(error).await?;
         }
+        let shared = Arc::new(Shared {
+            _watchers: Watchers::start(&front),
+            cluster,
+            front,
+            pool: Pool::default(),
+        });
+        Ok(Self { shared })
     }
 
     pub(crate) fn options(&self) -> &Options {
-        &self.shared.options
+        &self.shared.cluster.options
     }
 
     pub(crate) fn runtime(&self) -> &Handle {
-        &self.shared.runtime
+        &self.shared.cluster.runtime
     }
 
-    /// The host and port of each core of the broker, as it says them, in the order of cores.
+    /// The host and port of each core of the node that answers this client's requests for metadata, in the order of
+    /// cores. In a cluster, a partition may be elsewhere: see [`Client::leader_address`].
     pub fn addresses(&self) -> Vec<String> {
-        let known = self.shared.known.read();
-        let known = known.unwrap_or_else(PoisonError::into_inner);
-        let ports = known.ports.iter();
-        ports.map(|port| address(&known.host, *port)).collect()
+        self.shared.cluster.home_addresses()
+    }
+
+    /// `HOST:PORT` of the node and core that lead a partition of [`Client::topic`].
+    ///
+    /// # Errors
+    /// `Broker(LEADER_NOT_AVAILABLE)` if it has no leader, or the leader's native address is not known.
+    pub fn leader_address(&self, partition: &Partition) -> Result<String, Error> {
+        self.shared.cluster.address(partition.led_by()?)
     }
 
     /// A topic as the broker describes it now.
@@ -98,7 +98,8 @@ impl Client {
     /// # Errors
     /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if there is none.
     pub async fn topic(&self, name: &str) -> Result<Topic, Error> {
-        self.retrying(|| self.find(Wanted::Named(name))).await
+        let told = self.retrying(|| self.find(Wanted::Named(name))).await?;
+        Ok(told.topic)
     }
 
     /// All topics, in the order of their names.
@@ -106,7 +107,8 @@ impl Client {
     /// # Errors
     /// If the broker does not answer within [`Builder::retry_for`].
     pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
-        let mut all = self.retrying(|| self.ask_topics(Wanted::All)).await?;
+        let all = self.retrying(|| self.ask_topics(Wanted::All)).await?;
+        let mut all: Vec<Topic> = all.into_iter().map(|told| told.topic).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(all)
     }
@@ -125,15 +127,29 @@ impl Client {
         }
     }
 
-    /// One topic, all of whose partitions can be addressed. One try.
-    pub(crate) async fn find(&self, wanted: Wanted<'_>) -> Result<Topic, Error> {
-        let topic = self.ask_topics(wanted).await?.into_iter().next();
-        topic
-            .ok_or_else(|| Error::new(Kind::Protocol, "the broker describes no topic"))?
-            .checked()
+    /// A topic whose routes stay up to date.
+    pub(crate) async fn follow(&self, wanted: Wanted<'_>) -> Result<Followed, Error> {
+        let told = self.retrying(|| self.find(wanted)).await?;
+        Ok(self.shared.cluster.follow(&told))
     }
 
-    async fn ask_topics(&self, wanted: Wanted<'_>) -> Result<Vec<Topic>, Error> {
+    /// The routes of a followed topic may be outdated. Asks for them, unless a push can be counted on. One try.
+    pub(crate) async fn refresh(&self, name: &str) -> Result<(), Error> {
+        if self.shared.cluster.must_ask(name) {
+            self.find(Wanted::Named(name)).await?;
+        }
+        Ok(())
+    }
+
+    /// One topic, all of whose partitions can be addressed. One try.
+    pub(crate) async fn find(&self, wanted: Wanted<'_>) -> Result<Told, Error> {
+        let told = self.ask_topics(wanted).await?.into_iter().next();
+        let told = told.ok_or_else(|| Error::new(Kind::Protocol, "the broker describes no topic"))?;
+        told.topic.check()?;
+        Ok(told)
+    }
+
+    async fn ask_topics(&self, wanted: Wanted<'_>) -> Result<Vec<Told>, Error> {
         let front = self.front().await?;
         let named = match wanted {
             Wanted::All => None,
@@ -143,25 +159,14 @@ impl Client {
             topics: named,
             create: matches!(wanted, Wanted::OrCreate(_)),
         };
-        let asked = |correlation| encode(correlation, 0, &request, Vec::new());
-        let reply = front.call(Api::Metadata, asked).await?;
-        let response = reply.meta.read::<MetadataResponse>()?;
-        check(response.error.to_native(), &response.message, || {
-            format!("ask {} for metadata", front.address())
-        })?;
-        let found = topics(&response.topics);
-        self.learn(|known| {
-            let each = found.iter().cloned();
-            known
-                .topics
-                .extend(each.map(|topic| (topic.name.clone(), topic)));
-        });
-        Ok(found)
-    }
-
-    fn learn(&self, change: impl FnOnce(&mut Known)) {
-        let known = self.shared.known.write();
-        change(&mut known.unwrap_or_else(PoisonError::into_inner));
+        let version = front.hello().version(Api::Metadata)?;
+        let asked = |correlation| match version {
+            1 => encode(correlation, 0, &request, Vec::new()),
+            _ => encode(correlation, 0, &v2::MetadataRequest::from(request), Vec::new()),
+        };
+        let answer = Answer::of(&front.call(Api::Metadata, asked).await?, front.address())?;
+        self.shared.cluster.hear_answer(&answer);
+        Ok(answer.topics)
     }
 
     /// Asks what any core answers, until it succeeds, the error will not pass, or time is up.
@@ -181,94 +186,16 @@ impl Client {
 
     /// The connection for all that any core answers.
     pub(crate) async fn front(&self) -> Result<Connection, Error> {
-        let mut front = self.shared.front.lock().await;
-        if let Some(open) = front.as_ref().filter(|open| !open.is_ended()) {
-            return Ok(open.clone());
-        }
-        *front = None;
-        let open = self.reach().await?;
-        *front = Some(open.clone());
-        Ok(open)
+        self.shared.front.get().await
     }
 
-    /// A connection to the first address that answers; learns who the broker is.
-    async fn reach(&self) -> Result<Connection, Error> {
-        let mut last = Error::new(Kind::Invalid, "no bootstrap address was given");
-        for bootstrap in &self.shared.options.bootstrap {
-            match self.open(bootstrap).await {
-                Ok(open) => return Ok(open),
-                Err(error) if error.mismatch() == Some(Mismatch::Credentials) => return Err(error),
-                // It says more than a broker that is down.
-                Err(_) if last.mismatch().is_some() => {}
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+    /// A connection of the caller's own.
+    pub(crate) async fn open(&self, leader: Leader) -> Result<Connection, Error> {
+        self.shared.cluster.open(leader).await
     }
 
-    pub(crate) async fn open(&self, to: &str) -> Result<Connection, Error> {
-        let open = Connection::open(to, self.options(), self.runtime()).await?;
-        let hello = open.hello();
-        let host = match hello.host.as_str() {
-            "" => to.rsplit_once(':').map_or(to, |(host, _)| host),
-            host => host.trim_matches(['[', ']']),
-        };
-        self.learn(|known| {
-            known.node = Some(hello.node);
-            known.host = host.to_owned();
-            known.ports.clone_from(&hello.ports);
-            let topics = hello.topics.iter().cloned();
-            known
-                .topics
-                .extend(topics.map(|topic| (topic.name.clone(), topic)));
-        });
-        Ok(open)
-    }
-
-    /// Where a core is reached.
-    pub(crate) fn address(&self, core: CoreId) -> Result<String, Error> {
-        let known = self.shared.known.read();
-        let known = known.unwrap_or_else(PoisonError::into_inner);
-        let port = known.ports.get(usize::from(core.0));
-        let port = port.ok_or_else(|| {
-            // Metadata is older than the broker's last start: it is asked for again.
-            let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
-            Error::new(code, format!("core {core} has no port"))
-        })?;
-        Ok(address(&known.host, *port))
-    }
-
-    /// The core that owns a partition.
-    pub(crate) fn owner(
-        &self,
-        topic: &Topic,
-        partition: corelog_base::PartitionIndex,
-    ) -> Result<CoreId, Error> {
-        let name = &topic.name;
-        let Some(found) = topic.partition(partition) else {
-            let count = topic.partitions.len();
-            let context = format!("topic '{name}' has no partition {partition}: it has {count}");
-            return Err(Error::new(Kind::Invalid, context));
-        };
-        let known = self.shared.known.read();
-        let node = known.unwrap_or_else(PoisonError::into_inner).node;
-        if found.leader.is_some() && found.leader == node {
-            return Ok(found.core);
-        }
-        let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
-        let context = format!("partition {partition} of '{name}' is not led by this broker");
-        Err(Error::new(code, context))
-    }
-
-    /// A connection that calls share, to one core.
-    pub(crate) async fn connection(&self, core: CoreId) -> Result<Connection, Error> {
-        self.shared.pool.get(self, core).await
-    }
-}
-
-fn address(host: &str, port: u16) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    /// A connection that calls share.
+    pub(crate) async fn connection(&self, leader: Leader) -> Result<Connection, Error> {
+        self.shared.pool.get(&self.shared.cluster, leader).await
     }
 }

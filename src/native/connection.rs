@@ -1,7 +1,7 @@
 //! A connection to one core, greeted.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use corelog_connect::Mismatch;
@@ -57,6 +57,7 @@ impl Connection {
                 false => error,
             }
         })?;
+        link.note_greeted();
         Ok(Self {
             hello: Arc::new(hello),
             link,
@@ -71,6 +72,11 @@ impl Connection {
 
     pub(crate) fn address(&self) -> &str {
         self.link.address()
+    }
+
+    /// For whoever may have to end the connection, and doesn't keep it open.
+    pub(crate) fn link(&self) -> Weak<Link> {
+        Arc::downgrade(&self.link)
     }
 
     pub(crate) fn is_ended(&self) -> bool {

@@ -116,6 +116,11 @@ impl Error {
         }
     }
 
+    /// For a subscription: the broker counts those that were ended a moment ago, too.
+    pub(crate) fn is_too_many_subscriptions(&self) -> bool {
+        self.kind == Kind::Broker(ErrorCode::POLICY_VIOLATION)
+    }
+
     pub(crate) fn is_unknown_topic(&self) -> bool {
         self.kind == Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }

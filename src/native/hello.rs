@@ -9,25 +9,24 @@ use corelog_wire::native::{Api, ApiRange, common};
 use crate::error::check;
 use crate::options::Options;
 use crate::reply::Reply;
-use crate::topics::{Topic, topics};
 use crate::{Error, Kind};
 
 #[derive(Debug)]
 pub(crate) struct Hello {
     pub node: NodeId,
+    pub cluster: [u8; 16],
     /// Empty where the broker does not know it: then the host that was connected to.
     pub host: String,
     /// One a core.
     pub ports: Vec<u16>,
     pub payload_bytes_max: u32,
-    pub topics: Vec<Topic>,
     versions: BTreeMap<u16, u16>,
 }
 
 /// What this client speaks: of all that this build has types of, what it makes use of.
 pub(crate) fn spoken(api: Api) -> ApiRange {
     let max = match api {
-        Api::Produce | Api::Subscribe | Api::ListOffsets => 2,
+        Api::Metadata | Api::Produce | Api::Subscribe | Api::ListOffsets => 2,
         _ => 1,
     };
     ApiRange { max, ..api.range() }
@@ -64,10 +63,10 @@ impl Hello {
         });
         Ok(Self {
             node: NodeId(response.node.to_native()),
+            cluster: response.cluster,
             host: response.host.as_str().to_owned(),
             ports: response.ports.iter().map(|port| port.to_native()).collect(),
             payload_bytes_max: response.payload_bytes_max.to_native(),
-            topics: topics(&response.topics),
             versions: versions.collect(),
         })
     }

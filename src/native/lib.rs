@@ -1,7 +1,7 @@
 //! The native client: corelog's own protocol over tokio, for programs that write and read events.
 //!
-//! It asks any core of a broker where the partitions are, and then connects straight to the core
-//! that owns one, so a record crosses no other core. It runs on the caller's tokio runtime and owns
+//! It asks any node where the partitions are, and then connects straight to the node and core
+//! that lead one, so a record crosses no other core. It runs on the caller's tokio runtime and owns
 //! sockets and buffers, all of them bounded; it never keeps how far a consumer has come: that is
 //! the application's, see [`Consumer::positions`].
 //!
@@ -24,9 +24,11 @@
 //! ```
 //!
 //! - **Order and no duplicates**: a [`Producer`] numbers its batches; after a broken connection or a
-//!   restart of the broker it sends what has no acknowledgement again, in order, under the same
+//!   change of leader it sends what has no acknowledgement again, in order, under the same
 //!   numbers, and the broker tells what it has. Each partition's records are in the order of
 //!   [`Producer::send`].
+//! - **Clusters**: one bootstrap address is enough. Nodes push each change of leader, and producers and
+//!   consumers go there at once. A [`Consumer`] goes on at the next offset, so it skips and repeats nothing.
 //! - **No linger**: a record leaves at once if nothing is under way; what is sent while batches are
 //!   under way makes the next batch.
 //! - **Back-pressure**: [`Producer::send`] waits while [`ProducerBuilder::buffer_bytes`] are not
@@ -39,6 +41,7 @@
 mod admin;
 mod backoff;
 mod client;
+mod cluster;
 mod connection;
 mod consumer;
 mod describe;

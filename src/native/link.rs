@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +27,10 @@ use crate::{Error, Kind};
 
 /// How much room is made for a frame at a time: its claimed length is not believed.
 const READ_STEP_BYTES: usize = 1 << 20;
+/// With TLS, so much is written between two signs of life.
+const WRITE_STEP_BYTES: usize = 64 << 10;
+/// A socket takes a ping even if its peer hangs, so so few bytes are no sign of life.
+const PING_BYTES_MAX: usize = 256;
 /// Parts of frames that go to the kernel at once.
 const GATHER_MAX: usize = 64;
 
@@ -51,8 +55,10 @@ struct Core {
     address: String,
     waiting: Mutex<Waiting>,
     correlation: AtomicU64,
-    /// Frames that have come.
-    received: AtomicU64,
+    /// Frames that have come, and room that the broker has made for what was waiting to be written.
+    signs_of_life: AtomicU64,
+    /// Until then the broker would take a ping for a request without a login. The calls have their own deadlines.
+    is_greeted: AtomicBool,
     write: WriteHalf,
     queue: Mutex<VecDeque<Bytes>>,
     /// Something is left in the queue.
@@ -91,7 +97,8 @@ impl Link {
             address: address.to_owned(),
             waiting: Mutex::default(),
             correlation: AtomicU64::new(1),
-            received: AtomicU64::new(0),
+            signs_of_life: AtomicU64::new(0),
+            is_greeted: AtomicBool::new(false),
             write,
             queue: Mutex::default(),
             left: Notify::new(),
@@ -131,6 +138,11 @@ impl Link {
 
     pub(crate) fn end(&self, error: Error) {
         self.core.end(error);
+    }
+
+    /// The login and the Hello are done, so a silent broker may be pinged from now on.
+    pub(crate) fn note_greeted(&self) {
+        self.core.is_greeted.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn correlation(&self) -> u64 {
@@ -246,30 +258,40 @@ impl Core {
         }
     }
 
-    /// Writes what posting left over, and asks whether the broker is there when it is silent.
+    /// Writes what posting left over, and watches for silence meanwhile: a broker that hangs takes no more bytes either.
     async fn tend(&self, keep_alive: Duration) -> Error {
+        let write = async {
+            loop {
+                self.left.notified().await;
+                if let Err(error) = self.write_left().await {
+                    return self.broken(error);
+                }
+            }
+        };
+        tokio::select! {
+            broken = write => broken,
+            silent = self.until_silent(keep_alive) => silent,
+        }
+    }
+
+    /// Asks whether the broker is there when it is silent.
+    async fn until_silent(&self, keep_alive: Duration) -> Error {
         let mut tick = interval(keep_alive.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut seen, mut asked) = (0, false);
         loop {
-            tokio::select! {
-                () = self.left.notified() => match self.write_left().await {
-                    Ok(()) => {}
-                    Err(error) => return self.broken(error),
-                },
-                _ = tick.tick() => {
-                    let received = self.received.load(Ordering::Relaxed);
-                    let silent = std::mem::replace(&mut seen, received) == received;
-                    if !silent || lock(&self.waiting).by_correlation.is_empty() {
-                        asked = false;
-                    } else if asked {
-                        let context = format!("{} has been silent", self.address);
-                        return Error::new(Kind::TimedOut, context);
-                    } else {
-                        asked = true;
-                        self.ping();
-                    }
-                }
+            tick.tick().await;
+            let signs = self.signs_of_life.load(Ordering::Relaxed);
+            let silent = std::mem::replace(&mut seen, signs) == signs;
+            let is_greeted = self.is_greeted.load(Ordering::Relaxed);
+            if !silent || !is_greeted || lock(&self.waiting).by_correlation.is_empty() {
+                asked = false;
+            } else if asked {
+                let context = format!("{} has been silent", self.address);
+                return Error::new(Kind::TimedOut, context);
+            } else {
+                asked = true;
+                self.ping();
             }
         }
     }
@@ -278,6 +300,7 @@ impl Core {
         match &self.write {
             WriteHalf::Plain(write) => loop {
                 write.writable().await?;
+                self.note_life();
                 if self.drain(&mut lock(&self.queue))? {
                     return Ok(());
                 }
@@ -285,12 +308,19 @@ impl Core {
             WriteHalf::Tls(write) => {
                 let mut write = write.lock().await;
                 let parts = std::mem::take(&mut *lock(&self.queue));
-                for part in parts {
-                    write.write_all(&part).await?;
+                for piece in parts.iter().flat_map(|part| part.chunks(WRITE_STEP_BYTES)) {
+                    write.write_all(piece).await?;
+                    if piece.len() >= PING_BYTES_MAX {
+                        self.note_life();
+                    }
                 }
                 write.flush().await
             }
         }
+    }
+
+    fn note_life(&self) {
+        self.signs_of_life.fetch_add(1, Ordering::Relaxed);
     }
 
     fn ping(&self) {
@@ -354,7 +384,7 @@ impl Reader {
         }
         let bytes = header.frame_bytes();
         self.fill(bytes).await?;
-        self.core.received.fetch_add(1, Ordering::Relaxed);
+        self.core.note_life();
         Reply::of(header, self.buffer.split_to(bytes).freeze())
     }
 

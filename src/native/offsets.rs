@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{CoreId, Offset, PartitionIndex, TimestampMs};
+use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_wire::native::v1::{ArchivedListed, ListOffsetsRequest, ListOffsetsResponse, ListPart};
 use corelog_wire::native::{Api, encode, v2};
 
 use crate::client::Wanted;
 use crate::error::check;
-use crate::topics::Topic;
+use crate::topics::{Leader, Topic};
 use crate::{Client, Error, Kind};
 
 /// A place in a partition.
@@ -47,7 +47,7 @@ impl Client {
         positions: &BTreeMap<PartitionIndex, Position>,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         self.retrying(|| async {
-            let topic = self.find(Wanted::Named(topic)).await?;
+            let topic = self.find(Wanted::Named(topic)).await?.topic;
             self.look_up(&topic, positions).await
         })
         .await
@@ -72,20 +72,20 @@ impl Client {
         Ok(found.collect())
     }
 
-    /// Asks the owners. None where no record is at that time or later.
+    /// Asks the leaders. None where no record is at that time or later.
     async fn list(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
     ) -> Result<BTreeMap<PartitionIndex, Option<Offset>>, Error> {
         let mut found = BTreeMap::new();
-        let mut by_core: BTreeMap<CoreId, Vec<ListPart>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<Leader, Vec<ListPart>> = BTreeMap::new();
         for (partition, position) in positions {
-            let core = self.owner(topic, *partition)?;
+            let led = topic.existing(*partition)?;
             match (position, position.time()) {
                 (Position::Offset(offset), _) => drop(found.insert(*partition, Some(*offset))),
                 (_, None) => {}
-                (_, Some(time)) => by_core.entry(core).or_default().push(ListPart {
+                (_, Some(time)) => by_leader.entry(led.led_by()?).or_default().push(ListPart {
                     topic: topic.id.0,
                     partition: partition.0,
                     epoch: -1,
@@ -93,9 +93,9 @@ impl Client {
                 }),
             }
         }
-        for (core, parts) in by_core {
+        for (leader, parts) in by_leader {
             let request = ListOffsetsRequest { parts };
-            let connection = self.connection(core).await?;
+            let connection = self.connection(leader).await?;
             let version = connection.hello().version(Api::ListOffsets)?;
             let asked = |correlation| match version {
                 1 => encode(correlation, 0, &request, Vec::new()),

@@ -6,7 +6,6 @@ use corelog_connect::Security;
 use corelog_wire::native::{Api, ApiRange};
 
 use crate::hello::spoken;
-use crate::{Client, Error};
 
 /// Times and bounds of a client and of what is made from it.
 #[derive(Clone, Debug)]
@@ -29,10 +28,10 @@ pub(crate) struct Options {
 /// created may not be known everywhere.
 pub(crate) const UNKNOWN_TOPIC_TRIES: u32 = 4;
 
-/// What a [`Client`] is made from.
+/// What a [`crate::Client`] is made from.
 #[derive(Clone, Debug)]
 pub struct Builder {
-    options: Options,
+    pub(crate) options: Options,
 }
 
 impl Builder {
@@ -55,8 +54,8 @@ impl Builder {
         }
     }
 
-    /// An address of the broker's native door, `HOST:PORT`. Repeat it for more: they are tried in
-    /// turn.
+    /// The native address of any node, `HOST:PORT`. Repeat it for more: they are tried in turn, each
+    /// half a second after the one before at the latest. Once connected, the client knows all nodes.
     pub fn bootstrap(mut self, address: impl Into<String>) -> Self {
         self.options.bootstrap.push(address.into());
         self
@@ -104,7 +103,7 @@ impl Builder {
     }
 
     /// The first pause between tries, and the longest: each next one doubles. 20 ms and 1 s if not
-    /// set.
+    /// set. News of another leader ends the pause of a producer or a consumer.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.options.backoff_min = first;
         self.options.backoff_max = longest;
@@ -117,7 +116,8 @@ impl Builder {
         self
     }
 
-    /// How often producers and consumers look for new partitions; 60 s if not set.
+    /// How often producers and consumers look for new partitions; 60 s if not set. Brokers from 0.2.0 on
+    /// push them at once.
     pub fn metadata_age_max(mut self, time: Duration) -> Self {
         self.options.metadata_age_max = time;
         self
@@ -128,15 +128,5 @@ impl Builder {
     pub fn ranges(mut self, ranges: Vec<ApiRange>) -> Self {
         self.options.ranges = ranges;
         self
-    }
-
-    /// Connects to the first address that answers. Must be called on a tokio runtime, which then
-    /// carries the client's tasks.
-    ///
-    /// # Errors
-    /// `Invalid` without an address; else the last address's error once [`Builder::retry_for`] has
-    /// passed.
-    pub async fn connect(self) -> Result<Client, Error> {
-        Client::connect(self.options).await
     }
 }

@@ -1,29 +1,30 @@
-//! One connection to each core, made when it is first needed.
+//! One connection to each core that leads, made when it is first needed.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use corelog_base::CoreId;
 use tokio::sync::Mutex as AsyncMutex;
 
+use crate::Error;
+use crate::cluster::Cluster;
 use crate::connection::Connection;
-use crate::{Client, Error};
+use crate::topics::Leader;
 
 type Slot = Arc<AsyncMutex<Option<Connection>>>;
 
-/// Those who send records or read them have one of their own: an answer waits behind no other's.
+/// Producers and consumers have connections of their own, so that an answer waits behind no other's.
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<HashMap<CoreId, Slot>>);
+pub(crate) struct Pool(Mutex<BTreeMap<Leader, Slot>>);
 
 impl Pool {
-    pub(crate) async fn get(&self, client: &Client, core: CoreId) -> Result<Connection, Error> {
+    pub(crate) async fn get(&self, cluster: &Cluster, leader: Leader) -> Result<Connection, Error> {
         let slot = {
             let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(slots.entry(core).or_default())
+            Arc::clone(slots.entry(leader).or_default())
         };
         let mut slot = slot.lock().await;
         // A core's port may be another after a restart: then the old address is left behind.
-        let address = client.address(core)?;
+        let address = cluster.address(leader)?;
         if let Some(open) = slot.as_ref()
             && !open.is_ended()
             && open.address() == address
@@ -31,7 +32,7 @@ impl Pool {
             return Ok(open.clone());
         }
         *slot = None;
-        let open = client.open(&address).await?;
+        let open = cluster.open(leader).await?;
         *slot = Some(open.clone());
         Ok(open)
     }

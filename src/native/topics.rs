@@ -1,7 +1,8 @@
 //! What is known of topics.
 
 use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
-use corelog_wire::native::v1::ArchivedTopic;
+use corelog_wire::kafka::ErrorCode;
+use corelog_wire::native::v1::ArchivedPartition;
 
 use crate::error::check;
 use crate::{Error, Kind};
@@ -27,28 +28,27 @@ pub struct Partition {
     pub core: CoreId,
 }
 
-impl Topic {
-    /// # Errors
-    /// The broker's own about this topic; `Protocol` for one without partitions.
-    pub(crate) fn checked(self) -> Result<Self, Error> {
-        check(self.error, "", || format!("topic '{}'", self.name))?;
-        let numbered = (0..).zip(&self.partitions);
-        let mut numbered = numbered.map(|(at, partition)| partition.index == PartitionIndex(at));
-        if self.partitions.is_empty() || numbered.any(|right| !right) {
-            let context = format!("topic '{}' has partitions that are not numbered", self.name);
-            return Err(Error::new(Kind::Protocol, context));
-        }
-        Ok(self)
-    }
+/// The node and the core that lead a partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Leader {
+    pub node: NodeId,
+    pub core: CoreId,
+}
 
-    pub(crate) fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
-        self.partitions.get(usize::try_from(index.0).ok()?)
+impl Partition {
+    pub(crate) fn led_by(&self) -> Result<Leader, Error> {
+        let (index, core) = (self.index, self.core);
+        let node = self.leader.ok_or_else(|| {
+            let code = Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE);
+            Error::new(code, format!("partition {index} is offline"))
+        })?;
+        Ok(Leader { node, core })
     }
 }
 
-pub(crate) fn topics(archived: &[ArchivedTopic]) -> Vec<Topic> {
-    let each = archived.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| Partition {
+impl Topic {
+    pub(crate) fn of(name: &str, id: [u8; 16], error: i16, told: &[ArchivedPartition]) -> Self {
+        let partitions = told.iter().map(|partition| Partition {
             index: PartitionIndex(partition.index.to_native()),
             leader: Some(NodeId(partition.leader.to_native())).filter(|node| node.0 >= 0),
             epoch: LeaderEpoch(partition.epoch.to_native()),
@@ -56,12 +56,48 @@ pub(crate) fn topics(archived: &[ArchivedTopic]) -> Vec<Topic> {
         });
         let mut partitions: Vec<Partition> = partitions.collect();
         partitions.sort_by_key(|partition| partition.index);
-        Topic {
-            name: topic.name.as_str().to_owned(),
-            id: TopicId(topic.id),
-            error: topic.error.to_native(),
+        Self {
+            name: name.to_owned(),
+            id: TopicId(id),
+            error,
             partitions,
         }
-    });
-    each.collect()
+    }
+
+    pub(crate) fn has_error(&self) -> bool {
+        self.error != 0
+    }
+
+    /// # Errors
+    /// The broker's own about this topic; `Protocol` for one without partitions.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        check(self.error, "", || format!("topic '{}'", self.name))?;
+        let numbered = (0..).zip(&self.partitions);
+        let mut numbered = numbered.map(|(at, partition)| partition.index == PartitionIndex(at));
+        if self.partitions.is_empty() || numbered.any(|right| !right) {
+            let context = format!("topic '{}' has partitions that are not numbered", self.name);
+            return Err(Error::new(Kind::Protocol, context));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
+        self.partitions.get(usize::try_from(index.0).ok()?)
+    }
+
+    /// # Errors
+    /// `Invalid` if the topic has no such partition.
+    pub(crate) fn existing(&self, index: PartitionIndex) -> Result<&Partition, Error> {
+        self.partition(index).ok_or_else(|| {
+            let (name, count) = (&self.name, self.partitions.len());
+            let context = format!("topic '{name}' has no partition {index}: it has {count}");
+            Error::new(Kind::Invalid, context)
+        })
+    }
+
+    /// # Errors
+    /// There is no such partition, or it has no leader.
+    pub(crate) fn leader(&self, index: PartitionIndex) -> Result<Leader, Error> {
+        self.existing(index)?.led_by()
+    }
 }

@@ -1,8 +1,11 @@
-//! The native client against a broker process.
+//! The native client against broker processes.
 
 mod bench;
 mod bytes;
+mod cluster;
 mod kill;
+mod ledger;
+mod nodes;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;
 mod tail;

@@ -109,7 +109,7 @@ async fn ask(client: &mut Client, api: Api, version: u16, id: [u8; 16]) -> (i16,
 
 /// All topics, one by name, and a watch of that one tell the same.
 async fn ask_routes(client: &mut Client, id: [u8; 16]) -> (i16, usize) {
-    let request = |topics, watch| v2::MetadataRequest {
+    let request = |topics, watch: bool| v2::MetadataRequest {
         topics,
         create: !watch,
         watch,

@@ -1,12 +1,13 @@
 //! Batches that have come and were not read yet.
 
 use bytes::Bytes;
-use corelog_base::{CoreId, Offset, PartitionIndex, TimestampMs};
+use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{
     Aborted, BatchHeader, RecordIter, batches, owned_section, read_owned, verify,
 };
 
 use crate::Error;
+use crate::topics::Leader;
 
 /// A record that was read. Its bytes are shared with the frame that brought it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,7 +26,7 @@ pub struct Consumed {
 pub(super) struct Buffered {
     pub partition: PartitionIndex,
     /// Whose subscription gets the room back.
-    pub core: CoreId,
+    pub leader: Leader,
     bytes: Bytes,
     aborted: Aborted,
     /// The room it takes until it is read.
@@ -42,13 +43,13 @@ pub(super) struct Batch {
 impl Buffered {
     pub(super) fn new(
         partition: PartitionIndex,
-        core: CoreId,
+        leader: Leader,
         bytes: Bytes,
         aborted: Aborted,
     ) -> Self {
         Self {
             partition,
-            core,
+            leader,
             held: bytes.len() as u64,
             bytes,
             aborted,
@@ -128,7 +129,7 @@ impl Buffered {
 mod tests {
     use super::*;
 
-    use corelog_base::{LeaderEpoch, ProducerEpoch, ProducerId};
+    use corelog_base::{CoreId, LeaderEpoch, NodeId, ProducerEpoch, ProducerId};
     use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
 
     /// Two producers in one log: the first one's transaction is aborted, the other's is not; then
@@ -175,8 +176,8 @@ mod tests {
     }
 
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
-        let mut buffered =
-            Buffered::new(PartitionIndex(0), CoreId(0), log(), Aborted::new(aborted));
+        let (node, core) = (NodeId(0), CoreId(0));
+        let mut buffered = Buffered::new(PartitionIndex(0), Leader { node, core }, log(), Aborted::new(aborted));
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
         let (mut found, mut from) = (Vec::new(), Offset(from));
         while let Some(batch) = buffered.next(from, 1 << 20).unwrap() {

@@ -98,7 +98,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Bytes that the broker may send before they are read, over all cores; one batch more a core
+    /// Bytes that the broker may send before they are read, over all nodes and cores; one batch more per core
     /// may come, however large. 16 MiB if not set.
     pub fn buffer_bytes(mut self, bytes: u64) -> Self {
         self.options.buffer_bytes = bytes;
@@ -120,8 +120,8 @@ impl ConsumerBuilder {
             return Err(Error::new(Kind::Invalid, "a buffer takes a byte or more"));
         }
         let client = &self.client;
-        let find = || client.find(Wanted::Named(&self.topic));
-        let topic = client.retrying(find).await?;
+        let mut followed = client.follow(Wanted::Named(&self.topic)).await?;
+        let topic = followed.latest();
         let all = topic.partitions.iter().map(|partition| partition.index);
         let partitions = match &self.options.partitions {
             Some(some) => some.clone(),
@@ -133,7 +133,7 @@ impl ConsumerBuilder {
             (*partition, given.unwrap_or(self.options.start))
         });
         let positions = client.offsets(&self.topic, &wanted.collect()).await?;
-        let state = State::new(self.client, topic, self.options, positions);
+        let state = State::new(self.client, (followed, topic), self.options, positions);
         Ok(Consumer::new(state))
     }
 }

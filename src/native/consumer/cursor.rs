@@ -1,6 +1,8 @@
 //! How far one partition was read.
 
-use corelog_base::{CoreId, Offset, PartitionIndex};
+use corelog_base::{Offset, PartitionIndex};
+
+use crate::topics::Leader;
 
 #[derive(Debug)]
 pub(super) struct Cursor {
@@ -10,7 +12,7 @@ pub(super) struct Cursor {
     /// The next offset to come: `position`, or further by what is buffered.
     pub fetch_from: Offset,
     /// The subscription that has it.
-    pub core: Option<CoreId>,
+    pub leader: Option<Leader>,
     /// The lookup under way, because this offset does not exist. An earlier one counts no more.
     pub lookup: Option<u64>,
     pub high_watermark: Option<Offset>,
@@ -30,7 +32,7 @@ impl Cursor {
             partition,
             position,
             fetch_from: position,
-            core: None,
+            leader: None,
             lookup: None,
             high_watermark: None,
             log_start: None,

@@ -1,4 +1,4 @@
-//! Reading records: one subscription a core, and a stream over what they bring.
+//! Reading records: one subscription per core that leads, and a stream over what they bring.
 //!
 //! There is no task in between: a link's reader puts each frame into the consumer's queue, and the
 //! consumer decodes it when it is polled. Connecting and looking things up are tasks that report

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use corelog_base::{CoreId, Offset, PartitionIndex, Pauses};
+use corelog_base::{Offset, PartitionIndex, Pauses};
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -14,11 +14,11 @@ use super::builder::{Options, OutOfRange};
 use super::cursor::Cursor;
 use super::subscription::{From, Subscription};
 use crate::backoff::pauses;
-use crate::client::Wanted;
+use crate::cluster::Followed;
 use crate::connection::Connection;
 use crate::offsets::Position;
 use crate::reply::Reply;
-use crate::topics::Topic;
+use crate::topics::{Leader, Topic};
 use crate::{Client, Error, Kind};
 
 /// What a task or a link reports.
@@ -27,8 +27,10 @@ pub(super) enum Event {
         generation: u64,
         frame: Result<Reply, Error>,
     },
-    Opened(CoreId, Result<Connection, Error>),
-    Found(Result<Topic, Error>),
+    Opened(Leader, Result<Connection, Error>),
+    Found(Result<(), Error>),
+    /// The followed topic has changed.
+    Rerouted,
     /// With the lookup's number.
     Located(PartitionIndex, u64, Result<Offset, Error>),
 }
@@ -41,12 +43,14 @@ struct Trouble {
 
 pub(super) struct State {
     client: Client,
+    followed: Followed,
+    /// As `followed` last gave it.
     topic: Topic,
     pub options: Options,
     pub cursors: BTreeMap<PartitionIndex, Cursor>,
-    connections: BTreeMap<CoreId, Connection>,
-    opening: BTreeSet<CoreId>,
-    subscriptions: BTreeMap<CoreId, Subscription>,
+    connections: BTreeMap<Leader, Connection>,
+    opening: BTreeSet<Leader>,
+    subscriptions: BTreeMap<Leader, Subscription>,
     pub buffered: VecDeque<Buffered>,
     generation: u64,
     lookups: u64,
@@ -60,7 +64,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn new(
         client: Client,
-        topic: Topic,
+        (followed, topic): (Followed, Topic),
         options: Options,
         positions: BTreeMap<PartitionIndex, Offset>,
     ) -> Self {
@@ -68,6 +72,7 @@ impl State {
         let cursors = positions.into_iter();
         let mut state = Self {
             client,
+            followed,
             topic,
             options,
             cursors: cursors
@@ -86,6 +91,7 @@ impl State {
             tasks: JoinSet::new(),
         };
         state.attach();
+        state.await_routes();
         state.look_later();
         state
     }
@@ -100,40 +106,44 @@ impl State {
         self.tasks.spawn_on(work, self.client.runtime());
     }
 
-    /// Gives every partition that no subscription has to its owner's.
+    /// Gives every partition to the subscription of its leader. A subscription that gains or loses one begins anew, so no
+    /// partition has two, and each goes on behind the last batch that has come.
     pub(super) fn attach(&mut self) {
-        let mut cores = BTreeSet::new();
+        let mut changed = BTreeSet::new();
         let mut lost = false;
-        for cursor in self.cursors.values_mut() {
-            if cursor.core.is_some() || cursor.lookup.is_some() {
-                continue;
-            }
-            match self.client.owner(&self.topic, cursor.partition) {
-                Ok(core) => {
-                    cursor.core = Some(core);
-                    cores.insert(core);
-                }
-                Err(_) => lost = true,
+        for cursor in self.cursors.values_mut().filter(|c| c.lookup.is_none()) {
+            let leader = self.topic.leader(cursor.partition).ok();
+            lost |= leader.is_none();
+            if cursor.leader != leader {
+                changed.extend(cursor.leader.into_iter().chain(leader));
+                cursor.leader = leader;
             }
         }
         if lost {
             self.find();
         }
-        for core in cores {
-            self.subscribe(core);
+        // More leaders share the buffer now.
+        let window = self.window();
+        let wider = self.subscriptions.iter().filter(|(_, s)| s.window > window);
+        changed.extend(wider.map(|(leader, _)| *leader));
+        for leader in changed {
+            self.subscribe(leader);
         }
     }
 
-    /// Begins, or begins anew, the subscription of all partitions of a core.
-    fn subscribe(&mut self, core: CoreId) {
-        if let Some(old) = self.subscriptions.remove(&core) {
+    /// Each subscription's share of the buffer.
+    fn window(&self) -> u64 {
+        let leaders = self.cursors.values().filter_map(|cursor| cursor.leader);
+        let leaders = leaders.collect::<BTreeSet<_>>().len() as u64;
+        (self.options.buffer_bytes / leaders.max(1)).max(1)
+    }
+
+    /// Begins, or begins anew, the subscription of all partitions that a core leads.
+    fn subscribe(&mut self, leader: Leader) {
+        if let Some(old) = self.subscriptions.remove(&leader) {
             old.end();
         }
-        let open = self.connections.get(&core).filter(|open| !open.is_ended());
-        let Some(connection) = open.cloned() else {
-            return self.open(core);
-        };
-        let mine = self.cursors.values().filter(|c| c.core == Some(core));
+        let mine = self.cursors.values().filter(|c| c.leader == Some(leader));
         let parts: Vec<From> = mine
             .map(|cursor| From {
                 partition: cursor.partition,
@@ -143,12 +153,14 @@ impl State {
         if parts.is_empty() {
             return;
         }
+        let open = self.connections.get(&leader).filter(|open| !open.is_ended());
+        let Some(connection) = open.cloned() else {
+            return self.open(leader);
+        };
         self.generation += 1;
-        let owners = self.cursors.values().filter_map(|cursor| cursor.core);
-        let cores = owners.collect::<BTreeSet<_>>().len() as u64;
-        let window = (self.options.buffer_bytes / cores.max(1)).max(1);
+        let window = self.window();
         // What is buffered still takes its room, and gives it back to this subscription.
-        let mine = self.buffered.iter().filter(|b| b.core == core);
+        let mine = self.buffered.iter().filter(|b| b.leader == leader);
         let credit = window.saturating_sub(mine.map(|b| b.held).sum());
         let begun = Subscription::begin(
             connection,
@@ -159,24 +171,18 @@ impl State {
             self.report.clone(),
         );
         match begun {
-            Ok(subscription) => drop(self.subscriptions.insert(core, subscription)),
+            Ok(subscription) => drop(self.subscriptions.insert(leader, subscription)),
             // Told like a connection that could not be made.
-            Err(error) => drop(self.report.send(Event::Opened(core, Err(error)))),
+            Err(error) => drop(self.report.send(Event::Opened(leader, Err(error)))),
         }
     }
 
-    fn open(&mut self, core: CoreId) {
-        if !self.opening.insert(core) {
+    fn open(&mut self, leader: Leader) {
+        if !self.opening.insert(leader) {
             return;
         }
         let client = self.client.clone();
-        self.spawn(async move {
-            let opened = match client.address(core) {
-                Ok(address) => client.open(&address).await,
-                Err(error) => Err(error),
-            };
-            Event::Opened(core, opened)
-        });
+        self.spawn(async move { Event::Opened(leader, client.open(leader).await) });
     }
 
     /// Looks where the partitions are, after a pause if something went wrong.
@@ -192,7 +198,7 @@ impl State {
         let (client, name) = (self.client.clone(), self.topic.name.clone());
         self.spawn(async move {
             sleep(pause).await;
-            Event::Found(client.find(Wanted::Named(&name)).await)
+            Event::Found(client.refresh(&name).await)
         });
     }
 
@@ -208,72 +214,95 @@ impl State {
     pub(super) fn take(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Frame { generation, frame } => self.take_frame(generation, frame),
-            Event::Opened(core, opened) => {
-                self.opening.remove(&core);
+            Event::Opened(leader, opened) => {
+                self.opening.remove(&leader);
                 match opened {
                     Ok(connection) => {
-                        self.connections.insert(core, connection);
-                        self.subscribe(core);
+                        self.connections.insert(leader, connection);
+                        self.subscribe(leader);
                         Ok(())
                     }
                     Err(error) => {
-                        self.detach(core);
+                        self.detach(leader);
                         self.stumble(error)
                     }
                 }
             }
             Event::Found(found) => self.found(found),
+            Event::Rerouted => {
+                self.trouble = None;
+                self.follow();
+                self.await_routes();
+                Ok(())
+            }
             Event::Located(partition, lookup, located) => self.located(partition, lookup, located),
         }
     }
 
-    fn found(&mut self, found: Result<Topic, Error>) -> Result<(), Error> {
+    fn found(&mut self, found: Result<(), Error>) -> Result<(), Error> {
         let asked_for = std::mem::replace(&mut self.finding, false);
         if !asked_for {
             self.look_later();
         }
         match found {
-            Ok(topic) => {
-                if topic.id != self.topic.id {
-                    self.start_over(&topic);
-                }
-                if self.options.partitions.is_none() {
-                    for partition in &topic.partitions {
-                        let fresh = || Cursor::new(partition.index, Offset(0));
-                        self.cursors.entry(partition.index).or_insert_with(fresh);
-                    }
-                }
-                self.topic = topic;
-                self.attach();
-                Ok(())
+            Ok(()) => {
+                self.follow();
+                // A partition without a leader is a failure like any other.
+                let leaders = self.cursors.keys().map(|index| self.topic.leader(*index));
+                let missing = leaders.filter_map(Result::err).find(Error::is_retriable);
+                missing.map_or(Ok(()), |error| self.stumble(error))
             }
             Err(error) if asked_for => self.stumble(error),
             Err(_) => Ok(()),
         }
     }
 
+    fn await_routes(&mut self) {
+        let change = self.followed.next_change();
+        self.spawn(async move {
+            change.await;
+            Event::Rerouted
+        });
+    }
+
+    /// Takes the topic's latest routes.
+    fn follow(&mut self) {
+        let topic = self.followed.latest();
+        if topic.id != self.topic.id {
+            self.start_over(&topic);
+        }
+        if self.options.partitions.is_none() {
+            for partition in &topic.partitions {
+                let fresh = || Cursor::new(partition.index, Offset(0));
+                self.cursors.entry(partition.index).or_insert_with(fresh);
+            }
+        }
+        self.topic = topic;
+        self.attach();
+    }
+
     /// The topic was deleted, and another one has its name: all that it has is new. Nothing is
     /// buffered when an event is taken, so no offset of the old one comes back.
     fn start_over(&mut self, topic: &Topic) {
-        let cores: Vec<CoreId> = self.subscriptions.keys().copied().collect();
-        cores.into_iter().for_each(|core| self.detach(core));
+        let leaders: Vec<Leader> = self.subscriptions.keys().copied().collect();
+        leaders.into_iter().for_each(|leader| self.detach(leader));
         if self.options.partitions.is_none() {
             self.cursors
                 .retain(|index, _| topic.partition(*index).is_some());
         }
         for cursor in self.cursors.values_mut() {
             cursor.seek(Offset(0));
-            cursor.core = None;
+            cursor.leader = None;
         }
     }
 
     /// No subscription has this core's partitions any more.
-    fn detach(&mut self, core: CoreId) {
-        if let Some(old) = self.subscriptions.remove(&core) {
+    fn detach(&mut self, leader: Leader) {
+        if let Some(old) = self.subscriptions.remove(&leader) {
             old.end();
         }
-        let mine = self.cursors.values_mut().filter(|c| c.core == Some(core));
-        mine.for_each(|cursor| cursor.core = None);
+        let mine = self.cursors.values_mut().filter(|c| c.leader == Some(leader));
+        mine.for_each(|cursor| cursor.leader = None);
     }
 
     /// Something went wrong: it is tried again, and told once retries have lasted too long.
@@ -297,20 +326,26 @@ impl State {
 
     fn take_frame(&mut self, generation: u64, frame: Result<Reply, Error>) -> Result<(), Error> {
         let mut all = self.subscriptions.iter();
-        let Some((core, subscription)) = all.find(|(_, s)| s.generation == generation) else {
+        let Some((leader, subscription)) = all.find(|(_, s)| s.generation == generation) else {
             // An older subscription's.
             return Ok(());
         };
-        let core = *core;
+        let leader = *leader;
         let more = frame.as_ref().is_ok_and(Reply::has_more);
-        let parts = match frame.and_then(|reply| subscription.read(core, &reply)) {
+        let parts = match frame.and_then(|reply| subscription.read(leader, &reply)) {
             Ok(parts) => parts,
             Err(error) => {
-                self.detach(core);
-                return self.stumble(error);
+                self.detach(leader);
+                // This connection has one subscription, so the others have been ended, and the broker soon knows.
+                let is_passing = error.is_too_many_subscriptions();
+                let told = self.stumble(error);
+                return if is_passing { Ok(()) } else { told };
             }
         };
-        self.trouble = None;
+        // One leader that is well says nothing about the others.
+        if self.trouble.is_some() && self.is_attached() {
+            self.trouble = None;
+        }
         let mut outcome = Ok(());
         for part in parts {
             let Some(cursor) = self.cursors.get_mut(&part.partition) else {
@@ -332,10 +367,16 @@ impl State {
         }
         if !more {
             // The broker has ended it.
-            self.detach(core);
+            self.detach(leader);
             self.find();
         }
         outcome
+    }
+
+    /// Whether each partition has a subscription.
+    fn is_attached(&self) -> bool {
+        let mut leaders = self.cursors.values().map(|cursor| cursor.leader);
+        leaders.all(|leader| leader.is_some_and(|leader| self.subscriptions.contains_key(&leader)))
     }
 
     /// The subscription goes on without this partition.
@@ -343,7 +384,7 @@ impl State {
         let Some(cursor) = self.cursors.get_mut(&partition) else {
             return Ok(());
         };
-        cursor.core = None;
+        cursor.leader = None;
         let out_of_range = error.kind == Kind::Broker(ErrorCode::OFFSET_OUT_OF_RANGE);
         let position = match self.options.out_of_range {
             OutOfRange::Earliest if out_of_range => Position::Earliest,
@@ -406,14 +447,14 @@ impl State {
             return Err(Error::new(Kind::Invalid, context));
         };
         cursor.seek(to);
-        let core = cursor.core;
+        let leader = cursor.leader;
         let buffered = std::mem::take(&mut self.buffered).into_iter();
         let (gone, kept): (VecDeque<_>, VecDeque<_>) =
             buffered.partition(|buffered| buffered.partition == partition);
         self.buffered = kept;
         gone.iter().try_for_each(|gone| self.done_with(gone))?;
-        match core {
-            Some(core) => self.subscribe(core),
+        match leader {
+            Some(leader) => self.subscribe(leader),
             None => self.attach(),
         }
         Ok(())
@@ -429,7 +470,7 @@ impl State {
 
     /// What was read gives its room back.
     pub(super) fn done_with(&mut self, buffered: &Buffered) -> Result<(), Error> {
-        match self.subscriptions.get_mut(&buffered.core) {
+        match self.subscriptions.get_mut(&buffered.leader) {
             Some(subscription) => subscription.give_back(buffered.held),
             None => Ok(()),
         }

@@ -1,6 +1,6 @@
 //! One subscription: its request, its frames, its credit.
 
-use corelog_base::{CoreId, Offset, PartitionIndex, ProducerId, TopicId};
+use corelog_base::{Offset, PartitionIndex, ProducerId, TopicId};
 use corelog_record::Aborted;
 use corelog_wire::native::v1::{self, FetchPart, SubscribeRequest};
 use corelog_wire::native::{Api, Place, check_places, encode, v2};
@@ -12,6 +12,7 @@ use super::state::Event;
 use crate::connection::Connection;
 use crate::error::check;
 use crate::reply::Reply;
+use crate::topics::Leader;
 use crate::{Error, Kind};
 
 /// What one frame may have, and of one partition. Smaller than the buffer, so that partitions take
@@ -26,7 +27,7 @@ pub(super) struct Subscription {
     pub generation: u64,
     pub parts: Vec<PartitionIndex>,
     /// The room that it was given, in all.
-    window: u64,
+    pub window: u64,
     /// Room that is free again and was not given back yet.
     owed: u64,
 }
@@ -118,7 +119,7 @@ impl Subscription {
 
     /// # Errors
     /// What ends the whole subscription.
-    pub(super) fn read(&self, core: CoreId, reply: &Reply) -> Result<Vec<Part>, Error> {
+    pub(super) fn read(&self, leader: Leader, reply: &Reply) -> Result<Vec<Part>, Error> {
         reply.expect(Api::Subscribe, self.version)?;
         let (error, sent) = match self.version {
             1 => {
@@ -153,7 +154,7 @@ impl Subscription {
                 error: check(sent.error, "", || format!("read partition {partition}")),
                 high_watermark: sent.high_watermark,
                 log_start: sent.log_start,
-                buffered: Buffered::new(partition, core, bytes, aborted),
+                buffered: Buffered::new(partition, leader, bytes, aborted),
             })
         });
         each.collect()

@@ -137,17 +137,19 @@ impl ProducerBuilder {
             true => Wanted::OrCreate(&self.topic),
             false => Wanted::Named(&self.topic),
         };
-        let topic = client.retrying(|| client.find(wanted)).await?;
+        let mut followed = client.follow(wanted).await?;
         let identity = match self.options.idempotent {
             true => Some(client.retrying(|| identity(client)).await?),
             false => None,
         };
         // One batch always fits a frame.
-        let frame_bytes = client.front().await?.hello().payload_bytes_max;
+        let front = client.retrying(|| client.front()).await?;
+        let frame_bytes = front.hello().payload_bytes_max;
         let frame_bytes = usize::try_from(frame_bytes).unwrap_or(usize::MAX);
         self.options.batch_bytes = self.options.batch_bytes.min(frame_bytes);
-        let shared = Arc::new(Shared::new(topic.partitions.len(), &self.options));
-        let driver = Driver::new(self.client.clone(), topic, identity, self.options, &shared);
+        let partitions = followed.latest().partitions.len();
+        let shared = Arc::new(Shared::new(partitions, &self.options));
+        let driver = Driver::new(client.clone(), followed, identity, self.options, &shared);
         self.client.runtime().spawn(driver.run());
         Ok(Producer::new(shared))
     }

@@ -1,16 +1,16 @@
 //! The task that sends a producer's batches.
 //!
-//! It alone knows what is under way. It never waits for one thing: connecting, looking for the owner
+//! It alone knows what is under way. It never waits for one thing: connecting, looking for the leader
 //! of a partition and getting another number are tasks that report back, so one core that is gone
 //! holds up no other.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, PartitionIndex};
+use corelog_base::PartitionIndex;
 use corelog_wire::native::Api;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -22,11 +22,11 @@ use super::handle::Shared;
 use super::lane::{Identity, Lane, Request};
 use super::request::Parts;
 use super::roads::Roads;
-use super::tended::Tended;
-use crate::client::Wanted;
+use super::tended::{Tended, timed_out};
+use crate::cluster::Followed;
 use crate::connection::Connection;
 use crate::reply::Reply;
-use crate::topics::Topic;
+use crate::topics::{Leader, Topic};
 use crate::{Client, Error, Kind};
 
 /// How often it looks at times that are up, while something is under way.
@@ -35,13 +35,15 @@ const TICK: Duration = Duration::from_millis(10);
 /// What a task or a link reports.
 pub(super) enum Event {
     Answered(Request, Result<Reply, Error>),
-    Opened(CoreId, Result<Connection, Error>),
-    Found(Result<Topic, Error>),
+    Opened(Leader, Result<Connection, Error>),
+    Found(Result<(), Error>),
     Identified(Result<Identity, Error>),
 }
 
 pub(super) struct Driver {
     client: Client,
+    followed: Followed,
+    /// As `followed` last gave it.
     topic: Topic,
     options: Options,
     shared: Arc<Shared>,
@@ -51,7 +53,7 @@ pub(super) struct Driver {
     /// Partitions that may have something to send.
     ready: Vec<PartitionIndex>,
     /// Those that nobody leads, as far as is known.
-    homeless: Vec<PartitionIndex>,
+    homeless: BTreeSet<PartitionIndex>,
     roads: Roads,
     requests: HashMap<Request, Vec<PartitionIndex>>,
     next_request: Request,
@@ -74,7 +76,7 @@ impl Drop for Driver {
 impl Driver {
     pub(super) fn new(
         client: Client,
-        topic: Topic,
+        mut followed: Followed,
         identity: Option<Identity>,
         options: Options,
         shared: &Arc<Shared>,
@@ -88,7 +90,7 @@ impl Driver {
             identity,
             lanes: Vec::new(),
             ready: Vec::new(),
-            homeless: Vec::new(),
+            homeless: BTreeSet::new(),
             requests: HashMap::new(),
             next_request: 0,
             stale: false,
@@ -98,7 +100,8 @@ impl Driver {
             events,
             report,
             tasks: JoinSet::new(),
-            topic,
+            topic: followed.latest(),
+            followed,
         };
         driver.grow();
         driver
@@ -109,6 +112,7 @@ impl Driver {
             let lane = Lane::new(self.identity, self.options.in_flight);
             self.lanes.push(Tended::new(lane));
         }
+        self.shared.open().grow(self.topic.partitions.len());
     }
 
     /// Until all handles are gone and all is written or given up.
@@ -130,6 +134,7 @@ impl Driver {
                         self.take(event);
                     }
                 }
+                () = self.followed.changed() => self.follow(),
                 () = self.shared.wake.notified() => {}
                 _ = tick.tick(), if !idle => self.tend(),
                 () = look, if idle && !self.finding => self.tend(),
@@ -156,12 +161,12 @@ impl Driver {
             let mut round = std::mem::take(&mut self.ready);
             round.sort_unstable();
             round.dedup();
-            let mut requests: BTreeMap<CoreId, (Request, Parts)> = BTreeMap::new();
+            let mut requests: BTreeMap<Leader, (Request, Parts)> = BTreeMap::new();
             for partition in round {
                 self.fill(partition, &mut requests, now);
             }
-            for (core, (request, parts)) in requests {
-                self.post(core, request, parts);
+            for (leader, (request, parts)) in requests {
+                self.post(leader, request, parts);
             }
         }
     }
@@ -170,13 +175,13 @@ impl Driver {
     fn fill(
         &mut self,
         partition: PartitionIndex,
-        requests: &mut BTreeMap<CoreId, (Request, Parts)>,
+        requests: &mut BTreeMap<Leader, (Request, Parts)>,
         now: Instant,
     ) {
-        let Some((core, bytes_max)) = self.road(partition, now) else {
+        let Some((leader, bytes_max)) = self.road(partition, now) else {
             return;
         };
-        let request = match requests.get(&core) {
+        let request = match requests.get(&leader) {
             Some((request, _)) => *request,
             None => self.number(),
         };
@@ -184,16 +189,16 @@ impl Driver {
             return;
         };
         self.ready.push(partition);
-        let parts = requests.entry(core).or_insert((request, Parts::default()));
+        let parts = requests.entry(leader).or_insert((request, Parts::default()));
         if !parts.1.is_empty() && parts.1.bytes() + batch.len() > bytes_max {
             // What is full leaves at once. The batch goes with the next request, by whose number
             // its lane must know it.
             let (_, full) = std::mem::replace(parts, (self.next_request + 1, Parts::default()));
             let next = self.number();
             self.lane(partition).lane.moved(request, next);
-            self.post(core, request, full);
+            self.post(leader, request, full);
         }
-        if let Some((_, parts)) = requests.get_mut(&core) {
+        if let Some((_, parts)) = requests.get_mut(&leader) {
             parts.add(partition, batch);
         }
     }
@@ -203,17 +208,18 @@ impl Driver {
         self.next_request
     }
 
-    /// The owner of a partition, and what a request to it may have. None if it cannot be sent to
+    /// The leader of a partition, and what a request to it may have. None if it cannot be sent to
     /// now: then it becomes ready later.
-    fn road(&mut self, partition: PartitionIndex, now: Instant) -> Option<(CoreId, usize)> {
-        let Ok(core) = self.client.owner(&self.topic, partition) else {
-            self.homeless.push(partition);
+    fn road(&mut self, partition: PartitionIndex, now: Instant) -> Option<(Leader, usize)> {
+        let Ok(leader) = self.topic.leader(partition) else {
+            self.homeless.insert(partition);
             self.stale = true;
             return None;
         };
-        let Some((road, bytes_max)) = self.roads.open(core) else {
-            self.roads.wait(core, partition);
-            self.open(core, now);
+        let Some((road, bytes_max)) = self.roads.open(leader) else {
+            self.lane(partition).waits = true;
+            self.roads.wait(leader, partition);
+            self.open(leader, now);
             return None;
         };
         // What is under way elsewhere has its answer first: two connections have no order.
@@ -222,7 +228,7 @@ impl Driver {
             tended.waits = true;
             return None;
         }
-        Some((core, bytes_max))
+        Some((leader, bytes_max))
     }
 
     /// What a partition sends with this request, if it may and has something.
@@ -247,14 +253,14 @@ impl Driver {
         Some(tended.lane.send(open, deadline, request))
     }
 
-    fn post(&mut self, core: CoreId, request: Request, parts: Parts) {
+    fn post(&mut self, leader: Leader, request: Request, parts: Parts) {
         if parts.is_empty() {
             return;
         }
         self.requests.insert(request, parts.partitions.clone());
         let report = self.report.clone();
         let answer = Box::new(move |answer| drop(report.send(Event::Answered(request, answer))));
-        let Some(connection) = self.roads.connection(core) else {
+        let Some(connection) = self.roads.connection(leader) else {
             let ended = Error::new(Kind::Disconnected, "the connection ended");
             return answer(Err(ended));
         };
@@ -274,18 +280,14 @@ impl Driver {
         );
     }
 
-    fn open(&mut self, core: CoreId, now: Instant) {
-        if !self.roads.may_open(core, now) {
+    fn open(&mut self, leader: Leader, now: Instant) {
+        if !self.roads.may_open(leader, now) {
             return;
         }
         let (client, report) = (self.client.clone(), self.report.clone());
-        let address = client.address(core);
         self.tasks.spawn(async move {
-            let opened = match address {
-                Ok(address) => client.open(&address).await,
-                Err(error) => Err(error),
-            };
-            let _ = report.send(Event::Opened(core, opened));
+            let opened = client.open(leader).await;
+            let _ = report.send(Event::Opened(leader, opened));
         });
     }
 
@@ -293,37 +295,29 @@ impl Driver {
         let now = Instant::now();
         match event {
             Event::Answered(request, answer) => self.answered(request, answer, now),
-            Event::Opened(core, opened) => {
+            Event::Opened(leader, opened) => {
                 self.stale |= opened.is_err();
                 let refusal = opened
                     .as_ref()
                     .err()
                     .filter(|error| error.mismatch().is_some());
                 let refusal = refusal.cloned();
-                let waiting = self.roads.opened(core, opened, now);
+                let waiting = self.roads.opened(leader, opened, now);
                 if let Some(error) = refusal {
-                    waiting
-                        .iter()
-                        .for_each(|partition| self.refuse(*partition, &error, now));
+                    for partition in &waiting {
+                        if self.topic.leader(*partition).is_ok_and(|led| led == leader) {
+                            self.refuse(*partition, &error, now);
+                        }
+                    }
                 }
                 self.ready.extend(waiting);
             }
             Event::Found(found) => {
                 self.finding = false;
                 self.found_at = now;
-                match found {
-                    Ok(topic) => {
-                        if topic.id != self.topic.id {
-                            let lanes = self.lanes.iter_mut();
-                            lanes.for_each(|tended| tended.lane.start_over());
-                        }
-                        self.topic = topic;
-                        self.grow();
-                        self.shared.open().grow(self.topic.partitions.len());
-                        self.ready.append(&mut self.homeless);
-                    }
-                    Err(_) => self.stale = true,
-                }
+                self.stale |= found.is_err();
+                // New routes come through `followed`. Those that have none ask again.
+                self.ready.extend(std::mem::take(&mut self.homeless));
             }
             Event::Identified(identified) => {
                 self.identifying = false;
@@ -338,6 +332,36 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Takes the topic's new routes.
+    fn follow(&mut self) {
+        let now = Instant::now();
+        let before = std::mem::replace(&mut self.topic, self.followed.latest());
+        if before.id != self.topic.id {
+            let lanes = self.lanes.iter_mut();
+            lanes.for_each(|tended| tended.lane.start_over());
+        }
+        self.grow();
+        for at in 0..self.topic.partitions.len() {
+            let (was, is) = (before.partitions.get(at), self.topic.partitions[at]);
+            if (was != Some(&is) || before.id != self.topic.id)
+                && let Ok(leader) = is.led_by()
+            {
+                self.roads.end_pause(leader);
+                let tended = self.lane(is.index);
+                tended.reroute(now);
+                // A leader that hangs never answers. Without numbers a second try may write twice, so the batches wait
+                // until the connection ends.
+                if was.is_some_and(|was| was.leader != is.leader) && tended.lane.is_numbered() {
+                    let moved = Error::new(Kind::Disconnected, "another node leads now");
+                    tended.lane.abandon(&moved);
+                }
+                tended.waits |= !tended.lane.is_empty();
+                self.follow_up(is.index, now);
+            }
+        }
+        self.ready.extend(std::mem::take(&mut self.homeless));
     }
 
     fn answered(&mut self, request: Request, answer: Result<Reply, Error>, now: Instant) {
@@ -383,10 +407,10 @@ impl Driver {
         let before = now.checked_sub(self.options.delivery_timeout);
         for at in 0..self.lanes.len() {
             let partition = PartitionIndex(i32::try_from(at).unwrap_or(i32::MAX));
-            let tended = &mut self.lanes[at];
+            let tended = &self.lanes[at];
             if tended.lane.is_overdue(now) {
-                let error = tended.overdue(self.roads.trouble());
-                tended.lane.give_up(&error);
+                let error = self.timed_out(partition);
+                self.lane(partition).lane.give_up(&error);
                 self.follow_up(partition, now);
             } else if tended.lane.paused_until().is_some_and(|until| until <= now) {
                 self.ready.push(partition);
@@ -395,8 +419,8 @@ impl Driver {
                 self.expire(partition, before);
             }
         }
-        for core in self.roads.wanted(now) {
-            self.open(core, now);
+        for leader in self.roads.wanted(now) {
+            self.open(leader, now);
         }
         self.stale |= now >= self.next_look();
         if self.stale && !self.finding {
@@ -429,11 +453,19 @@ impl Driver {
     fn expire(&mut self, partition: PartitionIndex, before: Instant) {
         let older = self.shared.open().take_older(partition, before);
         for batch in older {
-            let error = self.lane(partition).lane.last_error().cloned();
-            let error = super::tended::timed_out(error.as_ref().or(self.roads.trouble()));
+            let error = self.timed_out(partition);
             batch.settles.0.settle(Err(error));
             self.shared.settled(&[batch.id]);
         }
+    }
+
+    /// Why a partition's batch has not been acknowledged in its time.
+    fn timed_out(&mut self, partition: PartitionIndex) -> Error {
+        let unreached = match self.topic.leader(partition) {
+            Ok(leader) => self.roads.trouble(leader).cloned(),
+            Err(error) => Some(error),
+        };
+        timed_out(unreached.as_ref().or(self.lane(partition).lane.last_error()))
     }
 
     fn find(&mut self, now: Instant) {
@@ -446,7 +478,7 @@ impl Driver {
         let (client, report) = (self.client.clone(), self.report.clone());
         let name = self.topic.name.clone();
         self.tasks.spawn(async move {
-            let found = client.find(Wanted::Named(&name)).await;
+            let found = client.refresh(&name).await;
             let _ = report.send(Event::Found(found));
         });
     }

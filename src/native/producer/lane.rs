@@ -16,6 +16,8 @@
 //!   answer first.
 //! - An earlier try may have written the batch that is refused now. Then those behind it keep their
 //!   numbers, too, until the broker says that it misses something.
+//! - A new leader knows all batches that were committed before it, and the old one commits no more. So batches that
+//!   the old one has not answered are sent to the new one, as after a broken connection.
 
 use std::collections::VecDeque;
 
@@ -123,6 +125,11 @@ impl Lane {
             last: None,
             settled: Vec::new(),
         }
+    }
+
+    /// Whether the broker recognises a second try.
+    pub(super) fn is_numbered(&self) -> bool {
+        !matches!(self.numbering, Numbering::Off)
     }
 
     pub(super) fn needs_identity(&self) -> bool {
@@ -260,6 +267,21 @@ impl Lane {
         for batch in &mut self.batches {
             if batch.request == Some(from) {
                 batch.request = Some(to);
+            }
+        }
+    }
+
+    /// Nothing waits for an answer or to be sent again.
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// No answer is awaited any more for the batches under way. `error` is one that may pass.
+    pub(super) fn abandon(&mut self, error: &Error) {
+        debug_assert!(error.is_retriable());
+        for at in 0..self.batches.len() {
+            if self.batches[at].request.is_some() {
+                self.refused(at, error.clone());
             }
         }
     }

@@ -107,6 +107,21 @@ impl Bench {
 }
 
 #[tokio::test]
+async fn batches_of_a_replaced_leader_keep_their_numbers_and_its_late_answers_are_ignored() {
+    let mut bench = Bench::established(0);
+    let sent = [bench.send(2), bench.send(1)];
+    bench.lane.abandon(&Error::new(Kind::Disconnected, "a test"));
+    assert!(bench.lane.drained().is_some());
+    bench.lane.pause(Instant::now());
+    assert_eq!([bench.resend(), bench.resend()], sent.map(Some));
+    bench.answer(2, Err(broker(ErrorCode::INVALID_RECORD)));
+    bench.answer(3, Ok(placed(99)));
+    bench.answer(4, Ok(placed(1)));
+    bench.answer(5, Ok(placed(3)));
+    assert_eq!((bench.ack(1).await, bench.ack(3).await), (Ok(1), Ok(3)));
+}
+
+#[tokio::test]
 async fn the_first_batch_goes_alone_and_five_after_it() {
     let mut bench = Bench::new(0);
     assert_eq!(numbers(&bench.send(2)), (0, 0));

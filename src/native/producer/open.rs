@@ -160,6 +160,8 @@ impl Open {
             while let Some(batch) = queue.batches.pop_front_if(|batch| batch.since < since) {
                 older.push(batch);
             }
+            // The driver may go to sleep now, so the next record must wake it.
+            queue.told &= !queue.batches.is_empty();
         }
         older
     }
@@ -198,6 +200,18 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
+
+    #[test]
+    fn a_record_after_one_that_has_expired_wakes_the_driver() {
+        let (mut open, room) = (Open::new(1, Codec::None, 1 << 20), Arc::new(Semaphore::new(9)));
+        for _ in 0..2 {
+            let room = Arc::clone(&room).try_acquire_owned().unwrap();
+            let pushed = open.push(&Record::new("v"), 1, TimestampMs(0), room);
+            assert!(pushed.unwrap().1);
+            let later = Instant::now() + std::time::Duration::from_secs(1);
+            assert_eq!(open.take_older(PartitionIndex(0), later).len(), 1);
+        }
+    }
 
     #[test]
     fn what_comes_after_the_end_is_refused() {

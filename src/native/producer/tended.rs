@@ -11,12 +11,14 @@ use crate::{Error, Kind};
 
 pub(super) struct Tended {
     pub lane: Lane,
-    /// It had something to send, and no room for it.
+    /// It had something to send, and no room or no connection for it.
     pub waits: bool,
     /// The connection that it sends by.
     road: u64,
     pauses: Option<Pauses>,
     unknown_tries: u32,
+    /// It has heard of another leader since its last failure, so the next failure is old news.
+    is_rerouted: bool,
 }
 
 /// What is to be done after an answer.
@@ -35,6 +37,7 @@ impl Tended {
             road: 0,
             pauses: None,
             unknown_tries: 0,
+            is_rerouted: false,
         }
     }
 
@@ -44,6 +47,15 @@ impl Tended {
             self.road = road;
         }
         self.road == road
+    }
+
+    /// The partition has another leader or epoch, so there is no reason to pause.
+    pub(super) fn reroute(&mut self, now: Instant) {
+        self.pauses = None;
+        match self.lane.paused_until() {
+            Some(_) => self.lane.pause(now),
+            None => self.is_rerouted = !self.lane.is_empty(),
+        }
     }
 
     pub(super) fn tend(&mut self, options: &Options, now: Instant) -> Looked {
@@ -58,7 +70,7 @@ impl Tended {
         let Some(why) = self.lane.drained() else {
             return nothing;
         };
-        let Some(error) = why else {
+        let Some(error) = why.filter(|_| !std::mem::take(&mut self.is_rerouted)) else {
             self.lane.pause(now);
             return Looked {
                 ready: true,
@@ -80,11 +92,6 @@ impl Tended {
             stale: true,
             ..nothing
         }
-    }
-
-    /// Why the oldest batch is given up.
-    pub(super) fn overdue(&self, trouble: Option<&Error>) -> Error {
-        timed_out(self.lane.last_error().or(trouble))
     }
 }
 

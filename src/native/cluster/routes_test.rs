@@ -1,0 +1,106 @@
+//! What a client believes when nodes disagree.
+
+use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+
+use super::*;
+
+/// A partition's index, leader and epoch. -1 is no leader.
+type Row = (i32, i32, i32);
+
+/// Its id is its generation.
+fn whole(generation: u8, rows: &[Row]) -> Told {
+    let mut topic = Topic::of("t", [generation; 16], 0, &[]);
+    let partitions = rows.iter().map(|(index, leader, epoch)| Partition {
+        index: PartitionIndex(*index),
+        leader: Some(NodeId(*leader)).filter(|node| node.0 >= 0),
+        epoch: LeaderEpoch(*epoch),
+        core: CoreId(0),
+    });
+    topic.partitions = partitions.collect();
+    Told {
+        topic,
+        generation: Some(generation.into()),
+        is_whole: true,
+    }
+}
+
+fn part(generation: u8, rows: &[Row]) -> Told {
+    Told {
+        is_whole: false,
+        ..whole(generation, rows)
+    }
+}
+
+fn pushed(first: &Told) -> (Routes, watch::Receiver<Topic>) {
+    let mut routes = Routes::default();
+    let topic = routes.follow(first);
+    routes.hear_push(first, Instant::now());
+    (routes, topic)
+}
+
+/// What followers know after a push, starting from node 1 in epoch 5. None if they are not woken.
+#[track_caller]
+fn check(told: &Told, expected: Option<Told>) {
+    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
+    routes.hear_push(told, Instant::now());
+    let known = topic.has_changed().unwrap().then(|| topic.borrow().clone());
+    assert_eq!(known, expected.map(|told| told.topic));
+}
+
+#[test]
+fn only_a_newer_leader_replaces_a_leader() {
+    check(&part(2, &[(0, 2, 6)]), Some(whole(2, &[(0, 2, 6)])));
+    check(&part(2, &[(0, 1, 5)]), None);
+    check(&part(2, &[(0, 2, 4)]), None);
+    check(&part(2, &[(0, -1, 9)]), None);
+}
+
+#[test]
+fn partitions_are_added_without_gaps() {
+    let both = whole(2, &[(0, 1, 5), (1, -1, -1)]);
+    check(&part(2, &[(1, -1, -1)]), Some(both));
+    check(&part(2, &[(-1, 1, 1), (i32::MAX, 1, 1)]), None);
+}
+
+#[test]
+fn a_topic_never_gives_way_to_an_older_one() {
+    check(&whole(3, &[(0, 2, 1)]), Some(whole(3, &[(0, 2, 1)])));
+    check(&whole(1, &[(0, 2, 9)]), None);
+    check(&part(3, &[(0, 2, 1)]), None);
+    check(&whole(3, &[]), None);
+    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
+    routes.lose_pushes();
+    routes.hear_answer(&whole(1, &[(0, 2, 9)]));
+    assert_eq!(topic.borrow().id, TopicId([2; 16]));
+    routes.change_cluster();
+    routes.hear_answer(&whole(1, &[(0, 2, 9)]));
+    assert_eq!(topic.borrow().id, TopicId([1; 16]));
+}
+
+#[test]
+fn epochs_may_start_again_once_all_nodes_were_gone() {
+    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
+    routes.lose_pushes();
+    let restored = whole(2, &[(0, 2, 3)]);
+    routes.hear_answer(&restored);
+    assert_eq!(*topic.borrow(), restored.topic);
+}
+
+#[test]
+fn nobody_is_asked_while_pushes_may_come() {
+    let first = whole(2, &[(0, 1, 5)]);
+    let ((mut routes, _topic), now) = (pushed(&first), Instant::now());
+    let asks = [0, 999, 1000, 1001, 2000];
+    let asks = asks.map(|ms| routes.must_ask("t", now + Duration::from_millis(ms)));
+    assert_eq!(asks, [false, false, true, false, true]);
+    let gone = Told {
+        topic: Topic::of("t", [0; 16], 3, &[]),
+        ..first
+    };
+    routes.hear_push(&gone, now);
+    assert!(routes.must_ask("t", now));
+    routes.lose_pushes();
+    assert!(routes.must_ask("t", now));
+    routes.unfollow("t");
+    assert_eq!((routes.names().len(), routes.revision()), (0, 2));
+}
