@@ -144,7 +144,8 @@ impl Client {
     /// One topic, all of whose partitions can be addressed. One try.
     pub(crate) async fn find(&self, wanted: Wanted<'_>) -> Result<Told, Error> {
         let told = self.ask_topics(wanted).await?.into_iter().next();
-        let told = told.ok_or_else(|| Error::new(Kind::Protocol, "the broker describes no topic"))?;
+        let told =
+            told.ok_or_else(|| Error::new(Kind::Protocol, "the broker describes no topic"))?;
         told.topic.check()?;
         Ok(told)
     }
@@ -162,7 +163,12 @@ impl Client {
         let version = front.hello().version(Api::Metadata)?;
         let asked = |correlation| match version {
             1 => encode(correlation, 0, &request, Vec::new()),
-            _ => encode(correlation, 0, &v2::MetadataRequest::from(request), Vec::new()),
+            _ => encode(
+                correlation,
+                0,
+                &v2::MetadataRequest::from(request),
+                Vec::new(),
+            ),
         };
         let answer = Answer::of(&front.call(Api::Metadata, asked).await?, front.address())?;
         self.shared.cluster.hear_answer(&answer);

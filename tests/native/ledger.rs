@@ -18,7 +18,9 @@ const BURST: i64 = 5;
 
 /// The offset and the value of each record, by partition, in the order in which they came.
 #[derive(Clone, Default)]
-struct Ledger(Arc<Mutex<Vec<Vec<(i64, i64)>>>>);
+struct Ledger(Arc<Mutex<Vec<Records>>>);
+
+type Records = Vec<(i64, i64)>;
 
 pub(crate) struct Traffic {
     acknowledged: Ledger,
@@ -85,8 +87,15 @@ impl Traffic {
     pub(crate) async fn goes_on(&self, what: &str) {
         let before = self.acknowledged.counts();
         until(what, async || {
-            let has_failed = self.writers.iter().chain([&self.reader]).any(JoinHandle::is_finished);
-            assert!(!has_failed, "{what}: the producer or the consumer has failed");
+            let has_failed = self
+                .writers
+                .iter()
+                .chain([&self.reader])
+                .any(JoinHandle::is_finished);
+            assert!(
+                !has_failed,
+                "{what}: the producer or the consumer has failed"
+            );
             let mut both = self.consumed.counts().into_iter().zip(&before);
             both.all(|(now, before)| now > before + 3 * BURST.unsigned_abs() as usize)
         })
@@ -105,7 +114,13 @@ impl Traffic {
         let stored = Ledger::new(partitions);
         let again = tokio::spawn(read(consumer(client).await, stored.clone()));
         for (what, ledger) in [("consumed", &self.consumed), ("stored", &stored)] {
-            let has_all = async || ledger.counts().iter().zip(&counts).all(|(has, all)| has >= all);
+            let has_all = async || {
+                ledger
+                    .counts()
+                    .iter()
+                    .zip(&counts)
+                    .all(|(has, all)| has >= all)
+            };
             until(what, has_all).await;
             ledger.check(what, &counts);
         }

@@ -193,8 +193,16 @@ mod tests {
                 assert_eq!(news.as_deref(), *indexes, "at {now} since {since:?}");
             }
         };
-        check(topic(1, &[1, 2]), 3, &[(None, Some(&[0, 1])), (Some(3), None)]);
-        check(topic(1, &[1, 3]), 5, &[(Some(3), Some(&[1])), (Some(5), None)]);
+        check(
+            topic(1, &[1, 2]),
+            3,
+            &[(None, Some(&[0, 1])), (Some(3), None)],
+        );
+        check(
+            topic(1, &[1, 3]),
+            5,
+            &[(Some(3), Some(&[1])), (Some(5), None)],
+        );
         let grown = [(Some(3), Some(&[1, 2][..])), (Some(5), Some(&[2]))];
         check(topic(1, &[1, 3, 1]), 6, &grown);
         check(topic(2, &[1]), 7, &[(Some(6), Some(&[0])), (Some(7), None)]);

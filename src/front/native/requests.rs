@@ -12,7 +12,9 @@ use corelog_wire::native::{Api, HEADER_BYTES};
 use super::call::{Call, Malformed};
 use super::context::Context;
 use super::handlers::subscribe::{self, Version};
-use super::handlers::{fetch, hello, init_producer, list_offsets, metadata, produce, topics, watch};
+use super::handlers::{
+    fetch, hello, init_producer, list_offsets, metadata, produce, topics, watch,
+};
 use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
 use crate::operation::Throttle;

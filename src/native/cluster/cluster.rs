@@ -194,7 +194,9 @@ impl Cluster {
         let home = Home {
             node: hello.node,
             cluster: hello.cluster,
-            lists_nodes: hello.version(Api::Metadata).is_ok_and(|version| version > 1),
+            lists_nodes: hello
+                .version(Api::Metadata)
+                .is_ok_and(|version| version > 1),
         };
         let mut known = self.known();
         let last = known.home.replace(home);

@@ -62,7 +62,8 @@ impl Nodes {
     pub(super) fn report(&mut self, from: NodeId, nodes: &[Listed]) {
         if !nodes.is_empty() {
             let down = nodes.iter().filter(|node| !node.is_up);
-            self.reports.insert(from, down.map(|node| node.id).collect());
+            self.reports
+                .insert(from, down.map(|node| node.id).collect());
         }
     }
 
@@ -147,7 +148,11 @@ mod tests {
 
     /// Nodes 1 to 3. Node 3 has no native listener.
     fn list(down: &[i32]) -> Vec<Listed> {
-        let each = [(1, "a", vec![10, 11]), (2, "[::1]", vec![20]), (3, "", vec![])];
+        let each = [
+            (1, "a", vec![10, 11]),
+            (2, "[::1]", vec![20]),
+            (3, "", vec![]),
+        ];
         let each = each.map(|(id, host, ports)| Listed {
             id: NodeId(id),
             host: host.into(),
@@ -167,7 +172,9 @@ mod tests {
         nodes.report(NodeId(3), &list(&[1]));
         assert_eq!(nodes.down(), [NodeId(1)].into());
         assert_eq!(nodes.usable(), [NodeId(2)]);
-        [2, 3].into_iter().for_each(|from| nodes.forget_report(NodeId(from)));
+        [2, 3]
+            .into_iter()
+            .for_each(|from| nodes.forget_report(NodeId(from)));
         assert_eq!(nodes.usable(), [NodeId(1), NodeId(2)]);
     }
 

@@ -177,7 +177,12 @@ mod tests {
 
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
         let (node, core) = (NodeId(0), CoreId(0));
-        let mut buffered = Buffered::new(PartitionIndex(0), Leader { node, core }, log(), Aborted::new(aborted));
+        let mut buffered = Buffered::new(
+            PartitionIndex(0),
+            Leader { node, core },
+            log(),
+            Aborted::new(aborted),
+        );
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
         let (mut found, mut from) = (Vec::new(), Offset(from));
         while let Some(batch) = buffered.next(from, 1 << 20).unwrap() {

@@ -153,7 +153,10 @@ impl State {
         if parts.is_empty() {
             return;
         }
-        let open = self.connections.get(&leader).filter(|open| !open.is_ended());
+        let open = self
+            .connections
+            .get(&leader)
+            .filter(|open| !open.is_ended());
         let Some(connection) = open.cloned() else {
             return self.open(leader);
         };
@@ -301,7 +304,10 @@ impl State {
         if let Some(old) = self.subscriptions.remove(&leader) {
             old.end();
         }
-        let mine = self.cursors.values_mut().filter(|c| c.leader == Some(leader));
+        let mine = self
+            .cursors
+            .values_mut()
+            .filter(|c| c.leader == Some(leader));
         mine.for_each(|cursor| cursor.leader = None);
     }
 

@@ -189,7 +189,9 @@ impl Driver {
             return;
         };
         self.ready.push(partition);
-        let parts = requests.entry(leader).or_insert((request, Parts::default()));
+        let parts = requests
+            .entry(leader)
+            .or_insert((request, Parts::default()));
         if !parts.1.is_empty() && parts.1.bytes() + batch.len() > bytes_max {
             // What is full leaves at once. The batch goes with the next request, by whose number
             // its lane must know it.
@@ -465,7 +467,11 @@ impl Driver {
             Ok(leader) => self.roads.trouble(leader).cloned(),
             Err(error) => Some(error),
         };
-        timed_out(unreached.as_ref().or(self.lane(partition).lane.last_error()))
+        timed_out(
+            unreached
+                .as_ref()
+                .or(self.lane(partition).lane.last_error()),
+        )
     }
 
     fn find(&mut self, now: Instant) {

@@ -110,7 +110,9 @@ impl Bench {
 async fn batches_of_a_replaced_leader_keep_their_numbers_and_its_late_answers_are_ignored() {
     let mut bench = Bench::established(0);
     let sent = [bench.send(2), bench.send(1)];
-    bench.lane.abandon(&Error::new(Kind::Disconnected, "a test"));
+    bench
+        .lane
+        .abandon(&Error::new(Kind::Disconnected, "a test"));
     assert!(bench.lane.drained().is_some());
     bench.lane.pause(Instant::now());
     assert_eq!([bench.resend(), bench.resend()], sent.map(Some));

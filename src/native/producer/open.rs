@@ -203,7 +203,10 @@ mod tests {
 
     #[test]
     fn a_record_after_one_that_has_expired_wakes_the_driver() {
-        let (mut open, room) = (Open::new(1, Codec::None, 1 << 20), Arc::new(Semaphore::new(9)));
+        let (mut open, room) = (
+            Open::new(1, Codec::None, 1 << 20),
+            Arc::new(Semaphore::new(9)),
+        );
         for _ in 0..2 {
             let room = Arc::clone(&room).try_acquire_owned().unwrap();
             let pushed = open.push(&Record::new("v"), 1, TimestampMs(0), room);

@@ -51,7 +51,12 @@ impl Api {
     /// What this build speaks.
     pub const fn range(self) -> ApiRange {
         let max = match self {
-            Api::Hello | Api::Metadata | Api::Produce | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
+            Api::Hello
+            | Api::Metadata
+            | Api::Produce
+            | Api::Fetch
+            | Api::Subscribe
+            | Api::ListOffsets => 2,
             _ => 1,
         };
         ApiRange {

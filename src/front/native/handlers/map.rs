@@ -36,9 +36,9 @@ pub(super) struct Map {
 impl Map {
     pub(super) fn of_version_1() -> Self {
         Self {
- topic_bytes: VERSION_1_TOPIC_BYTES,
- ..Self::within(VERSION_1_BYTES_MAX)
-}
+            topic_bytes: VERSION_1_TOPIC_BYTES,
+            ..Self::within(VERSION_1_BYTES_MAX)
+        }
     }
 
     /// For an answer of version 2 that has these nodes.
@@ -51,7 +51,7 @@ impl Map {
         Self {
             topics: Vec::new(),
             bytes_left,
- topic_bytes: TOPIC_BYTES,
+            topic_bytes: TOPIC_BYTES,
             is_cut: false,
         }
     }

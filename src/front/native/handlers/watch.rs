@@ -36,7 +36,10 @@ pub(in super::super) fn is_asked(frame: &[u8]) -> bool {
     let header = Header::parse(frame, limits(u32::MAX)).ok();
     let header = header.filter(|header| header.version == MetadataRequest::VERSION);
     let view = header.and_then(|header| View::of(header, frame).ok());
-    view.is_some_and(|view| view.read::<MetadataRequest>().is_ok_and(|asked| asked.watch))
+    view.is_some_and(|view| {
+        view.read::<MetadataRequest>()
+            .is_ok_and(|asked| asked.watch)
+    })
 }
 
 pub(in super::super) fn begin<R: Runtime>(
@@ -50,7 +53,8 @@ pub(in super::super) fn begin<R: Runtime>(
     let names = request.topics.as_ref().filter(|_| !request.create);
     let Some(names) = names.filter(|names| names.iter().all(|name| name.len() <= NAME_BYTES_MAX))
     else {
-        let why = "a watch needs the names of its topics, of at most 249 bytes each, and creates none";
+        let why =
+            "a watch needs the names of its topics, of at most 249 bytes each, and creates none";
         return refuse(ErrorCode::INVALID_REQUEST, why);
     };
     let parts = names.len() * PARTS_PER_NAME;
