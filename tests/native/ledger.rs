@@ -153,7 +153,7 @@ async fn write(producer: Producer, to: PartitionIndex, ledger: Ledger, is_over: 
             return;
         }
         // Leaves the nodes the CPU for their elections.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        corelog_faults::pause(Duration::from_millis(5)).await;
     }
 }
 

@@ -133,7 +133,7 @@ pub(crate) async fn soon<T>(what: &str, comes: impl Future<Output = T>) -> T {
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     soon(what, async {
         while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            corelog_faults::pause(Duration::from_millis(10)).await;
         }
     })
     .await;
