@@ -289,6 +289,9 @@ impl Node {
         let offered = (disk.hard_state.term, disk.settled);
         let ended = self.consensus.end(GROUP, offered, disk.start.term_before);
         let Some((hard_state, forgot)) = ended else {
+            if let Some(number) = self.consensus.begins(GROUP) {
+                self.consensus.retry_snapshot(GROUP, number);
+            }
             return Vec::new();
         };
         self.disk = Disk {
