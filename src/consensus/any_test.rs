@@ -123,7 +123,7 @@ impl Bench {
             words[2] = self.number(last);
         }
         let message = PeerMessage::new(GROUP, m).with_words(words);
-        let bytes = Bytes::from(message.encode().concat());
+        let bytes = Bytes::from(message.encode(&[]).concat());
         let node = NodeId(1 + self.random.below(5) as i32);
         let message = PeerMessage::decode(bytes).ok()?;
         Some(In::Peer(message.from_node(node)))
@@ -333,7 +333,7 @@ impl Bench {
                     self.seen.begun += u64::from(ended.is_some());
                     is_there &= ended.is_none();
                 }
-                Out::Send { message, .. } => drop(message.encode()),
+                Out::Send { message, .. } => drop(message.encode(&[])),
                 Out::Durable { .. }
                 | Out::Ready { .. }
                 | Out::Refused { .. }

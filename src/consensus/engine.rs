@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, LogIndex, LogStart, Member, Monotonic, Offset, Random, Term,
+    Entry, GroupId, LogIndex, LogStart, Member, Monotonic, Random, Term,
 };
-use raft::prelude::{ConfState, Config, Entry as RaftEntry, Message, MessageType};
+use raft::prelude::{ConfState, Config, Message, MessageType};
 use raft::{RawNode, StateRole};
 
 use crate::api::{Out, Restored, Spec, StateLoss};
@@ -20,9 +20,10 @@ use crate::members::Members;
 use crate::message::PeerMessage;
 use crate::observation::ElectionReason;
 use crate::piggyback::{FromMember, Piggyback, Status};
+use crate::proposals::Proposals;
 use crate::quiesce::Quiescence;
 use crate::reconfiguration::TargetConfiguration;
-use crate::store::{Store, context};
+use crate::store::Store;
 use crate::validation::Verdict;
 
 /// Ticks without a heartbeat until a follower campaigns: 10 to 19 of them.
@@ -71,6 +72,7 @@ pub(crate) struct Engine {
     pub(crate) applied: LogIndex,
     pub(crate) commit_notice: CommitNotice,
     pub(crate) fetches: Fetches,
+    pub(crate) proposals: Proposals,
     /// What was proposed and not taken yet, of a single voter: see `single_voter.rs`.
     pub(crate) alone: Option<Vec<Entry>>,
     pub(crate) turn: Turn,
@@ -149,6 +151,7 @@ impl Engine {
             applied,
             commit_notice: CommitNotice::default(),
             fetches: Fetches::default(),
+            proposals: Proposals::default(),
             alone: None,
             turn: Turn::default(),
         })
@@ -284,7 +287,7 @@ impl Engine {
                 let last = is_heartbeat.then_some(message.raft.index);
                 let is_refusal = message.raft.reject;
                 if self.hear(&message) {
-                    self.see(message.raft);
+                    self.see(*message.raft);
                 }
                 if is_heartbeat || is_refusal {
                     self.check_snapshot_needed(now, (from, last), out);
@@ -293,7 +296,7 @@ impl Engine {
                     self.trust();
                 }
             }
-            MsgTimeoutNow if is_present => self.take_over(message.raft),
+            MsgTimeoutNow if is_present => self.take_over(*message.raft),
             MsgSnapshot => self.receive_snapshot(&message.raft, out),
             MsgRequestVoteResponse | MsgRequestPreVoteResponse if !message.raft.reject => {
                 for vote in self.count(message) {
@@ -302,7 +305,7 @@ impl Engine {
             }
             MsgRequestVote | MsgRequestPreVote => {
                 self.lost_state.waive_log(&mut message.raft);
-                self.see(message.raft);
+                self.see(*message.raft);
                 self.answered_candidate(now, from);
                 // Somebody hears no leader.
                 self.unquiesce(now, out);
@@ -313,14 +316,14 @@ impl Engine {
                     self.members.held = leader.held;
                 }
 
-                self.see(message.raft);
+                self.see(*message.raft);
                 if !is_late {
                     self.quiesce_if_asked(now, leader.asks_to_quiesce, out);
                 }
                 self.discard_if_held(out);
                 self.answer_heartbeats(out);
             }
-            _ => self.see(message.raft),
+            _ => self.see(*message.raft),
         }
     }
 
@@ -352,44 +355,6 @@ impl Engine {
         let is_answer = |m: &mut Message| m.get_msg_type() == MessageType::MsgHeartbeatResponse;
         let answers = self.node.raft.msgs.extract_if(.., is_answer).collect();
         self.send(answers, out);
-    }
-
-    /// False if this replica does not lead, or is handing over: nothing was taken. A follower's
-    /// engine would forward it, and nobody could say what became of it. Once one was refused, so
-    /// are those that were made before whoever proposes hears of it: their offsets follow on it.
-    ///
-    /// # Errors
-    /// It is no entry that could follow the last.
-    pub(crate) fn propose(
-        &mut self,
-        kind: EntryKind,
-        base: Offset,
-        data: Bytes,
-    ) -> Result<bool, String> {
-        if self.is_alone() && !self.wants_change {
-            self.propose_alone(kind, base, data)?;
-            return Ok(true);
-        }
-        if self.alone.is_some() {
-            self.refused = true;
-            return Ok(false);
-        }
-        if !self.leads() || self.refused || self.said != Some(self.said_now()) {
-            self.refused = self.leads();
-            return Ok(false);
-        }
-        let entry = RaftEntry {
-            context: context(kind, base),
-            data,
-            ..RaftEntry::default()
-        };
-        let mut message = Message::default();
-        message.set_msg_type(MessageType::MsgPropose);
-        message.from = self.node.raft.id;
-        message.entries.push(entry);
-        let taken = self.node.step(message).is_ok();
-        self.refused = !taken;
-        Ok(taken)
     }
 
     /// # Errors
@@ -432,6 +397,8 @@ impl Engine {
             };
             let mut message = PeerMessage::new(self.group, message);
             self.add_piggyback(&mut message);
+            // One flush often covers several appends.
+            out.pop_if(|last| matches!(last, Out::Send { message: last, .. } if message.supersedes(last)));
             out.push(Out::Send { to, message });
         }
     }

@@ -50,6 +50,10 @@ mod peers_test;
 mod piggyback;
 #[cfg(feature = "planted")]
 pub mod planted;
+mod proposals;
+#[cfg(test)]
+mod proposals_test;
+mod queries;
 mod quiesce;
 mod ready;
 mod reconfiguration;

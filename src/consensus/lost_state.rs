@@ -316,7 +316,7 @@ impl Engine {
         let voters = self.members.others().filter(|peer| peer.is_voter);
         let voters: Vec<u64> = voters.map(|peer| peer.member.id).collect();
         let is_sound = self.lost_state.forgot == StateLoss::Nothing && loss == Loss::Nothing;
-        let vote = message.raft;
+        let vote = *message.raft;
         ballot
             .granted
             .retain(|(known, _)| known.from != vote.from && voters.contains(&known.from));

@@ -1,15 +1,12 @@
 //! All groups of one core.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
-use std::time::Duration;
 
 use corelog_base::{
-    GroupId, HardState, Key, LogIndex, Member, Monotonic, NodeId, Random, Slot, Slots, Term,
+    GroupId, HardState, Key, LogIndex, Monotonic, NodeId, Random, Slot, Slots, Term,
 };
 
-use crate::api::{In, Limits, Out, Restored, Spec, Standing, StateLoss};
-use crate::configuration::Configuration;
+use crate::api::{In, Limits, Out, Restored, Spec, StateLoss};
 use crate::engine::Engine;
 use crate::lost_state::report_lost_state;
 
@@ -22,7 +19,7 @@ pub struct Consensus {
     /// Groups with more than one voter where something happens: they hear the clock.
     ticking: BTreeSet<GroupId>,
     /// Groups with other members, whether something happens there or not.
-    shared: BTreeSet<GroupId>,
+    pub(crate) shared: BTreeSet<GroupId>,
     /// Touched since the last flush, each once.
     touched: Vec<Slot>,
     /// When groups want to be woken. One that has changed its mind is found here once more.
@@ -113,7 +110,7 @@ impl Consensus {
                 kind,
                 base_offset,
                 data,
-            } => self.call(now, group, out, |engine, out| {
+            } => self.enter(now, group, out, |engine, out| {
                 if !engine.propose(kind, base_offset, data)? {
                     out.push(Out::Refused { group, base_offset });
                 }
@@ -199,6 +196,9 @@ impl Consensus {
         let share = self.limits.window_bytes_max / sharing;
         let window = share.min(self.limits.group_window_bytes_max);
         for slot in std::mem::take(&mut self.touched) {
+            if self.groups.at(slot).is_some_and(|(_, engine)| !engine.proposals.is_empty()) {
+                self.call(now, slot, out, |_, _| Ok(()));
+            }
             while let Some((_, engine)) = self.groups.at(slot)
                 && engine.has_ready()
             {
@@ -274,76 +274,6 @@ impl Consensus {
             self.alarms.insert((now, group));
         }
         engine.followed_at(now)
-    }
-
-    /// The last entry that so many voters hold durably, or all if they are fewer, as the leader sees it; 0 if
-    /// this replica does not lead.
-    pub fn held_by(&self, group: GroupId, count: usize) -> LogIndex {
-        let engine = self.groups.get(&group).filter(|engine| engine.leads());
-        engine.map_or(LogIndex(0), |engine| match engine.members.is_lone() {
-            // The engine is not told of what a leader has that agrees with nobody.
-            true => engine.durable.index,
-            false => engine.members.held_by(&engine.node, count),
-        })
-    }
-
-    /// Every voter, as the leader sees it; nobody if this replica does not lead.
-    pub fn standings(&self, group: GroupId, now: Monotonic, lag_max: Duration) -> Vec<Standing> {
-        let engine = self.groups.get(&group).filter(|engine| engine.leads());
-        engine.map_or_else(Vec::new, |engine| {
-            let lag_max = (lag_max, engine.patience(now));
-            let all = engine.members.standings(&engine.node, now, lag_max);
-            all.collect()
-        })
-    }
-
-    /// The node of a follower that waits for what [`Out::Read`] has asked for. None if nobody does any more.
-    pub fn awaits(&self, group: GroupId, from: LogIndex) -> Option<NodeId> {
-        self.groups.get(&group)?.awaits(from)
-    }
-
-    /// Whether this leader has sent these entries to a follower, and waits for the answer.
-    pub fn are_underway(&self, group: GroupId, entries: &Range<LogIndex>) -> bool {
-        let engine = self.groups.get(&group);
-        engine.is_some_and(|engine| engine.are_underway(entries))
-    }
-
-    /// The group's members, as its log has said them here. None if there is no such group.
-    pub fn configuration(&self, group: GroupId) -> Option<&Configuration> {
-        let engine = self.groups.get(&group);
-        engine.map(|engine| engine.members.configuration())
-    }
-
-    /// The last index at which the group's log may start so that no member needs a snapshot.
-    pub fn compactable(&self, group: GroupId) -> LogIndex {
-        let engine = self.groups.get(&group);
-        engine.map_or(LogIndex(0), |engine| engine.compactable())
-    }
-
-    /// The last index at which the group's log may start at all. A member that lacks what lies before gets a snapshot.
-    pub fn removable(&self, group: GroupId) -> LogIndex {
-        let engine = self.groups.get(&group);
-        engine.map_or(LogIndex(0), |engine| engine.removable())
-    }
-
-    /// The last entry of a group's log here. None if there is no such group, or its log is of no use.
-    pub fn last(&self, group: GroupId) -> Option<(Term, LogIndex)> {
-        let engine = self.groups.get(&group);
-        let engine = engine.filter(|engine| engine.lost_state.forgot != StateLoss::Everything)?;
-        let (index, term) = engine.node.store().last();
-        Some((term, index))
-    }
-
-    /// The groups in which this replica refuses a leader: see [`Out::Contradicted`].
-    /// With each comes the replica that was refused last.
-    pub fn contradicted(&self) -> impl Iterator<Item = (GroupId, Member)> {
-        let all = self.shared.iter();
-        all.filter_map(|group| Some((*group, self.refused(*group)?)))
-    }
-
-    pub fn refused(&self, group: GroupId) -> Option<Member> {
-        let engine = self.groups.get(&group)?;
-        engine.members.member(engine.contradiction.last()?)
     }
 
     fn shared(&self) -> Vec<GroupId> {
@@ -446,9 +376,22 @@ impl Consensus {
         }
     }
 
-    /// One call into one group's engine. If it fails, what it did is discarded and the group is
-    /// quarantined; the others go on.
+    /// Any call but a proposal: the engine gets the proposals that wait first.
     fn call(
+        &mut self,
+        now: Monotonic,
+        group: impl Into<Key>,
+        out: &mut Vec<Out>,
+        work: impl FnOnce(&mut Engine, &mut Vec<Out>) -> Result<(), String>,
+    ) {
+        self.enter(now, group, out, |engine, out| {
+            engine.step_proposals()?;
+            work(engine, out)
+        });
+    }
+
+    /// If the work fails, what it did is discarded and the group is quarantined; the others go on.
+    fn enter(
         &mut self,
         now: Monotonic,
         group: impl Into<Key>,

@@ -25,7 +25,7 @@
 //! it are sent it. In a heartbeat, the context is a number that comes back with the answer.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{GroupId, LogIndex, NodeId};
+use corelog_base::{Gathered, GroupId, LogIndex, NodeId, crc32c, crc32c_combine};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
 use crate::piggyback::{FromLeader, FromMember, Piggyback};
@@ -33,15 +33,22 @@ use crate::piggyback::{FromLeader, FromMember, Piggyback};
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 120;
 const ENTRY_BYTES: usize = 24;
+/// Shorter data is copied behind its header: that costs less than one more part to count, sum and send.
+const GATHERED_BYTES_MIN: usize = 2048;
+/// A record batch has its CRC32C in the four bytes before this place, and it covers all from here on.
+const BATCH_SUMMED_AT: usize = 21;
 
 /// One message of one group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     group: GroupId,
-    pub(crate) raft: Message,
+    /// Boxed, because each input and output of consensus is as large as the largest one.
+    pub(crate) raft: Box<Message>,
     pub(crate) piggyback: Piggyback,
     /// The node that it came from, as the way between nodes knows it. It does not travel.
     pub(crate) sender: Option<NodeId>,
+    /// Entries from this one on were proposed in this turn. It does not travel.
+    proposed_from: Option<LogIndex>,
 }
 
 /// The bytes are not a message of a version that is known here.
@@ -67,8 +74,9 @@ impl PeerMessage {
         Self {
             group,
             piggyback: Piggyback::empty(raft.get_msg_type()),
-            raft,
+            raft: Box::new(raft),
             sender: None,
+            proposed_from: None,
         }
     }
 
@@ -132,16 +140,48 @@ impl PeerMessage {
         self.raft.to
     }
 
-    /// Gathered: the headers, and the entries' data as they are.
+    /// Whether both acknowledge entries to the same leader, and this one says all that the earlier one does.
+    pub(crate) fn supersedes(&self, earlier: &Self) -> bool {
+        let acknowledges = |message: &Self| {
+            let m = &message.raft;
+            let is_ack = m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject;
+            is_ack.then_some((message.group, m.to, m.term))
+        };
+        acknowledges(self).is_some()
+            && acknowledges(self) == acknowledges(earlier)
+            && self.piggyback == earlier.piggyback
+            && self.raft.index >= earlier.raft.index
+    }
+
+    /// The batches from this entry on have just been checked against their own checksums, so they need not be read for
+    /// the message's. One that is sent again is read: if it had changed in memory, no follower would ever take the message.
+    pub(crate) fn note_proposed(&mut self, from: LogIndex) {
+        self.proposed_from = Some(from);
+    }
+
+    /// The CRC32C of an entry's data, if it is known without reading them.
+    fn known_sum(&self, entry: &RaftEntry) -> Option<u32> {
+        let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
+        self.proposed_from.filter(|from| is_batch && from.0 <= entry.index)?;
+        let (head, summed) = entry.data.split_at_checked(BATCH_SUMMED_AT)?;
+        let sum = u32::from_be_bytes(*head.last_chunk()?);
+        Some(crc32c_combine(crc32c(head), sum, summed.len() as u64))
+    }
+
+    /// Behind `prefix`: the headers with short entries, and the data of long ones as they are.
     ///
     /// # Panics
     /// If the engine made a kind of message that does not travel, or an entry of 4 GiB.
-    pub fn encode(&self) -> Vec<Bytes> {
+    pub fn encode(&self, prefix: &[u8]) -> Gathered {
         let m = &self.raft;
         let kind = KINDS.iter().position(|k| *k == m.get_msg_type());
         let kind = kind.expect("only these kinds leave a replica");
-        let mut parts = Vec::with_capacity(1 + 2 * m.entries.len());
-        let mut head = BytesMut::with_capacity(HEADER_BYTES + m.context.len() + ENTRY_BYTES);
+        let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
+        let copied = |entry| if is_copied(entry) { entry.data.len() } else { 0 };
+        let entries = m.entries.iter().map(|entry| ENTRY_BYTES + entry.context.len() + copied(entry));
+        let bytes = prefix.len() + HEADER_BYTES + m.context.len() + entries.sum::<usize>();
+        let (mut head, mut parts) = (BytesMut::with_capacity(bytes), Gathered::default());
+        head.put_slice(prefix);
         head.put_u8(VERSION);
         head.put_u8(length(kind));
         head.put_u8(u8::from(m.reject));
@@ -176,8 +216,15 @@ impl PeerMessage {
             head.put_u64_le(entry.term);
             head.put_u64_le(entry.index);
             head.put_slice(&entry.context);
+            if is_copied(entry) {
+                head.put_slice(&entry.data);
+                continue;
+            }
             parts.push(head.split().freeze());
-            parts.push(entry.data.clone());
+            match self.known_sum(entry) {
+                Some(sum) => parts.push_summed(entry.data.clone(), sum),
+                None => parts.push(entry.data.clone()),
+            }
         }
         if !head.is_empty() {
             parts.push(head.freeze());
@@ -235,9 +282,10 @@ impl PeerMessage {
         }
         Ok(Self {
             group,
-            raft: m,
+            raft: Box::new(m),
             piggyback,
             sender: None,
+            proposed_from: None,
         })
     }
 }

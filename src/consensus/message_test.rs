@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use corelog_base::{GroupId, Random};
+use corelog_base::{GroupId, LogIndex, Random, crc32c};
 use corelog_fuzz::{Counting, Fuzz, Seed};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
@@ -31,7 +31,7 @@ fn sample() -> PeerMessage {
 }
 
 fn joined(message: &PeerMessage) -> Bytes {
-    Bytes::from(message.encode().concat())
+    Bytes::from(message.encode(&[]).concat())
 }
 
 #[test]
@@ -96,10 +96,38 @@ fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
     };
     let message = PeerMessage::decode(bytes.clone()).unwrap();
     assert_eq!(message, sample());
-    let parts = message.encode();
-    let data = &message.raft.entries[2].data;
-    assert!(inside(data, &bytes));
-    assert!(parts.iter().any(|part| part.as_ptr() == data.as_ptr()));
+    let parts = message.encode(&[]);
+    assert_eq!(parts.concat(), bytes);
+    assert!(inside(&message.raft.entries[2].data, &bytes));
+}
+
+/// A record batch, as far as its checksum goes.
+fn batch(bytes: usize) -> Vec<u8> {
+    let mut batch: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
+    let sum = crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&sum.to_be_bytes());
+    batch
+}
+
+#[test]
+fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
+    let mut message = sample();
+    let mut changed = batch(5000);
+    changed[4000] ^= 1;
+    let data = [changed, batch(100), batch(100_000), vec![7; 3000], batch(2048)];
+    let contexts: [&[u8]; 5] = [b"", b"", b"", b"123456789", b""];
+    for ((index, data), context) in (44..).zip(data).zip(contexts) {
+        message.raft.entries.push(entry(7, index, context, data));
+    }
+    message.note_proposed(LogIndex(45));
+    let parts = message.encode(b"prefix");
+    let whole = parts.concat();
+    assert_eq!(parts.crc(), crc32c(&whole));
+    let is_part = |e: &&RaftEntry| parts.iter().any(|part| part.as_ptr() == e.data.as_ptr());
+    let gathered = message.raft.entries.iter().filter(is_part).map(|e| e.index);
+    assert_eq!(gathered.collect::<Vec<_>>(), [44, 46, 47, 48]);
+    let came = PeerMessage::decode(Bytes::from(whole).slice(6..)).unwrap();
+    assert_eq!(came.raft, message.raft);
 }
 
 #[test]

@@ -85,6 +85,14 @@ fn a_follower_answers_once_what_it_took_is_durable() {
     assert_eq!(said(&mut consensus, state), ["send"]);
 }
 
+#[test]
+fn one_flush_is_acknowledged_once() {
+    let mut consensus = one_of_three();
+    said(&mut consensus, append(1, (3, 1), &[1]));
+    said(&mut consensus, append(1, (4, 1), &[1]));
+    assert_eq!(said(&mut consensus, persisted(5, 1)), ["send"]);
+}
+
 /// Term 2's entries here are replaced by one of term 1 from the leader of term 3: the index that
 /// was durable before says nothing about it.
 #[test]

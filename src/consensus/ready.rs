@@ -62,7 +62,15 @@ impl Engine {
         let committed = ready.take_committed_entries();
         let entries = self.append(ready.take_entries())?;
         self.say_leadership(now, out);
+        let before = out.len();
         self.send(ready.take_messages(), out);
+        if let Some(first) = entries.first().filter(|first| first.term.0 == self.node.raft.term) {
+            for sent in out.iter_mut().skip(before) {
+                if let Out::Send { message, .. } = sent {
+                    message.note_proposed(first.index);
+                }
+            }
+        }
         let hard_state = ready.hs().and_then(|state| self.new_state(state));
         self.durable.unflushed.push_back(Unflushed {
             since: now,

@@ -170,7 +170,7 @@ impl Sim {
             return;
         }
         let to = place_of(message.to());
-        let bytes = Bytes::from(message.encode().concat());
+        let bytes = Bytes::from(message.encode(&[]).concat());
         self.trace.update(&bytes);
         if self.random.chance(10) {
             self.network.push((to, bytes.clone()));

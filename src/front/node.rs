@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use corelog_base::{CoreId, Member, NodeId, TimestampMs, TopicId};
+use bytes::BytesMut;
+use corelog_base::{Gathered, CoreId, Member, NodeId, TimestampMs, TopicId};
 use corelog_broker::{AdminRequest, Broker, Lanes, Peers, Setup, Traffic, lanes};
 use corelog_cluster::{Admission, ClusterId, Local, core_of};
 use corelog_log::{JournalId, JournalOptions, Share};
@@ -225,7 +225,7 @@ fn journals() -> Vec<JournalId> {
 struct Silent;
 
 impl Peers for Silent {
-    fn send(&self, _: NodeId, _: CoreId, _: Traffic, _: Vec<Bytes>) -> bool {
+    fn send(&self, _: NodeId, _: CoreId, _: Traffic, _: Gathered) -> bool {
         false
     }
 

@@ -14,7 +14,7 @@
 //! 8 bytes, whose length is then overwritten with 2^32 - 2.
 
 use bytes::Bytes;
-use corelog_base::Crc32c;
+use corelog_base::{crc32c, crc32c_combine};
 
 pub(crate) const HEADER_BYTES: usize = 8;
 pub(crate) const BEAT: u32 = u32::MAX;
@@ -23,35 +23,30 @@ pub(crate) const COUNTER_BYTES: u32 = 8;
 
 /// What is sent for a beat.
 pub(crate) fn beat() -> Bytes {
-    Bytes::copy_from_slice(&header(BEAT, []))
+    let length = BEAT.to_le_bytes();
+    [length, crc32c(&length).to_le_bytes()].concat().into()
 }
 
 /// A beat that tells the sender's counter.
 pub(crate) fn counter_beat(counter: u64) -> Bytes {
     let counter = counter.to_le_bytes();
-    let mut header = header(COUNTER_BYTES, [&counter[..]]);
+    let mut header = header(&counter);
     header[..4].copy_from_slice(&COUNTER.to_le_bytes());
     [header, counter].concat().into()
 }
 
-pub(crate) fn header<'a>(
-    length: u32,
-    parts: impl IntoIterator<Item = &'a [u8]>,
-) -> [u8; HEADER_BYTES] {
-    let mut header = [0; HEADER_BYTES];
-    header[..4].copy_from_slice(&length.to_le_bytes());
-    header[4..].copy_from_slice(&checksum(length, parts).to_le_bytes());
-    header
+pub(crate) fn header(payload: &[u8]) -> [u8; HEADER_BYTES] {
+    let length = u32::try_from(payload.len()).expect("a frame's length has 32 bits");
+    header_of_summed(length, crc32c(payload))
 }
 
-/// Of a frame whose payload lies in these parts.
-pub(crate) fn checksum<'a>(length: u32, parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
-    let mut sum = Crc32c::new();
-    sum.update(&length.to_le_bytes());
-    for part in parts {
-        sum.update(part);
-    }
-    sum.finish()
+/// Of a frame whose payload has this CRC32C.
+pub(crate) fn header_of_summed(length: u32, sum: u32) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[..4].copy_from_slice(&length.to_le_bytes());
+    let sum = crc32c_combine(crc32c(&header[..4]), sum, length.into());
+    header[4..].copy_from_slice(&sum.to_le_bytes());
+    header
 }
 
 #[cfg(test)]
@@ -60,8 +55,7 @@ mod tests {
 
     #[test]
     fn the_layout_is_frozen() {
-        let parts: [&[u8]; 2] = [b"12345", b"6789"];
-        assert_eq!(header(9, parts), [9, 0, 0, 0, 0x78, 0xd2, 0x17, 0x57]);
+        assert_eq!(header(b"123456789"), [9, 0, 0, 0, 0x78, 0xd2, 0x17, 0x57]);
         assert_eq!(
             &beat()[..],
             [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]

@@ -5,14 +5,16 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::frame::{BEAT, COUNTER, HEADER_BYTES, checksum};
+use crate::frame::{BEAT, COUNTER, HEADER_BYTES, header};
 
 /// Memory is taken for at most so many bytes of a frame that have not come, or for as many as have
 /// come if that is more: its length is only what the peer says.
 const AHEAD_BYTES: usize = 1 << 20;
 /// Into which small frames are received.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-const _: () = assert!(HEADER_BYTES < CHUNK_BYTES && CHUNK_BYTES < AHEAD_BYTES);
+/// What is received behind a large frame. The next one is probably large too, and what has come of it is copied.
+const PEEK_BYTES: usize = 1 << 10;
+const _: () = assert!(HEADER_BYTES < PEEK_BYTES && PEEK_BYTES < CHUNK_BYTES && CHUNK_BYTES < AHEAD_BYTES);
 
 /// What a peer never sends: the connection is of no use any more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +38,9 @@ pub(crate) struct Inbox {
     bytes: BytesMut,
     frame_bytes_max: u32,
     /// Of the frame that has begun.
-    checksum: u32,
+    checksum: [u8; 4],
+    /// Nothing was received since a frame that had memory of its own.
+    follows_large: bool,
 }
 
 impl Inbox {
@@ -44,7 +48,8 @@ impl Inbox {
         Self {
             bytes: BytesMut::new(),
             frame_bytes_max,
-            checksum: 0,
+            checksum: [0; 4],
+            follows_large: false,
         }
     }
 
@@ -55,7 +60,7 @@ impl Inbox {
         };
         let [a, b, c, d, checksum @ ..] = *header;
         let length = u32::from_le_bytes([a, b, c, d]);
-        self.checksum = u32::from_le_bytes(checksum);
+        self.checksum = checksum;
         self.bytes.advance(HEADER_BYTES);
         match length {
             BEAT => Ok(Some(Next::Beat)),
@@ -74,8 +79,9 @@ impl Inbox {
         if frame.len() > CHUNK_BYTES && self.bytes.is_empty() {
             // Its memory was its own: an idle connection must not keep all of it for a chunk.
             self.bytes = BytesMut::new();
+            self.follows_large = true;
         }
-        match checksum(length, [&frame[..]]) == self.checksum {
+        match header(&frame).ends_with(&self.checksum) {
             true => Ok(Some(frame)),
             false => Err(Bad::Checksum),
         }
@@ -87,6 +93,9 @@ impl Inbox {
         let mut bytes = std::mem::take(&mut self.bytes);
         let here = bytes.len();
         debug_assert!(here < wanted);
+        if std::mem::take(&mut self.follows_large) {
+            return moved(&bytes, PEEK_BYTES);
+        }
         if wanted > CHUNK_BYTES {
             let is_own = bytes.capacity() > CHUNK_BYTES;
             if is_own && bytes.capacity() > here {

@@ -3,7 +3,7 @@ use crate::frame::{beat, header};
 
 fn frame(byte: u8, length: usize) -> Vec<u8> {
     let payload = vec![byte; length];
-    let header = header(length as u32, [&payload[..]]);
+    let header = header(&payload);
     [&header[..], &payload].concat()
 }
 
@@ -107,4 +107,16 @@ fn what_is_no_frame_is_refused() {
     let mut shorter = frame(1, 1000);
     shorter[0] -= 1;
     assert_eq!(receive(&shorter, 1000).unwrap_err(), Bad::Checksum);
+}
+
+#[test]
+fn little_of_large_frames_is_received_where_it_must_be_copied_from() {
+    let mut inbox = Inbox::new(8 << 20);
+    inbox.put(BytesMut::from(&frame(1, 100_000)[..]));
+    assert_eq!(inbox.next(), Ok(Some(Next::Frame(100_000))));
+    assert!(inbox.frame(100_000).unwrap().is_some());
+    let peek = inbox.take(HEADER_BYTES);
+    assert_eq!(peek.capacity(), PEEK_BYTES);
+    inbox.put(peek);
+    assert_eq!(inbox.take(100).capacity(), CHUNK_BYTES, "small ones follow");
 }

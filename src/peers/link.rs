@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use bytes::Bytes;
-use corelog_base::CoreId;
+use corelog_base::{Gathered, CoreId};
 use corelog_rt::{Notify, Shared};
 
 use crate::outbox::Outbox;
@@ -61,7 +61,7 @@ impl Link {
     }
 
     /// Takes a frame, if it can be sent soon.
-    pub(crate) fn send(&self, from: CoreId, parts: Vec<Bytes>, bytes: u32) -> Sent {
+    pub(crate) fn send(&self, from: CoreId, parts: Gathered, bytes: u32) -> Sent {
         let (sent, wakes) = self.state.with(|state| {
             state.wanted = true;
             state.senders.insert(from);

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use corelog_base::Gathered;
 
-use crate::frame::{HEADER_BYTES, header};
+use crate::frame::{HEADER_BYTES, header_of_summed};
 
 /// One send carries at most so many bytes, unless a single frame is longer.
 const SEND_BYTES_MAX: u64 = 1 << 20;
@@ -16,7 +17,7 @@ const SCRATCH_BYTES: usize = 16 << 10;
 const _: () = assert!(HEADER_BYTES + (COPIED_BYTES as usize) < SCRATCH_BYTES);
 
 struct Waiting {
-    parts: Vec<Bytes>,
+    parts: Gathered,
     bytes: u32,
 }
 
@@ -46,7 +47,7 @@ impl Outbox {
     /// Takes a frame of so many bytes. False if too much waits already; a frame that is alone
     /// always fits.
     #[must_use]
-    pub(crate) fn push(&mut self, parts: Vec<Bytes>, bytes: u32) -> bool {
+    pub(crate) fn push(&mut self, parts: Gathered, bytes: u32) -> bool {
         let cost = u64::from(bytes) + FRAME_COST_BYTES;
         if self.bytes > 0 && self.bytes + cost > self.bytes_max {
             return false;
@@ -84,8 +85,7 @@ impl Outbox {
     }
 
     fn lay_out(&mut self, frame: Waiting, parts: &mut Vec<Bytes>) {
-        let slices = frame.parts.iter().map(|part| &part[..]);
-        let header = header(frame.bytes, slices);
+        let header = header_of_summed(frame.bytes, frame.parts.crc());
         let is_copied = frame.bytes <= COPIED_BYTES;
         let copied = if is_copied { frame.bytes as usize } else { 0 };
         if self.scratch.capacity() - self.scratch.len() < HEADER_BYTES + copied {
@@ -100,7 +100,7 @@ impl Outbox {
                 .for_each(|part| self.scratch.put_slice(part));
         } else {
             self.cut(parts);
-            parts.extend(frame.parts);
+            parts.extend(frame.parts.into_parts());
         }
     }
 

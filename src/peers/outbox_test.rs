@@ -1,11 +1,11 @@
 use super::*;
 use crate::inbox::{Inbox, Next};
 
-fn parts(byte: u8, lengths: &[usize]) -> (Vec<Bytes>, u32) {
+fn parts(byte: u8, lengths: &[usize]) -> (Gathered, u32) {
     let parts = lengths
         .iter()
         .map(|length| Bytes::from(vec![byte; *length]));
-    (parts.collect(), lengths.iter().sum::<usize>() as u32)
+    (parts.collect::<Vec<_>>().into(), lengths.iter().sum::<usize>() as u32)
 }
 
 fn frames(sent: &[Bytes]) -> Vec<Bytes> {

@@ -5,8 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
@@ -167,13 +166,13 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends the parts as one frame to a core of another node. Never blocks. What is dropped is
     /// counted, and the log says when that begins and when it ends.
-    pub fn send(&self, to: NodeId, core: CoreId, lane: Lane, parts: Vec<Bytes>) -> Sent {
+    pub fn send(&self, to: NodeId, core: CoreId, lane: Lane, parts: impl Into<Gathered>) -> Sent {
         let target = Target {
             node: to,
             core,
             lane,
         };
-        let sent = self.0.route(target, parts);
+        let sent = self.0.route(target, parts.into());
         if let Sent::Dropped(why) = sent {
             self.0.dropped(to, 1, why);
         }

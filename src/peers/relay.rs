@@ -12,8 +12,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 
 use crate::outbox::FRAME_COST_BYTES;
 use crate::outgoing::Target;
@@ -44,7 +43,7 @@ struct Mailbox {
 pub(crate) struct Parcel {
     pub(crate) from: CoreId,
     pub(crate) to: Target,
-    pub(crate) parts: Vec<Bytes>,
+    pub(crate) parts: Gathered,
     pub(crate) bytes: u32,
 }
 

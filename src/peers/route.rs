@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-use corelog_base::NodeId;
+use corelog_base::{Gathered, NodeId};
 use corelog_rt::Runtime;
 
 use crate::link::Link;
@@ -13,10 +12,9 @@ use crate::receiver::{Dropped, Sent};
 use crate::relay::{Parcel, Passed, Relays};
 
 impl<R: Runtime> Inner<R> {
-    pub(crate) fn route(self: &Rc<Self>, to: Target, parts: Vec<Bytes>) -> Sent {
-        let bytes: usize = parts.iter().map(Bytes::len).sum();
+    pub(crate) fn route(self: &Rc<Self>, to: Target, parts: Gathered) -> Sent {
         let bytes_max = self.nodes.with(|nodes| nodes.frame_bytes_max(to));
-        let Some(bytes) = u32::try_from(bytes).ok().filter(|n| *n <= bytes_max) else {
+        let Some(bytes) = u32::try_from(parts.bytes()).ok().filter(|n| *n <= bytes_max) else {
             return Sent::Dropped(Dropped::TooLong);
         };
         let from = self.me.core;

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use corelog_base::{CoreId, GroupId, LeaderEpoch, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{Gathered, CoreId, GroupId, LeaderEpoch, Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{Local, MoveReason, Moving, Node, Partition, Record, TopicCreated, core_of};
 use corelog_consensus::{Consensus, In, Out, PeerMessage, Spec};
 use corelog_log::{JournalId, Options, scan};
@@ -36,7 +35,7 @@ pub(crate) struct Bench {
 struct Silent(Sent);
 
 impl Peers for Silent {
-    fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, frame: Gathered) -> bool {
         let frame = Frame::decode(frame.concat().into()).expect("it was just encoded");
         self.0.with(|sent| sent.push((to, frame)));
         true

@@ -1,7 +1,6 @@
 //! What the broker needs of the connections between nodes.
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 use corelog_cluster::Node;
 
 /// Whether a frame may wait behind records.
@@ -16,7 +15,7 @@ pub enum Traffic {
 /// The way to other brokers. Nothing here blocks.
 pub trait Peers: 'static {
     /// Sends a frame to a core of another broker. False if it was surely not sent.
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Vec<Bytes>) -> bool;
+    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool;
 
     /// The metadata says where a node is.
     fn know(&self, node: &Node);
@@ -26,7 +25,7 @@ pub trait Peers: 'static {
 pub struct NoPeers;
 
 impl Peers for NoPeers {
-    fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, _frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, _core: CoreId, _traffic: Traffic, _frame: Gathered) -> bool {
         panic!("a cluster of one sends nothing, but a message was made for node {to}");
     }
 

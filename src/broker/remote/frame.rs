@@ -12,7 +12,7 @@
 //! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
+use corelog_base::{Gathered, CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_cluster::{decode_policy_request, encode_policy_request};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
@@ -44,6 +44,7 @@ const HEADER_BYTES: usize = 16;
 /// Of the field that has an asker's core, or a clock.
 const SENDER_BYTES: usize = 6;
 const RAFT: u8 = 1;
+const RAFT_HEADER: [u8; HEADER_BYTES] = [VERSION, RAFT, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 3;
 const LEADERS: u8 = 4;
@@ -187,10 +188,10 @@ impl Question {
 
 impl Frame {
     /// Gathered: records of Raft messages are not copied.
-    pub(crate) fn encode(&self) -> Vec<Bytes> {
+    pub(crate) fn encode(&self) -> Gathered {
         let mut sender = 0;
         let (kind, slot, body) = match self {
-            Frame::Raft(message) => (RAFT, 0, message.encode()),
+            Frame::Raft(message) => return message.encode(&RAFT_HEADER),
             Frame::Question {
                 core,
                 slot,
@@ -227,7 +228,7 @@ impl Frame {
             Frame::Disk(report) => (DISK, 0, vec![archive(&DiskV1::new(report))]),
             Frame::AskWitness(slot, core, lost) => (WITNESS, *slot, WitnessV1::body(*core, lost)),
             Frame::Testimony(slot, told) => (TESTIMONY, *slot, TestimonyV1::body(told)),
-            Frame::Bulletin(bulletin) => return bulletin.encode(),
+            Frame::Bulletin(bulletin) => return bulletin.encode().into(),
             Frame::Leaders(news) => {
                 let news: Vec<LeaderV1> = news.iter().map(LeaderV1::from).collect();
                 (LEADERS, 0, vec![archive(&news)])
@@ -237,9 +238,10 @@ impl Frame {
                 (COPIES, 0, vec![archive(&news)])
             }
         };
-        std::iter::once(header(kind, sender, slot))
-            .chain(body)
-            .collect()
+        let mut parts = Gathered::default();
+        parts.push(header(kind, sender, slot));
+        body.into_iter().for_each(|part| parts.push(part));
+        parts
     }
 
     /// The reverse of [`Frame::encode`].

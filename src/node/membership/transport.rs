@@ -10,8 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 use corelog_broker::{Broker, Traffic};
 use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
 use corelog_peers::{
@@ -221,7 +220,7 @@ impl<R: Runtime> Transport<R> {
 }
 
 impl<R: Runtime> corelog_broker::Peers for Transport<R> {
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
         let lane = match traffic {
             Traffic::Urgent => Lane::Urgent,
             Traffic::Bulk => Lane::Bulk,
@@ -336,7 +335,7 @@ mod tests {
                 let transport = transport.unwrap();
                 let seeking = async {
                     while timeout(&rt, RETRY, end.recv_async()).await.is_err() {
-                        transport.send(NodeId(2), CoreId(0), Traffic::Urgent, Vec::new());
+                        transport.send(NodeId(2), CoreId(0), Traffic::Urgent, Gathered::default());
                     }
                 };
                 let knowing = async {

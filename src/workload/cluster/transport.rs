@@ -3,8 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 use corelog_broker::Traffic;
 use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Secret, Sent};
 use corelog_rt::Runtime;
@@ -82,7 +81,7 @@ pub(super) fn name(node: NodeId) -> String {
 }
 
 impl corelog_broker::Peers for Way {
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
         let lane = match traffic {
             Traffic::Urgent => Lane::Urgent,
             Traffic::Bulk => Lane::Bulk,

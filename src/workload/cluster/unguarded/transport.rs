@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use bytes::Bytes;
-use corelog_base::{CoreId, NodeId};
+use corelog_base::{Gathered, CoreId, NodeId};
 use corelog_broker::Traffic;
 use corelog_peers::{
     AgeKeeper, Directories, Lane, Me, Options, Peers, Place, Quorum, Secret, Sent,
@@ -107,7 +106,7 @@ impl Transport {
 }
 
 impl corelog_broker::Peers for Transport {
-    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
         let lane = match traffic {
             Traffic::Urgent => Lane::Urgent,
             Traffic::Bulk => Lane::Bulk,

@@ -1,0 +1,59 @@
+//! How many messages the proposals of a turn cost.
+
+use bytes::Bytes;
+use corelog_base::{EntryKind, Offset};
+use raft::prelude::MessageType;
+
+use crate::machine_test::{GROUP, NOW, batch, propose};
+use crate::peers_test::{from_peer, leader_of_three};
+use crate::{Consensus, In, Out};
+
+/// Of one turn: the number of entries in each append for replica 12, and in those for the log.
+fn turn(consensus: &mut Consensus, inputs: impl IntoIterator<Item = In>) -> [Vec<usize>; 2] {
+    let mut out = Vec::new();
+    for input in inputs {
+        consensus.step(NOW, input, &mut out);
+    }
+    consensus.flush(NOW, &mut out);
+    let (mut sent, mut appended) = (Vec::new(), Vec::new());
+    for out in out {
+        match out {
+            Out::Send { message, .. } if message.to() == 12 && message.is_of_log() => {
+                sent.push(message.raft.entries.len());
+            }
+            Out::Append { entries, .. } => appended.push(entries.len()),
+            Out::Refused { .. } | Out::Quarantined { .. } => panic!("{out:?}"),
+            _ => {}
+        }
+    }
+    [sent, appended]
+}
+
+#[test]
+fn the_proposals_of_a_turn_share_one_append() {
+    let proposals = (3..103).map(|offset| propose(offset, 1));
+    assert_eq!(turn(&mut leader_of_three(), proposals), [[100], [100]]);
+}
+
+#[test]
+fn large_proposals_are_all_sent_without_waiting_for_an_answer() {
+    let large = |offset| {
+        let mut data = batch(offset, 1).to_vec();
+        data.resize(100_000, 0);
+        In::Propose {
+            group: GROUP,
+            kind: EntryKind::Batch,
+            base_offset: Offset(offset),
+            data: Bytes::from(data),
+        }
+    };
+    let [sent, appended] = turn(&mut leader_of_three(), (3..33).map(large));
+    assert_eq!((sent, appended), (vec![2; 15], vec![30]));
+}
+
+#[test]
+fn what_was_proposed_before_a_new_term_is_in_the_log() {
+    let deposes = from_peer(MessageType::MsgHeartbeat, 3, |_| {});
+    let [_, appended] = turn(&mut leader_of_three(), [propose(3, 1), propose(4, 1), deposes]);
+    assert_eq!(appended, [2]);
+}
