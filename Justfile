@@ -128,6 +128,10 @@ peers-transactions *ARGUMENTS: dist
 bench-cluster *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run cluster {{ARGUMENTS}}
 
+# Instructions per record of one replica and of three, by callgrind
+bench-instructions *ARGUMENTS: dist
+    BINARY=target/dist/corelog bench/peers/run instructions {{ARGUMENTS}}
+
 # TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
 bench-encryption *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run encryption {{ARGUMENTS}}

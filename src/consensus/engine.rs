@@ -2,9 +2,7 @@
 //! input is here; what it has ready is taken in `ready.rs`.
 
 use bytes::Bytes;
-use corelog_base::{
-    Entry, GroupId, LogIndex, LogStart, Member, Monotonic, Random, Term,
-};
+use corelog_base::{Entry, GroupId, LogIndex, LogStart, Member, Monotonic, Random, Term};
 use raft::prelude::{ConfState, Config, Message, MessageType};
 use raft::{RawNode, StateRole};
 
@@ -398,7 +396,9 @@ impl Engine {
             let mut message = PeerMessage::new(self.group, message);
             self.add_piggyback(&mut message);
             // One flush often covers several appends.
-            out.pop_if(|last| matches!(last, Out::Send { message: last, .. } if message.supersedes(last)));
+            out.pop_if(
+                |last| matches!(last, Out::Send { message: last, .. } if message.supersedes(last)),
+            );
             out.push(Out::Send { to, message });
         }
     }

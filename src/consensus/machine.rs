@@ -196,7 +196,11 @@ impl Consensus {
         let share = self.limits.window_bytes_max / sharing;
         let window = share.min(self.limits.group_window_bytes_max);
         for slot in std::mem::take(&mut self.touched) {
-            if self.groups.at(slot).is_some_and(|(_, engine)| !engine.proposals.is_empty()) {
+            if self
+                .groups
+                .at(slot)
+                .is_some_and(|(_, engine)| !engine.proposals.is_empty())
+            {
                 self.call(now, slot, out, |_, _| Ok(()));
             }
             while let Some((_, engine)) = self.groups.at(slot)

@@ -162,7 +162,8 @@ impl PeerMessage {
     /// The CRC32C of an entry's data, if it is known without reading them.
     fn known_sum(&self, entry: &RaftEntry) -> Option<u32> {
         let is_batch = entry.get_entry_type() == EntryType::EntryNormal && entry.context.is_empty();
-        self.proposed_from.filter(|from| is_batch && from.0 <= entry.index)?;
+        self.proposed_from
+            .filter(|from| is_batch && from.0 <= entry.index)?;
         let (head, summed) = entry.data.split_at_checked(BATCH_SUMMED_AT)?;
         let sum = u32::from_be_bytes(*head.last_chunk()?);
         Some(crc32c_combine(crc32c(head), sum, summed.len() as u64))
@@ -177,8 +178,17 @@ impl PeerMessage {
         let kind = KINDS.iter().position(|k| *k == m.get_msg_type());
         let kind = kind.expect("only these kinds leave a replica");
         let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
-        let copied = |entry| if is_copied(entry) { entry.data.len() } else { 0 };
-        let entries = m.entries.iter().map(|entry| ENTRY_BYTES + entry.context.len() + copied(entry));
+        let copied = |entry| {
+            if is_copied(entry) {
+                entry.data.len()
+            } else {
+                0
+            }
+        };
+        let entries = m
+            .entries
+            .iter()
+            .map(|entry| ENTRY_BYTES + entry.context.len() + copied(entry));
         let bytes = prefix.len() + HEADER_BYTES + m.context.len() + entries.sum::<usize>();
         let (mut head, mut parts) = (BytesMut::with_capacity(bytes), Gathered::default());
         head.put_slice(prefix);

@@ -114,7 +114,13 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
     let mut message = sample();
     let mut changed = batch(5000);
     changed[4000] ^= 1;
-    let data = [changed, batch(100), batch(100_000), vec![7; 3000], batch(2048)];
+    let data = [
+        changed,
+        batch(100),
+        batch(100_000),
+        vec![7; 3000],
+        batch(2048),
+    ];
     let contexts: [&[u8]; 5] = [b"", b"", b"", b"123456789", b""];
     for ((index, data), context) in (44..).zip(data).zip(contexts) {
         message.raft.entries.push(entry(7, index, context, data));

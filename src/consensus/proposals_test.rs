@@ -54,6 +54,9 @@ fn large_proposals_are_all_sent_without_waiting_for_an_answer() {
 #[test]
 fn what_was_proposed_before_a_new_term_is_in_the_log() {
     let deposes = from_peer(MessageType::MsgHeartbeat, 3, |_| {});
-    let [_, appended] = turn(&mut leader_of_three(), [propose(3, 1), propose(4, 1), deposes]);
+    let [_, appended] = turn(
+        &mut leader_of_three(),
+        [propose(3, 1), propose(4, 1), deposes],
+    );
     assert_eq!(appended, [2]);
 }

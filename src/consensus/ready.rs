@@ -64,7 +64,10 @@ impl Engine {
         self.say_leadership(now, out);
         let before = out.len();
         self.send(ready.take_messages(), out);
-        if let Some(first) = entries.first().filter(|first| first.term.0 == self.node.raft.term) {
+        if let Some(first) = entries
+            .first()
+            .filter(|first| first.term.0 == self.node.raft.term)
+        {
             for sent in out.iter_mut().skip(before) {
                 if let Out::Send { message, .. } = sent {
                     message.note_proposed(first.index);

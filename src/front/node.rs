@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{Gathered, CoreId, Member, NodeId, TimestampMs, TopicId};
+use corelog_base::{CoreId, Gathered, Member, NodeId, TimestampMs, TopicId};
 use corelog_broker::{AdminRequest, Broker, Lanes, Peers, Setup, Traffic, lanes};
 use corelog_cluster::{Admission, ClusterId, Local, core_of};
 use corelog_log::{JournalId, JournalOptions, Share};

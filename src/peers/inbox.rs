@@ -14,7 +14,8 @@ const AHEAD_BYTES: usize = 1 << 20;
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// What is received behind a large frame. The next one is probably large too, and what has come of it is copied.
 const PEEK_BYTES: usize = 1 << 10;
-const _: () = assert!(HEADER_BYTES < PEEK_BYTES && PEEK_BYTES < CHUNK_BYTES && CHUNK_BYTES < AHEAD_BYTES);
+const _: () =
+    assert!(HEADER_BYTES < PEEK_BYTES && PEEK_BYTES < CHUNK_BYTES && CHUNK_BYTES < AHEAD_BYTES);
 
 /// What a peer never sends: the connection is of no use any more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use bytes::Bytes;
-use corelog_base::{Gathered, CoreId};
+use corelog_base::{CoreId, Gathered};
 use corelog_rt::{Notify, Shared};
 
 use crate::outbox::Outbox;

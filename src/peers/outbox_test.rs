@@ -5,7 +5,10 @@ fn parts(byte: u8, lengths: &[usize]) -> (Gathered, u32) {
     let parts = lengths
         .iter()
         .map(|length| Bytes::from(vec![byte; *length]));
-    (parts.collect::<Vec<_>>().into(), lengths.iter().sum::<usize>() as u32)
+    (
+        parts.collect::<Vec<_>>().into(),
+        lengths.iter().sum::<usize>() as u32,
+    )
 }
 
 fn frames(sent: &[Bytes]) -> Vec<Bytes> {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared};
 use futures_lite::future::or;
 

@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 
 use crate::outbox::FRAME_COST_BYTES;
 use crate::outgoing::Target;

@@ -14,7 +14,10 @@ use crate::relay::{Parcel, Passed, Relays};
 impl<R: Runtime> Inner<R> {
     pub(crate) fn route(self: &Rc<Self>, to: Target, parts: Gathered) -> Sent {
         let bytes_max = self.nodes.with(|nodes| nodes.frame_bytes_max(to));
-        let Some(bytes) = u32::try_from(parts.bytes()).ok().filter(|n| *n <= bytes_max) else {
+        let Some(bytes) = u32::try_from(parts.bytes())
+            .ok()
+            .filter(|n| *n <= bytes_max)
+        else {
             return Sent::Dropped(Dropped::TooLong);
         };
         let from = self.me.core;

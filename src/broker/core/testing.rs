@@ -5,7 +5,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use corelog_base::{Gathered, CoreId, GroupId, LeaderEpoch, Member, NodeId, PartitionIndex, TopicId};
+use corelog_base::{
+    CoreId, Gathered, GroupId, LeaderEpoch, Member, NodeId, PartitionIndex, TopicId,
+};
 use corelog_cluster::{Local, MoveReason, Moving, Node, Partition, Record, TopicCreated, core_of};
 use corelog_consensus::{Consensus, In, Out, PeerMessage, Spec};
 use corelog_log::{JournalId, Options, scan};

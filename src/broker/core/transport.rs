@@ -1,6 +1,6 @@
 //! What the broker needs of the connections between nodes.
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_cluster::Node;
 
 /// Whether a frame may wait behind records.

@@ -12,7 +12,7 @@
 //! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use corelog_base::{Gathered, CoreId, GroupId, LogIndex, NodeId, Offset, TimestampMs};
+use corelog_base::{CoreId, Gathered, GroupId, LogIndex, NodeId, Offset, TimestampMs};
 use corelog_cluster::{decode_policy_request, encode_policy_request};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};

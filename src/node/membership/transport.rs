@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_broker::{Broker, Traffic};
 use corelog_cluster::{ClusterId, Endpoint, LEVEL_OF_SAFETY_RULES, Node};
 use corelog_peers::{

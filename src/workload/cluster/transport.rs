@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_broker::Traffic;
 use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Secret, Sent};
 use corelog_rt::Runtime;

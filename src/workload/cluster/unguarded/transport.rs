@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use corelog_base::{Gathered, CoreId, NodeId};
+use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_broker::Traffic;
 use corelog_peers::{
     AgeKeeper, Directories, Lane, Me, Options, Peers, Place, Quorum, Secret, Sent,

@@ -1,0 +1,111 @@
+"""Instructions per record, counted by callgrind: of three nodes with three replicas, and of one node with one.
+
+Unlike CPU time, the count holds on a noisy machine. It leaves out the kernel, and what memory costs that is in no cache.
+The profiles stay in the build folder, for `callgrind_annotate`. Valgrind 3.19 hangs in io_uring; 3.27 works.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from argparse import Namespace
+from contextlib import ExitStack
+
+from brokers import Corelog
+from matrix import parser_of
+
+SIZE = 1000
+PARTITIONS = 6
+PORTS_OF_A_NODE = 10
+WARM_UP_SECONDS = 3
+# Records in a batch, connections, and requests in flight on each.
+LOADS = {"100kB": (100, 6, 4), "16kB": (16, 6, 4), "single": (1, 12, 16)}
+# Valgrind counts `rep movsb` as one instruction per byte, so glibc shall copy and fill with vectors.
+VECTORS = f"GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold={1 << 40}:glibc.cpu.x86_rep_stosb_threshold={1 << 40}"
+
+
+class Counted(Corelog):
+    """A node with one core, under callgrind."""
+
+    ready_seconds = 60
+
+    def __init__(self, options: Namespace, number: int, nodes: int) -> None:
+        build = os.path.join(options.build, f"instructions-{number + 1}-of-{nodes}")
+        os.makedirs(build, exist_ok=True)
+        ports = [options.port + PORTS_OF_A_NODE * other for other in range(nodes)]
+        super().__init__(Namespace(**{**vars(options), "build": build, "port": ports[number]}), "disk")
+        self.profile = os.path.join(build, "callgrind")
+        self.join = ["--join", ",".join(f"127.0.0.1:{port + 2}" for port in ports)] if nodes > 1 else []
+
+    def command(self) -> list[str]:
+        tool = ["env", VECTORS, "valgrind", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={self.profile}"]
+        listeners = ["--listen-native", "off", "--listen-peers", f"127.0.0.1:{self.port + 2}"]
+        return [*tool, *self.serve("1", *listeners, *self.join)]
+
+    def control(self, order: str) -> None:
+        subprocess.run(["callgrind_control", order, str(self.process.pid)], check=True, capture_output=True)
+
+    def count(self, load: str) -> int:
+        """The instructions since the counters were zeroed."""
+        self.control("--dump")
+        folder = os.path.dirname(self.profile)
+        dumped = next(name for name in os.listdir(folder) if name.startswith("callgrind."))
+        kept = os.path.join(folder, f"{load}.callgrind")
+        os.replace(os.path.join(folder, dumped), kept)
+        with open(kept) as lines:
+            return next(int(line.split()[1]) for line in lines if line.startswith("summary:"))
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+        self.clear()
+
+
+def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int:
+    """Gives how many records were acknowledged."""
+    out = os.path.join(options.build, "instructions-run")
+    topic = ["--topic", load, "--partitions", str(PARTITIONS), "--replicas", str(nodes), "--size", str(SIZE)]
+    batch, connections, in_flight = LOADS[load]
+    how = ["--mode", "produce", "--rate", "max", "--warmup", "0s", "--duration", f"{seconds}s"]
+    how += ["--batch", str(batch), "--connections", str(connections), "--in-flight", str(in_flight)]
+    command = [options.binary, "bench", "run", "--bootstrap", f"127.0.0.1:{options.port}", "--out", out, *topic, *how]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    with open(os.path.join(out, "result.json")) as file:
+        return batch * json.load(file)["counted"]["requests_acknowledged"]
+
+
+def per_record(options: Namespace, size: int) -> dict[str, float]:
+    """Of all nodes together, for each load."""
+    nodes = [Counted(options, number, size) for number in range(size)]
+    counts = {}
+    with ExitStack() as running:
+        for node in nodes:
+            node.clear()
+            running.callback(node.stop)
+            node.spawn()
+        for node in nodes:
+            node.wait_until_ready()
+        for load in options.loads:
+            print(f"{size} of {size}: {load}", file=sys.stderr)
+            produce(options, load, size, WARM_UP_SECONDS)
+            for node in nodes:
+                node.control("--zero")
+            records = produce(options, load, size, options.seconds)
+            counts[load] = sum(node.count(load) for node in nodes) / records
+    return counts
+
+
+def main() -> None:
+    parser = parser_of(__doc__, 1, 5, 25400, "thirty")
+    parser.add_argument("--loads", nargs="*", choices=LOADS, default=list(LOADS))
+    options = parser.parse_args()
+    print("| load | instructions per record, one replica | three replicas, all nodes | times |\n|---|---|---|---|")
+    for _ in range(options.rounds):
+        one, three = per_record(options, 1), per_record(options, 3)
+        for load in options.loads:
+            print(f"| {load} | {one[load]:,.0f} | {three[load]:,.0f} | {three[load] / one[load]:.1f} |")
+
+
+if __name__ == "__main__":
+    main()
