@@ -3,10 +3,11 @@
 
 use std::ops::Range;
 
-use corelog_base::Monotonic;
+use corelog_base::{Monotonic, PartitionIndex};
 use corelog_connect::Security;
 
 use crate::login::Session;
+use crate::payload::Records;
 use crate::protocol::{Answer, Driver};
 use crate::socket::{Framing, Socket};
 use crate::tally::Consumed;
@@ -55,6 +56,10 @@ impl Layout {
             Self::Kafka(layout) => {
                 let readers = layout.readers(settings)?;
                 Ok(readers.into_iter().map(Reader::Kafka).collect())
+            }
+            Self::Native(layout) if settings.follows_leaders() => {
+                let consumers = layout.consumers(settings)?.into_iter().map(Box::new);
+                Ok(consumers.map(Reader::Library).collect())
             }
             Self::Native(layout) => {
                 let readers = layout.readers(settings)?;
@@ -106,11 +111,39 @@ impl Lane {
     }
 }
 
-/// One consuming connection.
+/// The producer of a client library.
+#[derive(Debug)]
+pub(crate) enum Producer {
+    Kafka(kafka::Producer),
+    Native(native::Producer),
+}
+
+impl Producer {
+    /// Its tasks stay on the caller's runtime.
+    pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
+        Ok(match settings.target.driver {
+            Driver::Kafka | Driver::Client => {
+                Self::Kafka(kafka::Producer::connect(settings).await?)
+            }
+            Driver::Native => Self::Native(native::Producer::connect(settings).await?),
+        })
+    }
+
+    /// Waits until all records are acknowledged, or the library has given one up.
+    pub(crate) async fn write(&self, partition: PartitionIndex, records: &Records) -> Answer {
+        match self {
+            Self::Kafka(producer) => producer.write(partition, records).await,
+            Self::Native(producer) => producer.write(partition, records).await,
+        }
+    }
+}
+
+/// One consuming connection, or the consumer of the native client library.
 #[derive(Debug)]
 pub(crate) enum Reader {
     Kafka(kafka::Reader),
     Native(native::Reader),
+    Library(Box<native::Consumer>),
 }
 
 impl Reader {
@@ -119,6 +152,7 @@ impl Reader {
         match self {
             Self::Kafka(reader) => reader.wait(),
             Self::Native(reader) => reader.wait(),
+            Self::Library(consumer) => consumer.wait(),
         }
     }
 
@@ -127,6 +161,10 @@ impl Reader {
         match self {
             Self::Kafka(reader) => reader.count(consumed),
             Self::Native(reader) => reader.count(consumed),
+            Self::Library(consumer) => {
+                consumer.count(consumed);
+                Ok(())
+            }
         }
     }
 
@@ -135,6 +173,7 @@ impl Reader {
         match self {
             Self::Kafka(reader) => reader.is_done(),
             Self::Native(reader) => reader.is_done(),
+            Self::Library(consumer) => consumer.is_done(),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{Acks, Driver, During, Error, Kind, Mode, Outcome, Rate, Settings, St
 /// The broker answers nothing from 1 s to 1.5 s after the first request, which is 0.5 s of the measured time.
 #[test]
 fn a_pause_is_told_of_the_event_before_it() {
-    one_of_three(&[Driver::Kafka, Driver::Client], |driver| {
+    one_of_three(&[Driver::Kafka, Driver::Client, Driver::Native], |driver| {
         let first = OnceLock::new();
         let answer_at: AnswerAt = Arc::new(move |came: Monotonic| {
             let from = *first.get_or_init(|| came) + Duration::from_secs(1);

@@ -48,6 +48,7 @@ mod tally;
 mod totals;
 mod turns;
 mod worker;
+mod writer;
 
 #[cfg(test)]
 mod compare_test;

@@ -284,6 +284,10 @@ fn notes(settings: &Settings) -> Vec<String> {
         "fetch time is the wait for the next frame of a subscription",
     );
     add(
+        native && settings.follows_leaders(),
+        "by the native client library, which chooses connections and batches, and follows leaders",
+    );
+    add(
         settings.load.batch > 1,
         "a sample is a batch: all its records share one intended start",
     );

@@ -5,6 +5,7 @@
 //! batch shares that moment. What follows are letters of a 16 letter alphabet, so that a codec
 //! halves it at best.
 
+use bytes::Bytes;
 use corelog_base::{Monotonic, Random, TimestampMs, crc32c};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, compress, records};
 
@@ -108,7 +109,54 @@ impl Template {
     }
 }
 
-pub(crate) fn fill(bytes: &mut [u8], random: &mut Random) {
+/// The records of one request, for a client library that makes the batch itself.
+#[derive(Clone, Debug)]
+pub(crate) struct Records {
+    key: Option<Bytes>,
+    first: Bytes,
+    others: Bytes,
+    count: usize,
+}
+
+impl Records {
+    pub(crate) fn new(load: &Load) -> Self {
+        let mut random = Random::new(1);
+        let mut letters = |bytes: usize| {
+            let mut letters = vec![0; bytes];
+            fill(&mut letters, &mut random);
+            Bytes::from(letters)
+        };
+        let value = letters(load.size);
+        Self {
+            key: (load.key_bytes > 0).then(|| letters(load.key_bytes)),
+            first: value.clone(),
+            others: value,
+            count: load.batch,
+        }
+    }
+
+    /// The same records, with a stamp in the first one.
+    pub(crate) fn stamped(&self, stamp: Stamp) -> Self {
+        let mut first = self.others.to_vec();
+        first[..8].copy_from_slice(&stamp.run.to_be_bytes());
+        first[8..STAMP_BYTES].copy_from_slice(&stamp.intended.0.to_be_bytes());
+        Self {
+            first: first.into(),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn key(&self) -> Option<Bytes> {
+        self.key.clone()
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = Bytes> {
+        let others = std::iter::repeat_n(self.others.clone(), self.count.saturating_sub(1));
+        std::iter::once(self.first.clone()).chain(others)
+    }
+}
+
+fn fill(bytes: &mut [u8], random: &mut Random) {
     for chunk in bytes.chunks_mut(16) {
         let word = random.next_u64();
         for (at, byte) in chunk.iter_mut().enumerate() {
@@ -124,20 +172,24 @@ pub(crate) struct Stamp {
     pub intended: Monotonic,
 }
 
+impl Stamp {
+    /// Reads the start of a value; None if it is too short.
+    pub(crate) fn of(value: &[u8]) -> Option<Self> {
+        let (run, rest) = value.split_first_chunk()?;
+        Some(Self {
+            run: u64::from_be_bytes(*run),
+            intended: Monotonic(u64::from_be_bytes(*rest.first_chunk()?)),
+        })
+    }
+}
+
 /// Reads the stamp of a batch; None if another program wrote it.
 pub(crate) fn stamp_of(batch: &[u8]) -> Result<Option<Stamp>, Error> {
     let records = records(batch, DECOMPRESSED_BYTES_MAX)?;
     let Some(first) = records.iter().next().transpose()? else {
         return Ok(None);
     };
-    let word = |from: usize| {
-        let bytes = first.value?.get(from..from + 8)?;
-        bytes.try_into().ok().map(u64::from_be_bytes)
-    };
-    Ok(word(0).zip(word(8)).map(|(run, time)| Stamp {
-        run,
-        intended: Monotonic(time),
-    }))
+    Ok(first.value.and_then(Stamp::of))
 }
 
 #[cfg(test)]
@@ -173,6 +225,12 @@ mod tests {
                 intended: Monotonic(time),
             };
             assert_eq!(stamp_of(&bytes).unwrap(), Some(expected));
+            let values: Vec<Bytes> = Records::new(&load).stamped(expected).values().collect();
+            let stamped = values
+                .iter()
+                .map(|value| Stamp::of(value) == Some(expected));
+            assert!(stamped.eq((0..batch).map(|at| at == 0)));
+            assert!(values.iter().all(|value| value.len() == size));
             let opened = records(&bytes, 1 << 30).unwrap();
             for record in &opened {
                 let record = record.unwrap();

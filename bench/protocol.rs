@@ -2,6 +2,9 @@
 
 use serde::Serialize;
 
+/// Of a client library's producer. Records that wait for one partition must not hold up those of another.
+pub(crate) const BUFFERED_BYTES_MAX: u32 = 512 << 20;
+
 /// A protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]

@@ -8,7 +8,6 @@ use corelog_base::{Monotonic, entropy};
 
 use crate::driver::{Layout, Reader};
 use crate::during::{self, Done};
-use crate::kafka::Writer;
 use crate::outcome::Facts;
 use crate::overhead::Overhead;
 use crate::schedule::{Schedule, Share};
@@ -16,7 +15,8 @@ use crate::stop::Stop;
 use crate::tally::{Consumed, Counts, Published, Wanted, Window};
 use crate::totals::Totals;
 use crate::worker::{Line, Pace, Worker};
-use crate::{Acks, Driver, Error, Mode, Outcome, Settings, clock, environment, files, progress};
+use crate::writer::Writer;
+use crate::{Acks, Error, Mode, Outcome, Settings, clock, environment, files, progress};
 
 /// Between making the threads and the first request, so that all of them are ready.
 const LEAD: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ impl Threads {
     fn start(settings: &Settings, layout: &Layout, stop: &Stop) -> Result<Self, Error> {
         let run = entropy();
         let mode = settings.mode;
-        let by_client = settings.target.driver == Driver::Client;
+        let by_client = settings.follows_leaders();
         let lanes = match mode.produces() && !by_client {
             true => layout.lanes(settings, run)?,
             false => Vec::new(),
@@ -112,7 +112,7 @@ impl Threads {
         // Before the start is chosen: a login takes milliseconds.
         let open = |lane| Line::open(lane, &settings.target.security);
         let lines = lanes.into_iter().map(open).collect::<Result<_, _>>()?;
-        let writer = by_client.then(|| Writer::new(settings)).transpose()?;
+        let writer = by_client.then(|| Writer::new(settings, run)).transpose()?;
         let readers = match mode.consumes() {
             true => layout.readers(settings)?,
             false => Vec::new(),
@@ -185,7 +185,7 @@ impl Threads {
         Ok(())
     }
 
-    /// The one thread that produces by the client library.
+    /// The one thread that produces by a client library.
     fn add_writer(
         &mut self,
         writer: Writer,
@@ -194,7 +194,7 @@ impl Threads {
         alive: Sender<()>,
     ) -> Result<(), Error> {
         let Pace::Open(schedule) = pace(settings, Share { index: 0, of: 1 }, start) else {
-            return Err(Error::usage("the client driver writes at a rate"));
+            return Err(Error::usage("a client library writes at a rate"));
         };
         let counts = Counts::new(Published::new(self.window));
         self.published.push(counts.clone());

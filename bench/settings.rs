@@ -46,7 +46,7 @@ pub struct Target {
     pub partitions: i32,
     /// The replicas of a topic that is created; as many as the cluster gives by itself if None.
     pub replicas: Option<i16>,
-    /// After so long without an answer, the client driver asks again.
+    /// After so long without an answer, a client library asks again.
     #[serde(rename = "request_timeout_s", serialize_with = "seconds")]
     pub request_timeout: Duration,
     /// Reports tell only its protocol.
@@ -235,6 +235,16 @@ impl Settings {
         match refusals.iter().find(|(refused, _)| *refused) {
             Some((_, why)) => Err(Error::usage(*why)),
             None => Ok(()),
+        }
+    }
+
+    /// Whether a client library carries the load, so that the run outlives a leader. A library sends
+    /// records as they come, so it can't keep a fixed number of requests in flight at rate `max`.
+    pub(crate) fn follows_leaders(&self) -> bool {
+        match self.target.driver {
+            Driver::Kafka => false,
+            Driver::Client => true,
+            Driver::Native => self.during.is_some() && self.load.rate != Rate::Max,
         }
     }
 

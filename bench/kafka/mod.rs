@@ -6,13 +6,13 @@
 
 mod lane;
 mod layout;
+mod producer;
 mod reader;
-mod writer;
 
 pub(crate) use lane::Lane;
 pub(crate) use layout::Layout;
+pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
-pub(crate) use writer::Writer;
 
 /// The name that brokers log and account by.
 const CLIENT_ID: &str = "corelog-bench";

@@ -1,17 +1,45 @@
-//! What is said before the first request of a connection.
+//! What is said before the first request: of a connection of our own, or of the client library.
 
 use std::time::Duration;
 
 use corelog_connect::Security;
+use corelog_native::Client;
 use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
 use corelog_wire::native::{Api, ApiRange, Header, Meta, common, encode};
+use tokio::runtime::Runtime;
 
 use super::CLIENT_NAME;
 use crate::login::Session;
+use crate::settings::Target;
 use crate::socket::{Framing, NATIVE_LIMITS, Socket};
 use crate::{Error, Kind, clock};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For the client library, on the caller's thread.
+pub(super) fn runtime() -> Result<Runtime, Error> {
+    let built = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    built.map_err(Error::io("start a runtime"))
+}
+
+/// Without a `request_timeout`, the library's own applies.
+pub(super) async fn connect(
+    target: &Target,
+    request_timeout: Option<Duration>,
+) -> Result<Client, Error> {
+    let mut builder = Client::builder()
+        .name(CLIENT_NAME)
+        .security(target.security.clone());
+    for address in &target.bootstrap {
+        builder = builder.bootstrap(address);
+    }
+    if let Some(time) = request_timeout {
+        builder = builder.request_timeout(time);
+    }
+    Ok(builder.connect().await?)
+}
 
 /// A connection, and the version that both sides speak of one API.
 pub(super) fn greet(

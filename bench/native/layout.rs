@@ -1,16 +1,22 @@
-//! Finding the topic, the cores that own its partitions, and what the broker says about its durability.
+//! Finding the topic, the nodes and cores that lead its partitions, and what the broker says about its durability.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use corelog_base::{CoreId, Offset, PartitionIndex, TimestampMs, TopicId};
+use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_native::{Client, ErrorCode, NewTopic, Position, Topic};
 
-use super::{CLIENT_NAME, Lane, Reader};
+use super::greeting::{connect, runtime};
+use super::{Consumer, Lane, Reader};
 use crate::payload::Template;
 use crate::protocol;
 use crate::settings::Target;
 use crate::spread::{Share, Span, divide, spread};
-use crate::{Error, Kind, Settings};
+use crate::{Error, Kind, Settings, clock};
+
+/// How long a partition may be without a leader at the start, and how often it is looked at meanwhile.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -18,7 +24,7 @@ pub(crate) struct Layout {
     pub(crate) durability: Vec<(String, String)>,
 }
 
-/// One core, and which of the topic's partitions it owns.
+/// One core of one node, and which of the topic's partitions it leads.
 #[derive(Clone, Debug)]
 pub(super) struct Owner {
     pub address: String,
@@ -30,51 +36,24 @@ impl Layout {
     /// # Errors
     /// If the broker cannot be reached, or refuses; `Usage` if the topic has too few partitions.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Error> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(Error::io("start a runtime"))?;
-        runtime.block_on(Self::find(&settings.target))
+        runtime()?.block_on(Self::find(&settings.target))
     }
 
     async fn find(target: &Target) -> Result<Self, Error> {
-        let mut builder = Client::builder()
-            .name(CLIENT_NAME)
-            .security(target.security.clone());
-        for address in &target.bootstrap {
-            builder = builder.bootstrap(address);
-        }
-        let client = builder.connect().await?;
-        let topic = find_or_create(&client, target).await?;
+        let client = connect(target, None).await?;
+        find_or_create(&client, target).await?;
         let spans = spans(&client, target).await?;
-        let leaders = topic.partitions.iter().filter_map(|p| p.leader);
-        if leaders.collect::<BTreeSet<_>>().len() > 1 {
-            let why = "several nodes lead the topic, and the native driver measures one: use --driver kafka";
-            return Err(Error::usage(why));
-        }
-        let addresses = client.addresses();
-        let mut by_core: BTreeMap<CoreId, Vec<Span>> = BTreeMap::new();
-        for span in spans {
-            let owner = topic.partitions.iter().find(|p| p.index == span.index);
-            let Some(owner) = owner.filter(|partition| partition.leader.is_some()) else {
-                let (index, name) = (span.index, &target.topic);
-                let why = format!("partition {index} of '{name}' is offline");
-                return Err(Error::new(Kind::Refused, why));
-            };
-            by_core.entry(owner.core).or_default().push(span);
-        }
-        let owners = by_core.into_iter().map(|(core, partitions)| {
-            let address = addresses.get(usize::from(core.0));
-            let address = address
-                .ok_or_else(|| Error::new(Kind::Protocol, format!("core {core} has no address")))?;
-            Ok(Owner {
-                address: address.clone(),
-                topic: topic.id,
-                partitions,
-            })
-        });
+        // The node that is asked may hear of a new topic's leaders after they have answered.
+        let until = clock::now() + LEADER_WAIT_MAX;
+        let owners = loop {
+            match owners(&client, &client.topic(&target.topic).await?, &spans) {
+                Ok(owners) => break owners,
+                Err(error) if clock::now() >= until => return Err(error),
+                Err(_) => tokio::time::sleep(LOOK).await,
+            }
+        };
         Ok(Self {
-            owners: owners.collect::<Result<_, Error>>()?,
+            owners,
             durability: durability(&client, &target.topic).await,
         })
     }
@@ -99,6 +78,15 @@ impl Layout {
             .collect()
     }
 
+    /// Like `readers`, but each may have partitions of several leaders.
+    pub(crate) fn consumers(&self, settings: &Settings) -> Result<Vec<Consumer>, Error> {
+        let history = settings.mode.reads_history();
+        let shares = divide(&[&self.spans().concat()], settings.load.consumers);
+        let each = shares.into_iter();
+        each.map(|share| Consumer::new(&settings.target, &share.partitions, history))
+            .collect()
+    }
+
     fn spans(&self) -> Vec<&[Span]> {
         let all = self.owners.iter();
         all.map(|owner| owner.partitions.as_slice()).collect()
@@ -113,7 +101,28 @@ impl Layout {
     }
 }
 
-async fn find_or_create(client: &Client, target: &Target) -> Result<Topic, Error> {
+/// The partitions by the address of their leader.
+fn owners(client: &Client, topic: &Topic, spans: &[Span]) -> Result<Vec<Owner>, Error> {
+    let partitions: BTreeMap<_, _> = topic.partitions.iter().map(|p| (p.index, p)).collect();
+    let mut by_address: BTreeMap<String, Vec<Span>> = BTreeMap::new();
+    for span in spans {
+        let partition = partitions.get(&span.index);
+        let Some(partition) = partition.filter(|partition| partition.leader.is_some()) else {
+            let why = format!("partition {} of '{}' is offline", span.index, topic.name);
+            return Err(Error::new(Kind::Refused, why));
+        };
+        let address = client.leader_address(partition)?;
+        by_address.entry(address).or_default().push(*span);
+    }
+    let owners = by_address.into_iter().map(|(address, partitions)| Owner {
+        address,
+        topic: topic.id,
+        partitions,
+    });
+    Ok(owners.collect())
+}
+
+async fn find_or_create(client: &Client, target: &Target) -> Result<(), Error> {
     let name = target.topic.as_str();
     let mut new = NewTopic::new().partitions(target.partitions);
     if let Some(replicas) = target.replicas {
@@ -132,7 +141,7 @@ async fn find_or_create(client: &Client, target: &Target) -> Result<Topic, Error
             target.partitions
         )));
     }
-    Ok(topic)
+    Ok(())
 }
 
 async fn spans(client: &Client, target: &Target) -> Result<Vec<Span>, Error> {

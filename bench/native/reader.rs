@@ -19,7 +19,7 @@ use crate::tally::Consumed;
 use crate::{Error, Kind, clock};
 
 /// How long one wait may take: a run that ends waits as long.
-const WAIT: Duration = Duration::from_millis(250);
+pub(super) const WAIT: Duration = Duration::from_millis(250);
 /// What may be on its way. Given back in quarters.
 const CREDIT_BYTES: u64 = 32 << 20;
 const FRAME_BYTES_MAX: u32 = 1 << 20;

@@ -34,7 +34,7 @@ pub(crate) struct LoadArgs {
     /// The replication factor of a topic that is created; the cluster's default if not given.
     #[arg(long, visible_alias = "replication-factor", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
-    /// After so long without an answer, the client driver asks again.
+    /// After so long without an answer, the client driver asks again; also the native one with --during.
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     request_timeout: Duration,
     /// The size of a record's value, such as 100 or 1KiB; 16 bytes or more.
@@ -82,7 +82,8 @@ pub(crate) struct LoadArgs {
 enum DriverArg {
     /// Any broker that speaks Kafka's protocol. The run ends where a connection does.
     Kafka,
-    /// corelog's own protocol, with one node.
+    /// corelog's own protocol, to the node and core that lead each partition. With --during and a rate,
+    /// by the client library, which follows new leaders.
     Native,
     /// Kafka's protocol as applications speak it: finds new leaders and tries again. Only produces,
     /// and at a rate.

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::founding::{Node, cluster};
+use crate::founding::{Node, cluster, nodes};
+use crate::until::{until, until_json};
 use crate::{Broker, run};
 
 fn json(path: &Path) -> Value {
@@ -199,6 +200,62 @@ fn a_run_outlives_a_node() {
     assert!(pause > 0.0, "{result}");
     assert!(pause <= result["longest_pause_ms"].as_f64().unwrap());
     assert_eq!(nodes[0].ends(), None);
+    nodes[1..].iter_mut().for_each(Node::stop);
+}
+
+/// First by sockets of its own, then by the client library. The node that is killed is the only one that it was given.
+#[test]
+fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
+    let (mut nodes, join) = nodes(3);
+    let joining = nodes.iter_mut().map(|node| node.join_with_native(&join));
+    let addresses: Vec<String> = joining.collect();
+    nodes.iter().for_each(Node::is_ready);
+    let kafka = nodes[1].kafka();
+    until(&kafka, &["topic", "create", "spread", "-p", "6", "-r", "3"]);
+    let describe = ["topic", "describe", "spread"];
+    let all = |topics: &Value| topics[0]["partitions"].as_array().unwrap().clone();
+    let is_preferred = |partition: &Value| partition["leader"] == partition["replicas"][0];
+    until_json(&kafka, &describe, |topics| {
+        all(topics).iter().all(is_preferred)
+    });
+    let measure = |mode: &str, duration: &str, more: &[&str]| {
+        let dir = tempfile::tempdir().unwrap();
+        let target = ["bench", "run", "--driver", "native", "-b", &addresses[0]];
+        let topic = ["--topic", "spread", "--partitions", "6", "--mode", mode];
+        let load = ["--rate", "240", "--batch", "2", "--size", "100"];
+        let times = ["--duration", duration, "--warmup", "0s"];
+        let out = ["--consumers", "2", "--out", dir.path().to_str().unwrap()];
+        let (_, text, error) = run(
+            "",
+            &[&target[..], &topic, &load, &times, &out, more].concat(),
+            "",
+        );
+        assert!(dir.path().join("result.json").exists(), "{text}{error}");
+        let result = json(&dir.path().join("result.json"));
+        only_late(&result);
+        assert_eq!(result["settings"]["target"]["driver"], "native");
+        result
+    };
+    let calm = measure("both", "1s", &[]);
+    assert_eq!(calm["publish_latency_us"]["samples"], 120);
+    assert_eq!(calm["end_to_end_latency_us"]["samples"], 120);
+
+    let behind = measure("catch-up", "2s", &["--during", "true", "--at", "0s"]);
+    assert_eq!(behind["counted"]["records_read"], 240);
+
+    let kill = format!("kill -9 {}", nodes[0].process_id());
+    let harmed = measure("both", "5s", &["--during", &kill, "--at", "1s"]);
+    assert_eq!(harmed["publish_latency_us"]["samples"], 600);
+    assert_eq!(harmed["end_to_end_latency_us"]["samples"], 600);
+    assert!(harmed["event_pause_ms"]["max"].as_f64().unwrap() > 0.0);
+    assert_eq!(nodes[0].ends(), None);
+    let written = |topics: &Value| {
+        let ends = all(topics).into_iter();
+        ends.map(|partition| partition["high_watermark"].as_i64())
+            .sum::<Option<i64>>()
+    };
+    let topics = until_json(&kafka, &describe, |topics| written(topics).is_some());
+    assert_eq!(written(&topics), Some(8 * 240));
     nodes[1..].iter_mut().for_each(Node::stop);
 }
 

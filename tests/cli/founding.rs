@@ -41,7 +41,19 @@ impl Node {
 
     /// As README says it, on one core.
     pub(super) fn start(&mut self, arguments: &[&str]) {
-        let serve = Serve::new(BINARY).at("127.0.0.1", self.port);
+        self.spawn(Serve::new(BINARY), arguments);
+    }
+
+    /// Like `join`, with a listener for the native protocol. Returns its address.
+    pub(super) fn join_with_native(&mut self, join: &str) -> String {
+        let (name, native) = (self.name(), format!("127.0.0.1:{}", self.port + 3));
+        let arguments = ["--join", join, "--listen-peers", &name];
+        self.spawn(Serve::new(BINARY).native(&native), &arguments);
+        native
+    }
+
+    fn spawn(&mut self, serve: Serve, arguments: &[&str]) {
+        let serve = serve.at("127.0.0.1", self.port);
         let serve = serve.args(arguments).data(self.dir.path());
         let serve = serve.with(|command| command.stderr(Stdio::piped()));
         let mut process = serve.spawn().unwrap();

@@ -1,18 +1,17 @@
-//! Producing as an application does: by the client library, which looks for a partition's new leader
+//! Producing as an application does: by a client library, which looks for a partition's new leader
 //! and tries again. So a node may go while the run lasts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use corelog_base::{PartitionIndex, Random};
-use corelog_client::{Acks, Client, NewRecord, Options, Producer, ProducerOptions};
+use corelog_base::PartitionIndex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::CLIENT_ID;
-use crate::payload;
+use crate::driver::Producer;
+use crate::payload::{Records, Stamp};
+use crate::protocol::Answer;
 use crate::schedule::Schedule;
 use crate::settings::Settings;
 use crate::stop::{DRAIN_MAX, Stop};
@@ -21,29 +20,24 @@ use crate::{Error, clock};
 
 /// Requests without an answer. More are not sent, and make the run invalid.
 const IN_FLIGHT_MAX: u32 = 1 << 16;
-/// Records that wait for one partition must not hold up those of another.
-const BUFFERED_BYTES_MAX: u32 = 512 << 20;
 /// How often a writer that waits looks whether it was stopped.
 const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Writer {
     runtime: Runtime,
-    producer: Producer,
-    topic: String,
+    producer: Arc<Producer>,
     partitions: i32,
-    /// Records of a request.
-    batch: usize,
-    key: Option<Bytes>,
-    value: Bytes,
+    records: Records,
+    /// The number by which consumers know the records of this run.
+    run: u64,
     in_flight: Arc<Semaphore>,
 }
 
 impl Writer {
     /// # Errors
     /// If the cluster cannot be reached.
-    pub(crate) fn new(settings: &Settings) -> Result<Self, Error> {
-        let (target, load) = (&settings.target, &settings.load);
+    pub(crate) fn new(settings: &Settings, run: u64) -> Result<Self, Error> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .on_thread_start(|| {
@@ -53,39 +47,12 @@ impl Writer {
             .enable_all()
             .build()
             .map_err(Error::io("start a runtime"))?;
-        let options = Options {
-            client_id: CLIENT_ID.to_owned(),
-            request_timeout: target.request_timeout,
-            ..Options::default()
-        };
-        let client = Client::connect_secure(&target.bootstrap, options, target.security.clone());
-        let client = runtime.block_on(client)?;
-        let acks = match load.acks {
-            crate::Acks::None => Acks::None,
-            crate::Acks::Leader => Acks::Leader,
-            crate::Acks::All => Acks::All,
-        };
-        let options = ProducerOptions {
-            acks,
-            codec: load.compression,
-            idempotent: acks == Acks::All,
-            buffered_bytes_max: BUFFERED_BYTES_MAX,
-            ..ProducerOptions::default()
-        };
-        let mut random = Random::new(1);
-        let mut letters = |bytes: usize| {
-            let mut letters = vec![0; bytes];
-            payload::fill(&mut letters, &mut random);
-            Bytes::from(letters)
-        };
         Ok(Self {
-            producer: Producer::new(&client, options)?,
+            producer: Arc::new(runtime.block_on(Producer::connect(settings))?),
             runtime,
-            topic: target.topic.clone(),
-            partitions: target.partitions,
-            batch: load.batch,
-            key: (load.key_bytes > 0).then(|| letters(load.key_bytes)),
-            value: letters(load.size),
+            partitions: settings.target.partitions,
+            records: Records::new(&settings.load),
+            run,
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize)),
         })
     }
@@ -134,31 +101,15 @@ impl Writer {
     }
 
     fn start(&self, partition: PartitionIndex, request: Request) {
-        let record = NewRecord {
-            topic: self.topic.clone(),
-            partition: Some(partition),
-            key: self.key.clone(),
-            value: Some(self.value.clone()),
-            ..NewRecord::default()
-        };
-        let records = vec![record; self.batch];
-        let producer = self.producer.clone();
+        let records = self.records.stamped(Stamp {
+            run: self.run,
+            intended: request.sent.intended,
+        });
+        let producer = Arc::clone(&self.producer);
         self.runtime.spawn(async move {
-            let written = write(&producer, records).await;
-            request.answered(written);
+            request.answered(producer.write(partition, &records).await);
         });
     }
-}
-
-async fn write(producer: &Producer, records: Vec<NewRecord>) -> Result<(), corelog_client::Error> {
-    let mut deliveries = Vec::with_capacity(records.len());
-    for record in records {
-        deliveries.push(producer.send(record).await?);
-    }
-    for delivery in deliveries {
-        delivery.await?;
-    }
-    Ok(())
 }
 
 /// One that is on its way. If it is dropped as such, it never got an answer.
@@ -170,15 +121,12 @@ struct Request {
 }
 
 impl Request {
-    fn answered(mut self, written: Result<(), corelog_client::Error>) {
+    fn answered(mut self, answer: Answer) {
         self.is_answered = true;
         let mut counts = self.counts.lock();
-        match written {
-            Ok(()) => counts.acknowledged(self.sent, clock::now()),
-            Err(error) => counts.refused(match error.code() {
-                Some(code) => code.to_string(),
-                None => format!("{:?}", error.kind),
-            }),
+        match answer {
+            Answer::Acknowledged => counts.acknowledged(self.sent, clock::now()),
+            Answer::Refused(why) => counts.refused(why),
         }
     }
 }

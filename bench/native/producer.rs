@@ -1,0 +1,66 @@
+//! Producing by the native client library, which follows a partition to its new leader.
+
+use std::fmt;
+
+use corelog_base::PartitionIndex;
+use corelog_native::{Acks, ErrorCode, Record};
+
+use super::greeting::connect;
+use crate::payload::Records;
+use crate::protocol::{Answer, BUFFERED_BYTES_MAX};
+use crate::{Error, Settings};
+
+pub(crate) struct Producer(corelog_native::Producer);
+
+impl fmt::Debug for Producer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Producer").finish_non_exhaustive()
+    }
+}
+
+impl Producer {
+    /// # Errors
+    /// If the cluster cannot be reached.
+    pub(crate) async fn connect(settings: &Settings) -> Result<Self, Error> {
+        let (target, load) = (&settings.target, &settings.load);
+        let acks = match load.acks {
+            crate::Acks::None | crate::Acks::Leader => Acks::Committed,
+            crate::Acks::All => Acks::All,
+        };
+        let client = connect(target, Some(target.request_timeout)).await?;
+        let builder = client
+            .producer(&target.topic)
+            .acks(acks)
+            .idempotent(acks == Acks::All)
+            .compression(load.compression)
+            .buffer_bytes(BUFFERED_BYTES_MAX);
+        Ok(Self(builder.build().await?))
+    }
+
+    pub(crate) async fn write(&self, partition: PartitionIndex, records: &Records) -> Answer {
+        match self.deliver(partition, records).await {
+            Ok(()) => Answer::Acknowledged,
+            Err(error) => Answer::Refused(match error.code() {
+                Some(code) => ErrorCode(code).to_string(),
+                None => format!("{:?}", error.kind),
+            }),
+        }
+    }
+
+    async fn deliver(
+        &self,
+        partition: PartitionIndex,
+        records: &Records,
+    ) -> Result<(), corelog_native::Error> {
+        let mut acks = Vec::new();
+        for value in records.values() {
+            let mut record = Record::new(value).partition(partition);
+            record.key = records.key();
+            acks.push(self.0.send(record).await?);
+        }
+        for ack in acks {
+            ack.await?;
+        }
+        Ok(())
+    }
+}
