@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corelog_base::NodeId;
 use corelog_rt::{Runtime, timeout};
 
 use crate::api::PartitionKey;
@@ -25,6 +26,15 @@ impl<R: Runtime> Broker<R> {
         let shard = &self.0.shard;
         let since = shard.with(|shard| shard.leaders_mut().awaited_since(group, now));
         now.since(since) < LEADER_WAIT_MAX
+    }
+
+    /// The nodes that this one has lost within so long a time.
+    pub fn lost_within(&self, time: Duration) -> Vec<NodeId> {
+        self.0.view(|view| {
+            let lost = view.status.lost();
+            let lately = lost.filter(|(_, at)| view.now().since(*at) < time);
+            lately.map(|(node, _)| node).collect()
+        })
     }
 
     /// Waits until each other node has answered a question, or this core knows that it is lost. False if that takes

@@ -85,6 +85,30 @@ fn metadata_names_neither_the_dead_leader_nor_none() {
 }
 
 #[test]
+fn a_lost_node_leaves_the_brokers_later_than_its_partitions() {
+    check(async |trio| {
+        trio.topic("t", ALL).await;
+        let mut client = trio.client(2).await;
+        let mut brokers = async |request: MetadataRequest<'_>| {
+            let body = client.ask(12, &request).await;
+            let response = MetadataResponse::decode(12, &body).unwrap();
+            Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id))
+        };
+        trio.kill(0, Duration::ZERO);
+        assert_eq!(brokers(metadata()).await, [0, 1, 2]);
+        for topics in [None, Some(Vec::new().into())] {
+            let request = MetadataRequest {
+                topics,
+                ..Default::default()
+            };
+            assert_eq!(brokers(request).await, [1, 2]);
+        }
+        trio.rt.sleep(1000 * MS).await;
+        assert_eq!(brokers(metadata()).await, [1, 2]);
+    });
+}
+
+#[test]
 fn the_new_coordinator_is_named() {
     check(async |trio| {
         let find = async |client: &mut Client| {

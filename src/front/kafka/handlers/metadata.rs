@@ -1,9 +1,10 @@
 //! Metadata: brokers, and topics with their partitions' leaders; creates topics on the way.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{PartitionKey, Route};
+use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, Route};
 use corelog_cluster::{Image, Partition, ResourceType, Topic, check_topic_name, is_internal};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
@@ -12,10 +13,14 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
+use super::super::context::{Context, Endpoint};
 use super::super::elections::await_leaders;
 use super::{operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
+
+/// Longer than an answer waits for an election.
+const LOST_LISTED_FOR: Duration = LEADER_WAIT_MAX.saturating_mul(2);
 
 /// How a topic was asked for, and what became of it.
 enum Found<'a> {
@@ -183,6 +188,22 @@ async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
     }
 }
 
+/// A client that names its topics is still told of a node that was lost a moment ago, though never as a leader.
+///
+/// librdkafka drops a broker as soon as an answer leaves it out. If the same answer moves a partition away from that broker,
+/// the partition may lose its new leader too, until the client's next scan a second later. Admin clients name no topics
+/// when they look for the brokers to ask.
+fn brokers<R: Runtime>(context: &Context<R>, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
+    let up = context.endpoints();
+    let lost = context.broker.lost_within(LOST_LISTED_FOR);
+    if lost.is_empty() || request.topics.as_ref().is_none_or(Array::is_empty) {
+        return up;
+    }
+    let mut all = context.registered();
+    all.retain(|endpoint| lost.contains(&endpoint.node) || up.contains(endpoint));
+    all
+}
+
 fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Reply {
     let context = &call.context;
     let routes: Vec<Vec<Route>> = found
@@ -196,7 +217,7 @@ fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Fo
         operations::of_cluster(call, request.include_cluster_authorized_operations),
         request.include_topic_authorized_operations,
     );
-    let (endpoints, controller) = (context.endpoints(), context.broker.admin_node());
+    let (endpoints, controller) = (brokers(context, request), context.broker.admin_node());
     context.broker.image(|image| {
         let cluster_id = image.cluster_id().map(|id| id.to_string());
         let topics = found.iter().zip(&routes).map(|(found, routes)| {
