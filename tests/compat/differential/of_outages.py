@@ -36,7 +36,7 @@ def outages(probe):
 
     until("the others to notice", lambda: has_noticed(one) and has_noticed(other))
     # Both list a lost node for a while, and Kafka names it as a leader meanwhile.
-    until("the node to leave the list", lambda: len(probe.send("Metadata", one, bodies.metadata(led))["Brokers"]) == 2)
+    until("the node to leave the list", lambda: len(probe.send("Metadata", one, bodies.metadata(led)).get("Brokers", [])) == 2)
     # In corelog one of two replicas is no quorum, so the leader resigns a moment later.
     if not isinstance(probe.nodes[one], Kafka):
         until("the leader to resign", lambda: codes(probe.send("ListOffsets", one, bodies.list_offsets(pair))) == {6})
