@@ -118,7 +118,8 @@ async fn partitions_are_followed_when_they_move_and_when_the_topic_is_made_again
 async fn a_failover_needs_no_back_off_also_with_tls_and_logins() {
     let keys = tempfile::tempdir().unwrap();
     let mut nodes = Nodes::start_with(Some(Secured::init(BINARY, keys.path())));
-    nodes.until(&["topic", "create", "first"]);
+    // The administrator exists once a command succeeds.
+    nodes.until(&["topic", "list"]);
     let security = Security::from_file(keys.path().join("client.properties")).unwrap();
     let admin = Client::builder().bootstrap(nodes.native(0));
     let admin = admin.security(security.clone()).connect().await.unwrap();
