@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
 
 /// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a node's machine, as
-/// the user of the node.
+/// the user of the node or as root.
 #[derive(Args)]
 pub(crate) struct Security {
     /// The node's security directory. Default: /etc/corelog; or corelog-data/security, if that has an authority.
@@ -131,7 +131,8 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
                starts this node; without --join it serves this machine only\n  \
            corelog security token\n      \
                prints a line for other machines: corelog serve --join THIS_HOST:9292 --token LINE\n\
-         If the node runs as another user: chown -R USER '{shown}'\n\
+         If the node runs as a service: put `join` into its settings, and `systemctl restart corelog`.\n\
+         If it runs as a user who doesn't own this directory: chown -R USER '{shown}'\n\
          If the cluster runs already: restart this node, then each other one with --token, and run\n\
          `corelog security enable`.\n"
     ))

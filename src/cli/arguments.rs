@@ -48,6 +48,7 @@ enum Command<L: Local> {
     Bench(bench::Bench),
     Generate(super::generate::Generate),
     Completions(completions::Completions),
+    ManPages(super::man_pages::ManPages),
     /// Print the help of all commands as Markdown.
     Reference,
     /// Print the version of this program.
@@ -72,6 +73,7 @@ pub fn run<L: Local>() -> ExitCode {
         Command::Bench(bench) => bench.run(),
         Command::Generate(generate) => generate.run(),
         Command::Completions(completions) => completions.run(Arguments::<L>::command()),
+        Command::ManPages(pages) => pages.run(Arguments::<L>::command()),
         Command::Reference => {
             let page = reference::markdown(Arguments::<L>::command());
             common::run(async move { common::print(&page) })

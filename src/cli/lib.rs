@@ -34,6 +34,7 @@ mod leaving;
 mod listing;
 mod load;
 mod log_level;
+mod man_pages;
 mod may_stop;
 mod member;
 mod moment;

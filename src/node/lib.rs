@@ -25,6 +25,7 @@ mod offline;
 mod preflight;
 mod security;
 mod server;
+mod service;
 
 pub use config::{
     CoreChoice, Explained, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources, explain,

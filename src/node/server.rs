@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
 use corelog_front::http::{self, Board};
 use corelog_front::kafka::Listener;
@@ -21,32 +20,30 @@ use crate::banner::print_banner;
 use crate::certificates::Certificates;
 use crate::config::Settings;
 use crate::config::broker_configs::local;
+use crate::config::listeners::HostPort;
 use crate::config::protocols::{HTTP, ListenerKind};
 use crate::cores::findings::Reporter;
-use crate::cores::metrics::render;
 use crate::cores::plan::Plan;
 use crate::cores::startup_status::StartupStatus;
 use crate::cores::supervisor::Supervisor;
-use crate::cores::watchdog::Watchdog;
 use crate::data_dir::blocking::on_disk;
-use crate::data_dir::empty_folders::remove_empty_topic_folders;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::{DirState, Identity, lock, read_state};
 use crate::data_dir::member::{Member, replicas};
 use crate::data_dir::removal;
 use crate::end::End;
-use crate::figures::Observer;
 use crate::host::checks::{
     check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
     wait_for_http_port,
 };
+use crate::host::default_ports;
 use crate::host::latency::LatencyHold;
 use crate::host::memory::Limits;
 use crate::host::panics::tell_panics;
 use crate::host::peer_address::{PeerAddress, by_default};
 use crate::host::runtime::{commit_mode, with_runtime};
 use crate::host::signals::Signals;
-use crate::host::{default_ports, systemd};
+use crate::host::systemd::Systemd;
 use crate::logins::Logins;
 use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
@@ -56,11 +53,8 @@ use crate::membership::rendezvous::Rendezvous;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
 use crate::metrics_listener::open_metrics;
 use crate::security::start::{self as security, Security};
+use crate::service::serve_until;
 
-const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
-
-/// How often statistics and heartbeats are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A drain that takes longer ends the process all the same: what is acknowledged is on disk.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// How long memory that was freed is kept for the next who needs some.
@@ -98,7 +92,7 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
 async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let started = Instant::now();
     let mut signals = Signals::new()?;
-    tokio::spawn(systemd::ready_in_time());
+    let systemd = Systemd::start();
     let (cpus, cores) = cpus(&settings)?;
     let mut past = state_unless_removed(&settings)?;
     let security = security::start(&mut settings, &mut past);
@@ -106,6 +100,7 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     let names = bootstrap::names(&settings, &past)?;
     let certificates = Certificates::load(&mut settings)?;
     let (logins, board) = Logins::start(&settings).await?;
+    systemd.show(&board);
     // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
     let early = match discovery::seeks(&past, &names) {
         true => Some(open_http(&settings, &board).await?),
@@ -153,12 +148,12 @@ async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
     ));
     let booted = boot(&mut supervisor, &board, (rendezvous, found), &mut watching);
     signals.unless(booted).await??;
-    announce(settings, &plan, own.as_ref(), started.elapsed());
+    announce(settings, &plan, own.as_ref(), started.elapsed(), &systemd);
     let ended = tokio::select! {
-        ended = serve_until(&mut signals, &mut supervisor, &board) => ended.map_err(End::Failed),
+        ended = serve_until(&mut signals, &mut supervisor, &board, &systemd) => ended.map_err(End::Failed),
         end = watching => Err(end),
     };
-    let drained = drain(&mut signals, &mut supervisor, &board).await;
+    let drained = drain(&mut signals, &mut supervisor, &board, &systemd).await;
     door.abort();
     plan.door.access.audit().flush();
     ended.and(drained.map_err(End::Failed))
@@ -178,11 +173,12 @@ fn limits(
 }
 
 /// Tells the terminal, the log and systemd that clients are served.
-fn announce(settings: &Settings, plan: &Plan, own: Option<&PeerAddress>, took: Duration) {
+fn announce(settings: &Settings, plan: &Plan, own: Option<&PeerAddress>, took: Duration, systemd: &Systemd) {
     let _ = print_banner(settings, plan, own, took);
     let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
     tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
-    systemd::ready();
+    let address = HostPort::of(plan.node.host.clone(), plan.node.port);
+    systemd.ready(format!("node {node} serves clients at {address}"));
 }
 
 /// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
@@ -245,10 +241,12 @@ async fn drain(
     signals: &mut Signals,
     supervisor: &mut Supervisor,
     board: &Board,
+    systemd: &Systemd,
 ) -> Result<(), String> {
     let node = supervisor.plan().node.id;
     tracing::info!("node {node} is stopping");
     board.set_unready(Some("stopping".into()));
+    systemd.stopping();
     let drained = tokio::select! {
         drained = tokio::time::timeout(DRAIN_MAX, supervisor.stop()) => drained,
         () = signals.next() => std::process::exit(1),
@@ -334,42 +332,6 @@ async fn join(
         plan.transport_plan = Some(transport_plan);
     }
     Ok((plan, link, identity, member))
-}
-
-/// Until a signal (Ok), or until a core fails.
-async fn serve_until(
-    signals: &mut Signals,
-    supervisor: &mut Supervisor,
-    board: &Board,
-) -> Result<(), String> {
-    tokio::spawn(remove_empty_topic_folders(supervisor.plan().dir.clone()));
-    let mut watchdog = Watchdog::new(supervisor.heartbeats(), Instant::now());
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    let (plan, samples, began) = (supervisor.plan(), supervisor.samples(), Instant::now());
-    let mut observer = Observer::new(plan.node.id, plan.node.cores);
-    let show = |figures: Option<_>| {
-        figures
-            .into_iter()
-            .for_each(|f| board.set_figures(Arc::new(f)))
-    };
-    loop {
-        tokio::select! {
-            () = signals.next() => return Ok(()),
-            report = supervisor.next() => return report.map(|_| ()),
-            Ok((core, sample)) = samples.recv_async() => show(observer.take(began.elapsed(), core, sample)),
-            _ = looks.tick() => {
-                corelog_logging::log_due_repeats();
-                let alive = watchdog.look(Instant::now());
-                let stuck = alive.iter().position(|alive| !alive);
-                let why = stuck.map(|core| format!("core {core} makes no progress"));
-                let finding = why.clone().map(Finding::new);
-                supervisor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
-                board.set_unready(why.or_else(|| supervisor.unready()));
-                board.set_metrics(render(supervisor.stats(), &alive));
-                show(observer.look(began.elapsed(), &alive, supervisor.connections()));
-            }
-        }
-    }
 }
 
 /// How the cores are to run on this disk, if it has room for a first start.

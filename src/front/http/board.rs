@@ -73,7 +73,8 @@ impl Board {
         self.with(|shown| shown.desk.clone())
     }
 
-    pub(super) fn unready(&self) -> Option<String> {
+    /// What `/ready` says if the broker does not serve.
+    pub fn unready(&self) -> Option<String> {
         self.with(|shown| shown.unready.clone())
     }
 

@@ -9,6 +9,7 @@ mod caller;
 mod enrolment;
 mod keeper;
 mod messages;
+mod owner;
 mod rollout;
 mod setup;
 pub(crate) mod start;

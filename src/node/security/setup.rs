@@ -9,14 +9,20 @@ use corelog_tls::{Identity, now};
 
 use crate::config::Settings;
 use crate::security::keeper::order;
+use crate::security::owner::as_owner_of;
 
 const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
-/// Makes an authority, a certificate for this machine, and the first administrator's password.
+/// Makes an authority, a certificate for this machine, and the first administrator's password. The files belong to
+/// the directory's owner, also if root makes them.
 ///
 /// # Errors
 /// The directory has an authority already, or what could not be written.
 pub fn init(dir: &Directory) -> Result<Authority, String> {
+    as_owner_of(dir.path(), || create(dir))
+}
+
+fn create(dir: &Directory) -> Result<Authority, String> {
     let is_new = || match dir.has_authority() {
         true => Err(format!(
             "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \

@@ -13,9 +13,9 @@
 //! files are written before it, and a start makes the others from it. So a kill at any point leaves either a directory
 //! that the same command sets up, or one that a start completes.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use corelog_base::fill_with_entropy;
@@ -293,6 +293,8 @@ impl Directory {
         let replace = || {
             let mut options = File::options();
             let mut file = options.create_new(true).write(true).mode(mode).open(&new)?;
+            // The umask of a service would hide the public files from clients.
+            file.set_permissions(Permissions::from_mode(mode))?;
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&new, path)?;
