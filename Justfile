@@ -149,6 +149,20 @@ bench-floors *ARGUMENTS: dist
 bench-spread *ARGUMENTS: dist
     BINARY=target/dist/corelog bench/peers/run spread {{ARGUMENTS}}
 
+# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package --profile release deb
+package *ARGUMENTS:
+    packaging/build {{ARGUMENTS}}
+
+# The container image localhost/corelog. With Docker: ENGINE=docker just image
+image *ARGUMENTS:
+    packaging/build image {{ARGUMENTS}}
+    ${ENGINE:-podman} build --tag localhost/corelog --file packaging/container/Containerfile \
+        --build-arg FILES=prebuilt target/packages/image
+
+# Installs, upgrades and removes each package under systemd in a fresh Debian root; `containers` runs the image. Needs root
+package-test WHAT="packages" *ARGUMENTS:
+    tests/package/run {{WHAT}} {{ARGUMENTS}}
+
 # The binary that is shipped and measured
 dist:
     cargo build --profile dist

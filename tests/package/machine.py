@@ -1,0 +1,142 @@
+"""A copy of a fresh Debian root that boots systemd, in namespaces and a cgroup of its own.
+
+The kernel's settings and devices are out of its reach. Its network leads to a bridge in the test's own namespace.
+"""
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+from pathlib import Path
+
+from shell import run, until
+
+NETWORK = "10.99.0"
+DOMAIN = "corelog.test"
+
+BOOT = """
+set -e
+root=$1
+hostname "$2"
+mount --bind "$root" "$root"
+cd "$root"
+mount -t proc proc proc
+mount --bind proc/sys proc/sys
+mount -o remount,bind,ro proc/sys
+mount -t sysfs -o ro sysfs sys
+mount -t cgroup2 cgroup2 sys/fs/cgroup
+mount -t tmpfs -o mode=755 tmpfs dev
+for device in null zero full random urandom; do cp -a /dev/$device dev; done
+mkdir dev/pts
+mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
+ln -s pts/ptmx dev/ptmx
+pivot_root . mnt
+umount -l /mnt
+exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_boot,-sys_rawio,-syslog \
+    /lib/systemd/systemd --unit multi-user.target
+"""
+
+
+def open_network(names):
+    """The bridge, and a name server on it for `names`: {name: number of the machine}."""
+    run("ip", "link", "add", "machines", "up", "type", "bridge")
+    run("ip", "address", "add", f"{NETWORK}.1/24", "dev", "machines")
+    server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    server.bind((f"{NETWORK}.1", 53))
+
+    def serve():
+        while True:
+            query, asker = server.recvfrom(512)
+            server.sendto(answer(query, names), asker)
+
+    threading.Thread(target=serve, daemon=True).start()
+
+
+def answer(query, names):
+    """RFC 1035, section 4.1: one question, and for the type A one answer."""
+    labels, at = [], 12
+    while length := query[at]:
+        labels.append(query[at + 1 : at + 1 + length].decode())
+        at += 1 + length
+    number = names.get(".".join(labels).removesuffix(f".{DOMAIN}"))
+    record = b""
+    if number and query[at + 1 : at + 3] == b"\0\1":
+        record = b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton(f"{NETWORK}.{number}")
+    head = bytes([0x85, 0x80 if number else 0x83, 0, 1, 0, bool(record), 0, 0, 0, 0])
+    return query[:2] + head + query[12 : at + 5] + record
+
+
+class Machine:
+    def __init__(self, scratch, name, number):
+        self.name, self.number, self.root = name, number, scratch / f"machine-{name}"
+        self.boots, self.keeper, self.init = 0, None, None
+        mounted = run("findmnt", "-n", "-t", "cgroup2", "-o", "TARGET").splitlines()[0]
+        own = Path("/proc/self/cgroup").read_text().split("0::")[-1].strip()
+        self.cgroup = Path(mounted + own) / f"corelog-test-{os.getpid()}-{name}"
+        shutil.rmtree(self.root, ignore_errors=True)
+        run("cp", "-a", scratch / "debian", self.root)
+        for release in ("first", "second"):
+            run("cp", "-al", scratch / release, self.root / "opt")
+        for file, text in (
+            ("hostname", name),
+            ("hosts", "127.0.0.1 localhost"),
+            ("resolv.conf", f"nameserver {NETWORK}.1\nsearch {DOMAIN}"),
+        ):
+            (self.root / "etc" / file).unlink(missing_ok=True)
+            (self.root / "etc" / file).write_text(text + "\n")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, failed, *_):
+        if failed and self.init:
+            print((self.root / "boot.log").read_text(), end="")
+            print(f"-- the journal of {self.name}\n{self.sh('journalctl -n 40 --no-pager', code=None)}")
+        self.kill()
+        shutil.rmtree(self.root)
+
+    def boot(self):
+        self.cgroup.mkdir()
+        enter = f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"'
+        spaces = ["--pid", "--fork", "--kill-child", "--mount", "--uts", "--ipc", "--net", "--cgroup"]
+        command = ["sh", "-c", enter, "_", "unshare", *spaces, "sh", "-c", BOOT, "_", self.root, self.name]
+        with (self.root / "boot.log").open("w") as log:
+            self.keeper = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        children = Path(f"/proc/{self.keeper.pid}/task/{self.keeper.pid}/children")
+        self.init = int(until(" ", children.read_text))
+        self.boots += 1
+        link = f"{self.name}{self.boots}"
+        run("ip", "link", "add", link, "up", "master", "machines", "type", "veth", "peer", "eth0", "netns", self.init)
+        self.in_network("ip", "address", "add", f"{NETWORK}.{self.number}/24", "dev", "eth0")
+        self.in_network("ip", "link", "set", "eth0", "up")
+        # Until then, a command would still see the files of the host.
+        until("systemd", Path(f"/proc/{self.init}/comm").read_text)
+        until("active", lambda: self.sh("systemctl is-active --quiet multi-user.target && echo active", code=None))
+
+    def kill(self):
+        if self.init and self.keeper.poll() is None:
+            os.kill(self.init, signal.SIGKILL)
+        if self.keeper:
+            self.keeper.wait(timeout=120)
+        self.keeper = self.init = None
+        for folder, _, _ in os.walk(self.cgroup, topdown=False):
+            os.rmdir(folder)
+
+    def sh(self, line, **options):
+        """As root of this machine."""
+        spaces = ["nsenter", "--target", self.init, "--mount", "--pid", "--uts", "--ipc", "--net"]
+        variables = ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"]
+        return run(*spaces, "env", "-i", *variables, "sh", "-ec", line, **options)
+
+    def in_network(self, *command, **options):
+        """A program of the host, in this machine's network."""
+        return run("nsenter", "--target", self.init, "--net", *command, **options)
+
+    def unit(self, key):
+        return self.sh(f"systemctl show corelog --value --property {key}")
+
+    def node_process(self):
+        """As the host sees it."""
+        return Path("/proc") / (self.cgroup / "system.slice/corelog.service/cgroup.procs").read_text().strip()
