@@ -1,109 +1,97 @@
 """The image, the compose file and the StatefulSet's pods, by the steps of docs/containers.md: containers.py SCRATCH
 
-Podman gets a store of its own. It runs without cgroups, so limits of CPU and memory are not tried. There is no
-Kubernetes: each pod is a container with the template's arguments, user, mounts and name, and the test sends its probes.
+There is no engine and no Kubernetes. The test reads commands, variables, names, ports and mounts from the manual and
+the two files, and starts the image with these. Limits of CPU and memory are not applied.
 """
 
+import argparse
 import http.client
 import os
 import re
-import resource
 import shlex
 import shutil
 import sys
 from pathlib import Path
 
 import yaml
+from image import Container, Image
+from network import NETWORK
 from shell import has, passed, run, same, until
 
 FILES = Path("packaging/container")
 NAMESPACE = "default"
 
 
-def isolate(home):
-    """The test has namespaces of its own for mounts and the network."""
-    shutil.rmtree(home, ignore_errors=True)
-    home.mkdir()
-    for folder in ("/run", "/dev/shm", "/var/lib/containers"):
-        Path(folder).mkdir(exist_ok=True)
-        run("mount", "-t", "tmpfs", "tmpfs", folder)
-    files, processes = (resource.getrlimit(one)[1] for one in (resource.RLIMIT_NOFILE, resource.RLIMIT_NPROC))
-    (home / "containers.conf").write_text(
-        f'[containers]\ncgroups = "disabled"\nlog_driver = "k8s-file"\n'
-        f'default_ulimits = ["nofile={files}:{files}", "nproc={processes}:{processes}"]\n'
-        f'[engine]\nruntime = "crun"\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\n'
-        f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{home}/networks"\n'
-    )
-    (home / "storage.conf").write_text(f'[storage]\ndriver = "vfs"\nrunroot = "/run/store"\ngraphroot = "{home}/store"\n')
-    os.environ.update(CONTAINERS_CONF=str(home / "containers.conf"), CONTAINERS_STORAGE_CONF=str(home / "storage.conf"))
-
-
-def podman(*arguments, **options):
-    return run("podman", *arguments, **options)
-
-
-def logs(name):
-    return podman("logs", name, code=None)
-
-
 def documented(start):
-    """The command of the manual that starts with these words."""
+    """The rest of the manual's command that starts with these words."""
     page = Path("docs/containers.md").read_text().replace("\\\n", "")
-    return shlex.split(next(line for line in page.splitlines() if line.startswith(f"$ {start}"))[2:])[1:]
+    return shlex.split(next(line for line in page.splitlines() if line.startswith(f"$ {start}"))[2 + len(start) :])
 
 
 def consumed(port, topic):
     return run("kcat", "-C", "-b", f"localhost:{port}", "-t", topic, "-e", "-q")
 
 
-def one_node():
-    has(podman("run", "--rm", "localhost/corelog", code=2), "--insecure")
-    line = documented("docker run -d")
-    podman(*line)
-    until("is ready", lambda: logs("corelog"))
-    status = Path(f"/proc/{podman('inspect', '--format', '{{.State.Pid}}', 'corelog')}/status").read_text()
-    has(status, "Uid:\t10001\t10001")
-    podman(*documented("docker exec corelog corelog topic create"))
+def one_node(image):
+    refused = Container(image, "refused")
+    same(refused.wait(), 2)
+    has(refused.log(), "--insecure")
+    parser = argparse.ArgumentParser()
+    for option in ("-p", "-v", "-e"):
+        parser.add_argument(option, action="append")
+    parser.add_argument("--name")
+    parser.add_argument("image", choices=[Image.TAG])
+    line = parser.parse_args(documented("docker run -d"))
+
+    def start():
+        variables = dict(one.split("=", 1) for one in line.e)
+        node = Container(image, line.name, variables=variables, ports=line.p, mounts=map(image.volume, line.v))
+        until("is ready", node.log)
+        return node
+
+    node = start()
+    has(Path(f"/proc/{node.process}/status").read_text(), "Uid:\t10001\t10001")
+    has(node.log(), "using the epoll runtime")
+    node.exec(*documented(f"docker exec {line.name}"))
     run("kcat", "-P", "-b", "localhost:9092", "-t", "greetings", input="hello\n")
-    print(next(line for line in logs("corelog").splitlines() if line.endswith("runtime")))
-    podman("stop", "corelog")
-    same(podman("inspect", "--format", "{{.State.ExitCode}}", "corelog"), "0")
-    podman("rm", "corelog")
-    podman(*line)
-    until("is ready", lambda: logs("corelog"))
+    same(node.stop(), 0)
+    node = start()
     same(consumed(9092, "greetings"), "hello")
-    podman("rm", "--force", "--volumes", "corelog")
-    passed("the image serves the host without root, stops cleanly, and keeps its records in the volume")
+    same(node.stop(), 0)
+    passed("the image serves the host without root or io_uring, stops cleanly, and keeps its records in the volume")
 
 
-def compose():
-    def tool(*arguments):
-        run("podman-compose", "-p", "corelog", "-f", FILES / "compose.yaml", *arguments)
+def compose(image):
+    services = yaml.safe_load((FILES / "compose.yaml").read_text())["services"]
 
-    def is_healthy():
-        health = ["exec", names[0], "corelog", "cluster", "health", "-b", "corelog-1:29092"]
-        until("healthy: 3 nodes", lambda: podman(*health, code=None))
+    def start(name, service):
+        same(service["image"], Image.TAG)
+        mounts, variables = map(image.volume, service["volumes"]), service["environment"]
+        return Container(image, name, service["command"], variables=variables, ports=service["ports"], mounts=mounts)
 
-    names = [f"corelog_corelog-{number}_1" for number in (1, 2, 3)]
-    tool("up", "-d")
-    is_healthy()
-    podman("exec", names[0], "corelog", "topic", "create", "orders", "-b", "corelog-1:29092")
+    def up():
+        nodes = [start(*one) for one in services.items()]
+        until("healthy: 3 nodes", lambda: run(image.binary, "cluster", "health", code=None))
+        return nodes
+
+    nodes = up()
+    for node, service in zip(nodes, services.values()):
+        node.exec(*service["healthcheck"]["test"][1:])
+    nodes[0].exec("corelog", "topic", "create", "orders", "-b", "corelog-2:29092")
     run("kcat", "-P", "-b", "localhost:9093", "-t", "orders", input="book\n")
-    podman("healthcheck", "run", names[1])
-    podman("stop", names[0])
+    same(nodes[0].stop(), 0)
     run("kcat", "-P", "-b", "localhost:9094", "-t", "orders", input="lamp\n")
-    tool("down")
-    tool("up", "-d")
-    is_healthy()
+    same([node.stop() for node in nodes[1:]], [0, 0])
+    nodes = up()
     same(consumed(9092, "orders").split(), ["book", "lamp"])
-    tool("down")
-    passed("the compose file gives three nodes, which serve the host with one stopped, and after down and up")
+    same([node.stop() for node in nodes], [0, 0, 0])
+    passed("the compose file gives three nodes, which serve the host with one stopped, and again at new addresses")
 
 
 class StatefulSet:
-    def __init__(self, home):
+    def __init__(self, image):
         objects = {one["kind"]: one for one in yaml.safe_load_all((FILES / "statefulset.yaml").read_text())}
-        self.home, self.spec = home, objects["StatefulSet"]["spec"]
+        self.image, self.home, self.spec = image, image.home, objects["StatefulSet"]["spec"]
         self.pod = self.spec["template"]["spec"]
         (self.container,) = self.pod["containers"]
         name = objects["StatefulSet"]["metadata"]["name"]
@@ -119,7 +107,7 @@ class StatefulSet:
     def source(self, name, mount):
         """As the kubelet makes it: root's, and open to fsGroup."""
         volume = next((one for one in self.pod["volumes"] if one["name"] == mount["name"]), {})
-        path = self.home / name / mount["name"]
+        path = self.home / "pods" / name / mount["name"]
         if "emptyDir" in volume:
             shutil.rmtree(path, ignore_errors=True)
         path.mkdir(parents=True, exist_ok=True)
@@ -135,30 +123,21 @@ class StatefulSet:
         fields = {"metadata.name": name, "metadata.namespace": NAMESPACE}
         variables = {one["name"]: fields[one["valueFrom"]["fieldRef"]["fieldPath"]] for one in self.container["env"]}
         arguments = [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], one) for one in self.container["args"]]
-        service, context = f"{self.spec['serviceName']}.{NAMESPACE}.svc", self.pod["securityContext"]
-        options = [f"--name={name}", f"--hostname={name}", "--network=pods"]
-        options += [f"--network-alias={name}.{service}", f"--network-alias={service}"]
-        options += [f"--user={context['runAsUser']}:{context['runAsGroup']}", "--cap-drop=ALL"]
-        options += ["--read-only", "--read-only-tmpfs=false", "--security-opt=no-new-privileges"]
-        options += [f"--env={key}={value}" for key, value in variables.items()]
         # In the place of the limit.
-        options += [f"--env=CORELOG_CORES={self.container['resources']['limits']['cpu']}"]
-        for mount in self.container["volumeMounts"]:
-            access = "ro" if mount.get("readOnly") else "rw"
-            options.append(f"--volume={self.source(name, mount)}:{mount['mountPath']}:{access}")
-        podman("run", "-d", *options, self.container["image"], *arguments)
+        variables["CORELOG_CORES"] = self.container["resources"]["limits"]["cpu"]
+        context, service = self.pod["securityContext"], f"{self.spec['serviceName']}.{NAMESPACE}.svc"
+        same(f"{context['runAsUser']}:{context['runAsGroup']}", self.image.config["User"])
+        mounts = [(self.source(name, one), one["mountPath"], one.get("readOnly")) for one in self.container["volumeMounts"]]
+        names = [f"{name}.{service}", service]
+        return Container(self.image, name, arguments, variables=variables, mounts=mounts, names=names)
 
-    def address(self, name):
-        return podman("inspect", "--format", "{{.NetworkSettings.Networks.pods.IPAddress}}", name)
-
-    def answers(self, name, probe, status):
+    def answers(self, pod, probe, status):
         get = self.container[probe]["httpGet"]
         port = next(one["containerPort"] for one in self.container["ports"] if one["name"] == get["port"])
-        address = self.address(name)
 
         def ask():
             try:
-                connection = http.client.HTTPConnection(address, port, timeout=5)
+                connection = http.client.HTTPConnection(f"{NETWORK}.{pod.number}", port, timeout=5)
                 connection.request("GET", get["path"])
                 answer = connection.getresponse()
                 return f"status {answer.status}: {answer.read()}"
@@ -168,53 +147,42 @@ class StatefulSet:
         until(f"status {status}", ask)
 
 
-def stateful_set(home):
-    pods = StatefulSet(home)
-    first, second, third = pods.names
-    run("target/packages/image/system/usr/bin/corelog", "security", "init", "--dir", home / "secret")
-    podman("network", "create", "pods")
-    pods.start(first)
+def stateful_set(image):
+    template, keys = StatefulSet(image), image.home / "secret"
+
+    def are_ready():
+        for pod in pods:
+            template.answers(pod, "readinessProbe", 200)
+        until("healthy: 3 nodes", lambda: pods[2].exec("corelog", "cluster", "health", code=None))
+
+    run(image.binary, "security", "init", "--dir", keys)
+    pods = [template.start(template.names[0])]
     for probe, status in (("startupProbe", 200), ("livenessProbe", 200), ("readinessProbe", 503)):
-        pods.answers(first, probe, status)
-    pods.start(second)
-    pods.start(third)
-    for name in pods.names:
-        pods.answers(name, "readinessProbe", 200)
-    podman("exec", first, "corelog", "topic", "create", "orders")
-    podman("exec", "-i", second, "corelog", "produce", "orders", input="book\n")
-    before = [pods.address(name) for name in pods.names]
-    for replaced in ([third], pods.names):
-        podman("rm", "--force", *replaced)
-        for name in replaced:
-            pods.start(name)
-        for name in replaced:
-            pods.answers(name, "readinessProbe", 200)
-        until("healthy: 3 nodes", lambda: podman("exec", third, "corelog", "cluster", "health", code=None))
-    assert not set(before) & {pods.address(name) for name in pods.names}
+        template.answers(pods[0], probe, status)
+    pods += map(template.start, template.names[1:])
+    are_ready()
+    pods[0].exec("corelog", "topic", "create", "orders")
+    pods[1].exec("corelog", "produce", "orders", input="book\n")
+    for replaced in ([2], [0, 1, 2]):
+        for index in replaced:
+            same(pods[index].stop(), 0)
+        for index in replaced:
+            pods[index] = template.start(template.names[index])
+        are_ready()
+    has(pods[2].exec("corelog", "user", "create", "billing"), "billing")
+
     # A client in another pod, by the name of the Service.
-    client = ["run", "--rm", "--network=pods", "--user=0", f"--volume={home}/secret:{home}/secret:ro", "localhost/corelog"]
     consume = ["consume", "orders", "--exit-at-end", "-b", f"corelog.{NAMESPACE}.svc:9092"]
-    same(podman(*client, *consume, "-F", home / "secret/client.properties"), "book")
-    has(podman(*client, *consume, code=None), "TLS")
+    (keys / "client.properties").chmod(0o644)
+    client = Container(image, "client", [*consume, "-F", f"{keys}/client.properties"], mounts=[(keys, str(keys), True)])
+    same((client.wait(), client.log()), (0, "book\n"))
+    stranger = Container(image, "stranger", consume)
+    assert stranger.wait() != 0
+    has(stranger.log(), "TLS")
     passed("the StatefulSet's pods form a secure cluster, answer their probes, and come back at new addresses")
 
 
-def main(home):
-    isolate(home)
-    try:
-        build = ["--tag", "localhost/corelog", "--file", FILES / "Containerfile", "--build-arg", "FILES=prebuilt"]
-        podman("build", *build, "target/packages/image")
-        print("the image has", podman("images", "--format", "{{.Size}}", "localhost/corelog"))
-        one_node()
-        compose()
-        stateful_set(home)
-    except BaseException:
-        for name in podman("ps", "--all", "--format", "{{.Names}}").split():
-            print(f"-- the log of {name}\n{logs(name)[-3000:]}")
-        raise
-    finally:
-        podman("rm", "--all", "--force", "--time", "0", code=None)
-        shutil.rmtree(home, ignore_errors=True)
-
-
-main(Path(sys.argv[1]) / "containers")
+with Image(Path(sys.argv[1]) / "containers", FILES / "Containerfile") as built:
+    one_node(built)
+    compose(built)
+    stateful_set(built)

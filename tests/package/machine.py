@@ -6,15 +6,11 @@ The kernel's settings and devices are out of its reach. Its network leads to a b
 import os
 import shutil
 import signal
-import socket
 import subprocess
-import threading
 from pathlib import Path
 
+from network import RESOLV_CONF, plug_in
 from shell import run, until
-
-NETWORK = "10.99.0"
-DOMAIN = "corelog.test"
 
 BOOT = """
 set -e
@@ -39,39 +35,10 @@ exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_bo
 """
 
 
-def open_network(names):
-    """The bridge, and a name server on it for `names`: {name: number of the machine}."""
-    run("ip", "link", "add", "machines", "up", "type", "bridge")
-    run("ip", "address", "add", f"{NETWORK}.1/24", "dev", "machines")
-    server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    server.bind((f"{NETWORK}.1", 53))
-
-    def serve():
-        while True:
-            query, asker = server.recvfrom(512)
-            server.sendto(answer(query, names), asker)
-
-    threading.Thread(target=serve, daemon=True).start()
-
-
-def answer(query, names):
-    """RFC 1035, section 4.1: one question, and for the type A one answer."""
-    labels, at = [], 12
-    while length := query[at]:
-        labels.append(query[at + 1 : at + 1 + length].decode())
-        at += 1 + length
-    number = names.get(".".join(labels).removesuffix(f".{DOMAIN}"))
-    record = b""
-    if number and query[at + 1 : at + 3] == b"\0\1":
-        record = b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4" + socket.inet_aton(f"{NETWORK}.{number}")
-    head = bytes([0x85, 0x80 if number else 0x83, 0, 1, 0, bool(record), 0, 0, 0, 0])
-    return query[:2] + head + query[12 : at + 5] + record
-
-
 class Machine:
     def __init__(self, scratch, name, number):
         self.name, self.number, self.root = name, number, scratch / f"machine-{name}"
-        self.boots, self.keeper, self.init = 0, None, None
+        self.keeper = self.init = None
         mounted = run("findmnt", "-n", "-t", "cgroup2", "-o", "TARGET").splitlines()[0]
         own = Path("/proc/self/cgroup").read_text().split("0::")[-1].strip()
         self.cgroup = Path(mounted + own) / f"corelog-test-{os.getpid()}-{name}"
@@ -82,7 +49,7 @@ class Machine:
         for file, text in (
             ("hostname", name),
             ("hosts", "127.0.0.1 localhost"),
-            ("resolv.conf", f"nameserver {NETWORK}.1\nsearch {DOMAIN}"),
+            ("resolv.conf", RESOLV_CONF),
         ):
             (self.root / "etc" / file).unlink(missing_ok=True)
             (self.root / "etc" / file).write_text(text + "\n")
@@ -106,11 +73,7 @@ class Machine:
             self.keeper = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         children = Path(f"/proc/{self.keeper.pid}/task/{self.keeper.pid}/children")
         self.init = int(until(" ", children.read_text))
-        self.boots += 1
-        link = f"{self.name}{self.boots}"
-        run("ip", "link", "add", link, "up", "master", "machines", "type", "veth", "peer", "eth0", "netns", self.init)
-        self.in_network("ip", "address", "add", f"{NETWORK}.{self.number}/24", "dev", "eth0")
-        self.in_network("ip", "link", "set", "eth0", "up")
+        plug_in(self.init, self.number)
         # Until then, a command would still see the files of the host.
         until("systemd", Path(f"/proc/{self.init}/comm").read_text)
         until("active", lambda: self.sh("systemctl is-active --quiet multi-user.target && echo active", code=None))

@@ -7,7 +7,8 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from machine import NETWORK, Machine, open_network
+from machine import Machine
+from network import NETWORK, open_network
 from shell import has, passed, run, same, until
 
 SETTINGS = "/etc/corelog/corelog.toml"
