@@ -173,7 +173,13 @@ fn limits(
 }
 
 /// Tells the terminal, the log and systemd that clients are served.
-fn announce(settings: &Settings, plan: &Plan, own: Option<&PeerAddress>, took: Duration, systemd: &Systemd) {
+fn announce(
+    settings: &Settings,
+    plan: &Plan,
+    own: Option<&PeerAddress>,
+    took: Duration,
+    systemd: &Systemd,
+) {
     let _ = print_banner(settings, plan, own, took);
     let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
     tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");

@@ -144,6 +144,16 @@ def is_removed(machine, kind):
     passed(f"{kind}: a removal keeps data and keys, and the next installation serves them")
 
 
+def a_refused_start_is_told(machine, kind):
+    machine.sh(REMOVE[kind])
+    configure(machine, "mistyped = 1")
+    has(machine.sh(INSTALL[kind].format("second") + " 2>&1"), "the service did not start")
+    has(machine.sh("journalctl -u corelog"), "mistyped")
+    machine.sh(f"sed -i /mistyped/d {SETTINGS}; systemctl start corelog")
+    has_its_records(machine)
+    passed(f"{kind}: a start that is refused is told, and doesn't fail the installation")
+
+
 def form_a_cluster(a, b, c):
     """Only /etc/hosts knows `a`, and only the name server knows the others."""
     for machine in (a, b, c):
@@ -198,6 +208,8 @@ def main(scratch, kinds):
             if kind == kinds[0]:
                 a_stuck_core_is_restarted(machine)
             is_removed(machine, kind)
+            if kind == kinds[0]:
+                a_refused_start_is_told(machine, kind)
         if len(machines) == 3:
             form_a_cluster(*machines)
             a_long_start_is_left_alone(*machines)

@@ -216,12 +216,27 @@ mod tests {
     fn only_a_stuck_core_starves_the_watchdog() {
         check(&[
             (0, Phase::Starting, None, &["STATUS=starting", ALIVE]),
-            (1, serving(Cores::Turning), None, &["STATUS=serves", READY, ALIVE]),
-            (2, serving(Cores::Turning), Some("repairing"), &["STATUS=repairing", ALIVE]),
+            (
+                1,
+                serving(Cores::Turning),
+                None,
+                &["STATUS=serves", READY, ALIVE],
+            ),
+            (
+                2,
+                serving(Cores::Turning),
+                Some("repairing"),
+                &["STATUS=repairing", ALIVE],
+            ),
             (3, serving(Cores::Stuck), Some("stuck"), &["STATUS=stuck"]),
             (4, serving(Cores::Stuck), Some("stuck"), &[]),
             (5, serving(Cores::Turning), None, &["STATUS=serves", ALIVE]),
-            (6, Phase::Stopping, None, &["STATUS=stopping", STOPPING, ALIVE]),
+            (
+                6,
+                Phase::Stopping,
+                None,
+                &["STATUS=stopping", STOPPING, ALIVE],
+            ),
             (60, Phase::Stopping, None, &[ALIVE]),
         ]);
     }
@@ -232,7 +247,12 @@ mod tests {
             (29, Phase::Starting, Some("waits"), &["STATUS=waits", ALIVE]),
             (30, Phase::Starting, Some("waits"), &[READY, ALIVE]),
             (9000, Phase::Starting, Some("waits"), &[ALIVE]),
-            (9001, serving(Cores::Turning), None, &["STATUS=serves", ALIVE]),
+            (
+                9001,
+                serving(Cores::Turning),
+                None,
+                &["STATUS=serves", ALIVE],
+            ),
         ]);
     }
 
