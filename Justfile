@@ -151,12 +151,12 @@ bench-spread *ARGUMENTS: dist
 
 # A .deb, an .rpm and a static tarball in target/packages; or some of them: just package --profile release deb
 package *ARGUMENTS:
-    packaging/build {{ARGUMENTS}}
+    tuning/packaging/build {{ARGUMENTS}}
 
 # The container image localhost/corelog. With Docker: ENGINE=docker just image
 image *ARGUMENTS:
-    packaging/build image {{ARGUMENTS}}
-    ${ENGINE:-podman} build --tag localhost/corelog --file packaging/container/Containerfile \
+    tuning/packaging/build image {{ARGUMENTS}}
+    ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
         --build-arg FILES=prebuilt target/packages/image
 
 # Installs, upgrades and removes each package under systemd in a fresh Debian root; `containers` runs the image. Needs root

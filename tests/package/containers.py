@@ -18,7 +18,7 @@ from image import Container, Image
 from network import NETWORK
 from shell import has, passed, run, same, until
 
-FILES = Path("packaging/container")
+FILES = Path("tuning/packaging/container")
 NAMESPACE = "default"
 
 

@@ -1,6 +1,6 @@
 # Three nodes on one machine, to try a cluster. They have no TLS and no logins.
 #
-#   docker compose -f packaging/container/compose.yaml up -d
+#   docker compose -f tuning/packaging/container/compose.yaml up -d
 #
 # Programs on the host connect to localhost:9092, 9093 and 9094, and other services of this file to corelog-1:29092.
 name: corelog
