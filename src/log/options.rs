@@ -51,25 +51,25 @@ impl Default for Options {
     }
 }
 
-/// When a group's entries go around the journal, straight to its segment.
+/// When entries go around the journal, straight to their segment. That takes two flushes, one after the other, so a lone
+/// batch is durable sooner by way of the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BulkOptions {
-    /// Only entries with at least this much data.
+    /// An entry with at least this much data is large.
     pub entry_bytes_min: u64,
-    /// Only once at least this much of the group was appended and has not committed: a lone batch
-    /// is there sooner by way of the journal.
+    /// Large entries go around the journal while a core gets more of them than this, in all its groups together.
+    pub bytes_per_second_min: u64,
+    /// They must be ahead of that rate by so many bytes.
     pub bytes_ahead_min: u64,
-    /// How long entries wait for the settling of those before them, and at the end of a segment for
-    /// the next one, before they go by way of the journal.
-    pub wait_max: Duration,
 }
 
 impl Default for BulkOptions {
     fn default() -> Self {
         Self {
-            entry_bytes_min: 64 << 10,
+            // Producers whose `batch.size` is 64 KiB send a little less.
+            entry_bytes_min: 48 << 10,
+            bytes_per_second_min: 2 << 20,
             bytes_ahead_min: 3 << 19,
-            wait_max: Duration::from_millis(50),
         }
     }
 }

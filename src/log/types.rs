@@ -241,6 +241,10 @@ pub struct CoreStats {
     pub settled_bytes_written: u64,
     /// Written to segments around the journal.
     pub bulk_bytes_written: u64,
+    /// Writes around the journal that took earlier entries of the journal along. Their bytes count as settled.
+    pub bulk_catch_ups: u64,
+    /// Truncations that cut off entries which were written around the journal.
+    pub bulk_truncations: u64,
     pub carried_bytes: u64,
     pub unsettled_bytes: u64,
     pub tail_cache_bytes: u64,

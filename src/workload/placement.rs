@@ -33,8 +33,8 @@ pub(crate) fn small_options() -> Options {
         settle_bytes: 64 << 10,
         bulk: BulkOptions {
             entry_bytes_min: 256,
+            bytes_per_second_min: 32 << 10,
             bytes_ahead_min: 1 << 10,
-            ..BulkOptions::default()
         },
         compaction_bytes_max: 4 << 10,
         segment_files_max: 16,

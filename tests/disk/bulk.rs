@@ -30,8 +30,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         let mut options = options(&path);
         options.bulk.entry_bytes_min = 1 << 10;
         options.bulk.bytes_ahead_min = 1 << 16;
-        // A busy machine takes its time from one segment to the next.
-        options.bulk.wait_max = Duration::from_secs(60);
+        options.bulk.bytes_per_second_min = 0;
         let log = create(&rt, options, 300 << 10).await;
         // Alone, each goes by way of the journal; then there is a segment.
         for index in 1..=3 {
@@ -40,11 +39,15 @@ fn bulk_goes_on_from_segment_to_segment() {
         while log.stats(GROUP).unwrap().segments == 0 {
             rt.sleep(Duration::from_millis(1)).await;
         }
-        write_ahead(&log, 4..=60, SIZE).await;
+        // Nothing waits for the next segment, and a busy machine takes its time to begin it.
+        for index in 4..=60 {
+            log.settle_all(GROUP).await.unwrap();
+            write_ahead(&log, index..=index, SIZE).await;
+        }
         let all: Vec<u8> = (1..=60)
             .flat_map(|i| batch_entry(i, SIZE).data.to_vec())
             .collect();
-        // Who leaves at a segment's end rests for longer than this.
+        // The first of five in each segment goes by way of the journal.
         let bulk = log.core_stats().bulk_bytes_written;
         assert!(bulk > all.len() as u64 / 3 * 2, "{:?}", log.core_stats());
         assert!(log.stats(GROUP).unwrap().segments > 8);
@@ -66,7 +69,6 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
         let mut options = options(&path);
         options.bulk.entry_bytes_min = 1 << 10;
         options.bulk.bytes_ahead_min = 1 << 16;
-        options.bulk.wait_max = Duration::from_secs(60);
         let log = create(&rt, options, 1 << 20).await;
         write_ahead(&log, 1..=1, SIZE).await;
         log.settle_all(GROUP).await.unwrap();

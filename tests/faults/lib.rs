@@ -29,6 +29,7 @@ mod process;
 mod run;
 pub mod scenarios;
 mod secured;
+mod stream;
 mod traffic;
 mod transactor;
 mod value;

@@ -49,6 +49,8 @@ pub struct Outcome {
     pub counts: Counts,
     pub anomalies: Anomalies,
     pub recoveries: Vec<Duration>,
+    /// Rounds whose fault came while large batches went around the journal.
+    pub bulk_rounds: u64,
     /// Figures of this scenario alone.
     pub notes: Vec<(&'static str, String)>,
     pub binary: String,

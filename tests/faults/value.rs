@@ -8,12 +8,16 @@ const FILLER_BYTES_MAX: u64 = 700;
 /// A value with this bit has [`LARGE_BYTES`].
 pub(crate) const LARGE: u64 = 1 << 62;
 pub(crate) const LARGE_BYTES: u64 = 32 << 10;
+/// A value with this bit is large enough to go around the journal.
+pub(crate) const STREAMED: u64 = 1 << 61;
+const STREAMED_BYTES: u64 = 64 << 10;
 
 /// The bytes of a value.
 pub fn bytes_of(value: u64) -> Bytes {
     let mut random = Random::new(value);
-    let filler = match value & LARGE {
+    let filler = match value & (LARGE | STREAMED) {
         0 => random.below(FILLER_BYTES_MAX),
+        STREAMED => STREAMED_BYTES - 8,
         _ => LARGE_BYTES - 8,
     };
     let filler = usize::try_from(filler).unwrap_or(0);

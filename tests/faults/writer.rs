@@ -8,7 +8,7 @@ use corelog_client::{Client, Delivery, Error, NewRecord, Producer, ProducerOptio
 use corelog_wire::kafka::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::value::{LARGE, bytes_of};
+use crate::value::{LARGE, STREAMED, bytes_of};
 use crate::{Acks, Bench, Kind, Op, Place, Style, pause};
 
 /// Records that a producer has under way.
@@ -77,6 +77,10 @@ impl Writer {
     /// Sends a large record with a key that comes again.
     pub(crate) async fn send_large(&mut self, partition: i32) {
         self.send_marked(partition, LARGE).await;
+    }
+
+    pub(crate) async fn send_streamed(&mut self, partition: i32) {
+        self.send_marked(partition, STREAMED).await;
     }
 
     /// Waits until each send so far has ended.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use corelog_base::{EntryKind, GroupId, LogIndex, Offset, Term, crc32c};
 use corelog_rt::AlignedBuf;
 
+use super::entry_sum::{is_sum_of, sum_entry};
 use crate::JournalId;
 use crate::codec::{count, count_u32, get, get_i64, get_u16, get_u32, get_u64, index, put};
 
@@ -201,8 +202,8 @@ impl Builder {
         entries + DIRECTORY_BYTES + (self.rows.len() + 1) * ROW_BYTES
     }
 
-    /// Copies an entry into the frame: the one copy that is made of it.
-    pub(crate) fn put(&mut self, head: &EntryHead, data: &[u8], hint: &mut RowHint) {
+    /// Copies an entry into the frame: the one copy that is made of it. Gives the CRC32C of larger data.
+    pub(crate) fn put(&mut self, head: &EntryHead, data: &[u8], hint: &mut RowHint) -> Option<u32> {
         self.reserve(self.bytes_with(data.len()));
         let at = self.buf.len();
         let end = at + ENTRY_BYTES + data.len();
@@ -219,11 +220,12 @@ impl Builder {
         put(bytes, 52, [head.payload.to_u8()]);
         put(bytes, 53, [if head.carried { ENTRY_CARRIED } else { 0 }]);
         put(bytes, 56, self.sequence.to_le_bytes());
-        let sum = crc32c(&bytes[4..]) ^ self.seed;
-        put(bytes, 0, sum.to_le_bytes());
+        let (sum, of_data) = sum_entry(&bytes[4..], ENTRY_BYTES - 4);
+        put(bytes, 0, (sum ^ self.seed).to_le_bytes());
         self.buf.pad_to(ALIGN);
         self.entries += 1;
         self.note(head, hint);
+        of_data
     }
 
     fn note(&mut self, head: &EntryHead, hint: &mut RowHint) {
@@ -265,9 +267,9 @@ impl Builder {
             row.first = head.index;
             row.base_offset = head.base_offset;
         }
-        row.last = head.index;
-        row.last_term = head.term;
-        row.next_offset = head.next_offset;
+        if !head.carried || head.index > row.last {
+            (row.last, row.last_term, row.next_offset) = (head.index, head.term, head.next_offset);
+        }
     }
 
     /// Grows by doubling, so that a buffer that is used again soon fits every frame.
@@ -402,14 +404,6 @@ pub(crate) struct Parsed<'a> {
     pub data: &'a [u8],
     /// From one entry to the next.
     pub stride: usize,
-}
-
-fn is_sum_of(bytes: &[u8], sum: u32) -> bool {
-    #[cfg(feature = "planted")]
-    if crate::planted::is_awake(crate::planted::Bug::IgnoresChecksums) {
-        return true;
-    }
-    crc32c(bytes) == sum
 }
 
 /// The entry at the start of `bytes`, if it belongs to this frame and is sound.

@@ -4,6 +4,7 @@
 //! goes. It never looks into a group: `state` fills the frames, and `write` runs the tasks.
 
 pub(crate) mod audit;
+mod entry_sum;
 pub(crate) mod file_io;
 pub(crate) mod frame;
 pub(crate) mod group_record;

@@ -32,7 +32,7 @@ const SPARE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX as usize;
 const QUIET_AFTER: Duration = Duration::from_millis(10);
 
 /// A write that takes longer is no slow one: the disk hangs.
-const HANGS_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const HANGS_AFTER: Duration = Duration::from_secs(1);
 
 /// A disk that nobody has written to for so long is asked whether it still takes something.
 const ASKED_EVERY: Duration = Duration::from_secs(5);

@@ -194,13 +194,8 @@ impl<R: Runtime> Log<R> {
         let file = self.rt.open(&path, OpenMode::Read).await.map_err(|e| {
             if is_lost(&e) {
                 // Whoever reads or writes there may have it open without a name, and has to look for it.
-                self.with(|c| {
-                    c.cache.forget(id);
-                    let state = c.groups.get_mut(&group);
-                    if let Some(bulk) = state.and_then(|state| state.bulk.as_mut()) {
-                        bulk.cut();
-                    }
-                });
+                self.with(|c| c.cache.forget(id));
+                self.leave_bulk(group);
                 self.report_unreadable(map, map.base_offset..map.settled.next_offset);
             }
             Error::io("open segment", &path, e).group(group)

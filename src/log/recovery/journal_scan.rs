@@ -53,22 +53,30 @@ impl FoundFile {
         self.end = ends.max().unwrap_or(0);
     }
 
-    /// Whether the disk has lost blocks of the frame behind the last good one, and of the seal that says that it was
-    /// flushed. A single lost block may be what a write has left that was cut short.
-    async fn hides_next<R: Runtime>(&self, rt: &R) -> Result<bool, Error> {
+    /// How many frames behind the last good one may have been flushed, and are hidden by blocks that the disk has lost.
+    /// Each of them has lost a block, and so has the frame that said that it was flushed. So a single lost block hides
+    /// none: it may be what a write has left that was cut short.
+    async fn hidden_frames<R: Runtime>(&self, rt: &R) -> Result<usize, Error> {
         let is_last = |h: &FrameHeader| h.sequence == self.last_sequence;
         let mut frames = self.frames.iter();
         let is_closed = frames.any(|(_, h)| is_last(h) && h.flags & FLAG_CLOSING != 0);
         if self.lost.len() < 2 || is_closed || self.end + STEP_BYTES > self.bytes {
-            return Ok(false);
+            return Ok(0);
         }
-        let window = Window::open(rt, &self.path, STEP_BYTES).await?;
-        let header = parse_header(window.around().get(self.end, STEP_BYTES).await?);
-        let header = header.filter(|h| h.sequence == self.last_sequence + 1);
-        let bytes = header.map_or(self.block, |h| u64::from(h.bytes));
-        let (from, seal) = (round_down(self.end, self.block), self.end + bytes);
-        let is_in = |at: &&u64| (from..=seal).contains(*at);
-        Ok(self.lost.iter().filter(is_in).count() > 1)
+        let mut window = Window::open(rt, &self.path, STEP_BYTES).await?.around();
+        let header = parse_header(window.get(self.end, STEP_BYTES).await?);
+        let from = round_down(self.end, self.block);
+        let end = match header.filter(|h| h.sequence == self.last_sequence + 1) {
+            Some(header) => self.end + u64::from(header.bytes),
+            // Without its header, the frame may have had any length.
+            None if window.into_lost().contains(&from) => self.bytes,
+            None => self.end + self.block,
+        };
+        let behind = || self.lost.iter().filter(|at| **at >= from);
+        Ok(match behind().any(|at| *at < end) {
+            true => behind().count() - 1,
+            false => 0,
+        })
     }
 }
 
@@ -120,10 +128,10 @@ pub(crate) async fn read_journal<R: Runtime>(
     }
     let highest = journal.verdict.highest;
     let last = journal.files.iter().find(|f| f.last_sequence == highest);
-    if let Some(last) = last
-        && last.hides_next(rt).await?
-    {
-        journal.verdict.lose_next();
+    if let Some(last) = last {
+        for _ in 0..last.hidden_frames(rt).await? {
+            journal.verdict.lose_next();
+        }
     }
     find_corrupt(rt, &mut journal).await?;
     resolve(rt, dir, &mut journal.contents, keep).await?;

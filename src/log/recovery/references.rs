@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::crc32c;
@@ -13,14 +13,22 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
 use super::replay::{Content, Data};
 use crate::Error;
-use crate::codec::{index, round_down, round_up};
+use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::layout::{folder, segment_path};
 use crate::journal::frame::{EntryHead, Payload};
 use crate::journal::reference::Reference;
 
-/// Segments that were opened for references, the last one each partition needed.
-type Open<F> = BTreeMap<PathBuf, Option<F>>;
+/// At least so much is read at once, because small entries lie side by side.
+const READ_BYTES_MIN: u64 = 64 << 10;
+
+/// A segment that references name, and what was last read of it.
+struct Segment<F> {
+    file: F,
+    file_bytes: u64,
+    position: u64,
+    read: Bytes,
+}
 
 /// Reads what the references of a journal name, wherever `keep` is interested.
 ///
@@ -32,7 +40,8 @@ pub(crate) async fn resolve<R: Runtime>(
     contents: &mut BTreeMap<u64, Content>,
     keep: &dyn Fn(&EntryHead) -> bool,
 ) -> Result<(), Error> {
-    let mut open = Open::new();
+    // Groups take turns in the journal. Each file is opened once all the same.
+    let mut by_segment: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for content in contents.values_mut() {
         let entries = match content {
             Content::Good(entries) | Content::Partial { entries, .. } => entries,
@@ -44,64 +53,75 @@ pub(crate) async fn resolve<R: Runtime>(
             let Data::Own(bytes) = &entry.data else {
                 continue;
             };
-            entry.data = match Reference::decode(bytes) {
-                Some(reference) => read(rt, dir, &reference, &mut open).await?,
-                None => Data::Lost,
-            };
+            let reference = Reference::decode(bytes);
+            entry.data = Data::Lost;
+            if let Some(reference) = reference {
+                let segment = (reference.topic, reference.partition, reference.base_offset);
+                let found = by_segment.entry(segment).or_default();
+                found.push((reference, &mut entry.data));
+            }
+        }
+    }
+    for ((topic, partition, base_offset), references) in by_segment {
+        let path = segment_path(&folder(dir, topic, partition), base_offset, 0);
+        let file = match rt.open(&path, OpenMode::Read).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            other => other.map_err(|e| Error::io("open segment", &path, e))?,
+        };
+        let read = read_all(file, references).await;
+        read.map_err(|e| Error::io("read segment", &path, e))?;
+    }
+    Ok(())
+}
+
+async fn read_all<F: File>(file: F, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
+    let mut segment = Segment {
+        file_bytes: file.bytes().await?,
+        file,
+        position: 0,
+        read: Bytes::new(),
+    };
+    for (reference, data) in references {
+        if let Some(found) = segment.data(&reference).await? {
+            *data = Data::Placed(found, reference.place());
         }
     }
     Ok(())
 }
 
-async fn read<R: Runtime>(
-    rt: &R,
-    dir: &Path,
-    reference: &Reference,
-    open: &mut Open<R::File>,
-) -> Result<Data, Error> {
-    let folder = folder(dir, reference.topic, reference.partition);
-    let path = segment_path(&folder, reference.base_offset, 0);
-    if !open.contains_key(&path) {
-        // Few are written at a time; descriptors are not for many.
-        open.clear();
-        let file = match rt.open(&path, OpenMode::Read).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            other => Some(other.map_err(|e| Error::io("open segment", &path, e))?),
-        };
-        open.insert(path.clone(), file);
+impl<F: File> Segment<F> {
+    /// None if it is not what was written.
+    async fn data(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
+        let (from, end) = (reference.position, reference.file_end());
+        let mut found: &[u8] = &[];
+        if from < end {
+            // Nothing is allocated for what the file does not have.
+            if self.file_bytes < end {
+                return Ok(None);
+            }
+            if from < self.position || end > self.position + count(self.read.len()) {
+                self.read_from(from, end).await?;
+            }
+            let range = index(from - self.position)..index(end - self.position);
+            let Some(read) = self.read.get(range) else {
+                return Ok(None);
+            };
+            found = read;
+        }
+        let data = [found, &reference.inline].concat();
+        let is_sound = crc32c(&data) == reference.crc;
+        Ok(is_sound.then(|| Bytes::from(data)))
     }
-    let Some(Some(file)) = open.get(&path) else {
-        return Ok(Data::Lost);
-    };
-    let data = read_data(file, reference).await;
-    let data = data.map_err(|e| Error::io("read segment", &path, e))?;
-    Ok(match data {
-        Some(data) => Data::Placed(data, reference.place()),
-        None => Data::Lost,
-    })
-}
 
-/// None if it is not what was written.
-async fn read_data<F: File>(file: &F, reference: &Reference) -> io::Result<Option<Bytes>> {
-    let block = u64::from(file.alignment());
-    let (from, end) = (reference.position, reference.file_end());
-    let start = round_down(from, block);
-    // Nothing is allocated for what the file does not have.
-    if from < end && file.bytes().await? < end {
-        return Ok(None);
-    }
-    let mut data = Vec::with_capacity(index(reference.data_bytes));
-    if from < end {
-        let buf = AlignedBuf::uncleared(index(round_up(end - start, block)));
+    async fn read_from(&mut self, from: u64, end: u64) -> io::Result<()> {
+        let block = u64::from(self.file.alignment());
+        let start = round_down(from, block);
+        let bytes = round_up((end - start).max(READ_BYTES_MIN), block);
+        let buf = AlignedBuf::uncleared(index(bytes));
         // With a block that the disk has lost they are not what was written.
-        let (result, buf) = read_around(file, buf, start, &mut Vec::new()).await;
+        let (result, buf) = read_around(&self.file, buf, start, &mut Vec::new()).await;
         result?;
-        let Some(found) = buf.get(index(from - start)..index(end - start)) else {
-            return Ok(None);
-        };
-        data.extend_from_slice(found);
+        (self.position, self.read) = (start, buf.into_bytes());
+        Ok(())
     }
-    data.extend_from_slice(&reference.inline);
-    let is_sound = crc32c(&data) == reference.crc;
-    Ok(is_sound.then(|| Bytes::from(data)))
 }

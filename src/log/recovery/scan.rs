@@ -371,6 +371,13 @@ impl Scan {
         &self.groups
     }
 
+    /// Each group, with whether the journal only refers to each of its entries.
+    pub fn references(&self) -> impl Iterator<Item = (GroupId, Vec<bool>)> {
+        let of = |kept: &ScannedGroup| kept.places.iter().map(|p| p.1.is_some()).collect();
+        let groups = self.groups.iter().map(|group| group.group);
+        groups.zip(self.kept.iter().map(of))
+    }
+
     /// Each group, with the folder of its segments.
     pub(crate) fn folders(&self, dir: &Path) -> impl Iterator<Item = (&RestoredGroup, PathBuf)> {
         let groups = self.groups.iter().zip(&self.kept);

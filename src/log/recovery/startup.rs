@@ -20,6 +20,7 @@ use crate::space_monitor::{monitor_space, wait_for_space};
 use crate::state::core::Core;
 use crate::state::group::{Group, TailEntry, UNFRAMED, memory_of};
 use crate::state::segments::{Repair, Segments};
+use crate::write::bulk_writer::write_bulk;
 use crate::write::journal_writer::{grow_files, write_frames};
 use crate::{
     Checkpoints, Error, GroupConfig, JournalOptions, Kind, Log, Options, RestoredGroup, Share,
@@ -88,6 +89,7 @@ async fn open<R: Runtime>(
     log.start_journal(write_frames(log.clone()));
     log.start_journal(grow_files(log.clone()));
     rewritten(&log).await?;
+    log.start(write_bulk(log.clone()));
     log.start(settle_due(log.clone()));
     log.start_journal(release_files(log.clone()));
     for group in whole {
@@ -162,6 +164,7 @@ pub(crate) fn adopt<F: Clone>(
             sequence: if moved { UNFRAMED } else { sequence },
             place,
             sums: None,
+            crc: None,
         });
     }
     if !moved {

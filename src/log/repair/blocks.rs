@@ -294,17 +294,15 @@ async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(),
     if !hole.is_filled_by(&map, bytes) {
         return Err(refused(Kind::Corrupt));
     }
-    if !map.sealed
-        && let Some(ended) = log.with(|c| c.end_bulk(group))
-    {
-        // It has the file open, and nobody else may write to it.
-        ended.await;
+    if !map.sealed {
+        // Its task has the file open, and nobody else may write to it.
+        log.end_bulk(group).await;
     }
     let (path, known) = log.with(|c| {
         let state = c.group(group)?;
         let folder = folder(&c.options.dir, state.topic, state.partition);
         let path = segment_path(&folder, map.base_offset, map.generation);
-        Ok((path, c.cache.written.segment(map.id())))
+        Ok((path, c.cache.written.use_segment(map.id())))
     })?;
     let failed = |error| Error::io("repair segment", &path, error).group(group);
     let file = match known {

@@ -123,9 +123,7 @@ impl<R: Runtime> Log<R> {
             return Ok(());
         }
         // It writes to the segment by its name.
-        if let Some(ended) = self.with(|c| c.end_bulk(group)) {
-            ended.await;
-        }
+        self.end_bulk(group).await;
         self.keep_unsettled(group, folder, Offset(0)).await?;
         set_aside(&self.rt, folder, folder).await
     }

@@ -245,9 +245,7 @@ impl<R: Runtime> Log<R> {
         let now = self.rt.wall();
         let (folder, now) = self.with(|c| c.close_to_appends(group, now))?;
         // It writes to the segment by its name.
-        if let Some(ended) = self.with(|c| c.end_bulk(group)) {
-            ended.await;
-        }
+        self.end_bulk(group).await;
         let next = beside(&folder);
         let copied = self.with(|c| c.groups.get_mut(&group)?.segments.repair.copied.take());
         begin.copied = copied.unwrap_or_default();

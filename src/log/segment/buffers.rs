@@ -2,10 +2,11 @@
 
 use corelog_rt::AlignedBuf;
 
-/// Buffers for segment data that are kept, and how large they are kept.
-const SPARE_MAX: usize = 4;
-
-const SPARE_BYTES: usize = 16 << 20;
+/// Buffers that are kept: one for each run that may be under way.
+const SPARE_MAX: usize = 64;
+/// Of one of them, and of all together.
+const SPARE_BYTES_MAX: usize = 16 << 20;
+const SPARES_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]
 pub(crate) struct Buffers {
@@ -23,11 +24,13 @@ impl Buffers {
     }
 
     pub(crate) fn give(&mut self, buf: AlignedBuf) {
-        if buf.capacity() <= SPARE_BYTES {
-            self.spare.push(buf);
-            if self.spare.len() > SPARE_MAX {
-                self.spare.remove(0);
-            }
+        if buf.capacity() > SPARE_BYTES_MAX {
+            return;
+        }
+        self.spare.push(buf);
+        let mut bytes: usize = self.spare.iter().map(AlignedBuf::capacity).sum();
+        while self.spare.len() > SPARE_MAX || bytes > SPARES_BYTES_MAX {
+            bytes -= self.spare.remove(0).capacity();
         }
     }
 }

@@ -1,8 +1,11 @@
 //! The map of a segment: what lies where, the sums that reads check, the producer checkpoint.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use corelog_base::{
-    Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, TimestampMs, crc32c, crc32c_append,
+    Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, TimestampMs, crc32c,
+    crc32c_append, crc32c_combine,
 };
 
 use super::framing::{Framing, Unit, is_bare, max_timestamp};
@@ -39,28 +42,58 @@ pub(crate) struct ChunkSum {
     pub crc: u32,
 }
 
-/// How far a segment's bytes are summed.
-pub(crate) struct Summed {
-    pub end: u64,
-    /// Of the chunk that `end` is in; that of nothing at a chunk's begin.
+/// Some of the bytes that are added to a segment, and their CRC32C.
+pub(crate) struct KnownSum {
+    pub range: Range<usize>,
     pub crc: u32,
+}
+
+/// How far a segment's bytes are summed.
+struct Summed {
+    end: u64,
+    /// Of the chunk that `end` is in; that of nothing at a chunk's begin.
+    crc: u32,
+    sums: Vec<ChunkSum>,
 }
 
 impl Summed {
     /// Sums the bytes at `end`, chunk by chunk.
-    pub(crate) fn advance(&mut self, mut bytes: &[u8], sums: &mut Vec<ChunkSum>) {
+    fn advance(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let room = CHUNK_BYTES - self.end % CHUNK_BYTES;
-            let (here, rest) = bytes.split_at(bytes.len().min(index(room)));
-            let crc = crc32c_append(self.crc, here);
-            self.end += count(here.len());
-            sums.push(ChunkSum { end: self.end, crc });
-            self.crc = match self.end.is_multiple_of(CHUNK_BYTES) {
-                true => crc32c(&[]),
-                false => crc,
-            };
+            let (here, rest) = bytes.split_at(bytes.len().min(self.room()));
+            self.step(here.len(), crc32c_append(self.crc, here));
             bytes = rest;
         }
+    }
+
+    /// The same for bytes with this CRC32C. Those in the last chunk are not read.
+    fn advance_known(&mut self, mut bytes: &[u8], crc: u32) {
+        let mut read = crc32c(&[]);
+        while bytes.len() > self.room() {
+            let (here, rest) = bytes.split_at(self.room());
+            let sum = crc32c_append(self.crc, here);
+            // A CRC is linear, so one prefix of a sum can be exchanged for another.
+            read = crc32c_combine(read ^ self.crc, sum, count(here.len()));
+            self.step(here.len(), sum);
+            bytes = rest;
+        }
+        let sum = crc32c_combine(read ^ self.crc, crc, count(bytes.len()));
+        self.step(bytes.len(), sum);
+    }
+
+    /// Bytes up to the end of the chunk.
+    fn room(&self) -> usize {
+        index(CHUNK_BYTES - self.end % CHUNK_BYTES)
+    }
+
+    /// With so many more bytes, the chunk has this sum.
+    fn step(&mut self, bytes: usize, crc: u32) {
+        self.end += count(bytes);
+        self.sums.push(ChunkSum { end: self.end, crc });
+        self.crc = match self.end.is_multiple_of(CHUNK_BYTES) {
+            true => crc32c(&[]),
+            false => crc,
+        };
     }
 }
 
@@ -246,13 +279,24 @@ impl SegmentMap {
 
     /// Sums bytes that were written at `bytes`.
     pub(crate) fn extend(&mut self, data: &[u8]) {
+        self.extend_known(data, &[]);
+    }
+
+    /// The same, without a second pass over parts whose sums are known. These ascend and are not empty.
+    pub(crate) fn extend_known(&mut self, data: &[u8], known: &[KnownSum]) {
         let mut summed = Summed {
             end: self.bytes,
             crc: self.open_sum(),
+            sums: Vec::new(),
         };
-        let mut sums = Vec::new();
-        summed.advance(data, &mut sums);
-        self.extend_summed(&sums);
+        let mut done = 0;
+        for KnownSum { range, crc } in known.iter().take_while(|k| k.range.end <= data.len()) {
+            summed.advance(&data[done..range.start]);
+            summed.advance_known(&data[range.clone()], *crc);
+            done = range.end;
+        }
+        summed.advance(&data[done..]);
+        self.extend_summed(&summed.sums);
     }
 
     /// The CRC of the last chunk's bytes, if more of it may follow; that of nothing otherwise.
@@ -295,7 +339,7 @@ impl SegmentMap {
     }
 
     /// The offsets of entries that have bytes in `from..to` of the segment.
-    pub(crate) fn offsets_in(&self, from: u64, to: u64) -> std::ops::Range<Offset> {
+    pub(crate) fn offsets_in(&self, from: u64, to: u64) -> Range<Offset> {
         let first = self.marks.partition_point(|m| m.position <= from);
         let start = first
             .checked_sub(1)

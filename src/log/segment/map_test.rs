@@ -119,3 +119,23 @@ fn chunks_name_the_damage() {
     assert_eq!(map.mark_for_offset(second.offset), Some(second));
     assert_eq!(map.mark_for_index(second.index), Some(second));
 }
+
+#[test]
+fn sums_that_are_known_give_the_same_chunks() {
+    let mut data = vec![0; 300_000];
+    corelog_base::Random::new(1).fill(&mut data);
+    // Within a chunk, up to its end, across two ends, and beyond the bytes.
+    let ranges = [10..500, 500..65_536, 70_000..200_000, 250_000..300_000];
+    let known = ranges.map(|range| KnownSum {
+        crc: crc32c(&data[range.clone()]),
+        range,
+    });
+    let mut plain = SegmentMap::begin(GroupId(9), Position::default(), Vec::new(), TimestampMs(5));
+    let mut quick = plain.clone();
+    // The second time begins within a chunk.
+    for _ in 0..2 {
+        plain.extend(&data[..299_008]);
+        quick.extend_known(&data[..299_008], &known);
+        assert_eq!((quick.bytes, &quick.chunks), (plain.bytes, &plain.chunks));
+    }
+}

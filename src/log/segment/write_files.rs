@@ -1,4 +1,4 @@
-//! The segments that settling writes, kept open between cycles: opening, locking and closing two
+//! The segments that are written to, kept open between cycles and runs: opening, locking and closing two
 //! files costs more than a small cycle's writes.
 
 use std::collections::VecDeque;
@@ -10,8 +10,8 @@ use crate::codec::index;
 
 /// A segment's files, open for writing.
 pub(crate) struct WriteFiles<F> {
-    pub segment: F,
-    pub map: F,
+    pub segment: Option<F>,
+    pub map: Option<F>,
 }
 
 struct Kept<F> {
@@ -40,19 +40,43 @@ impl<F> Written<F> {
     }
 
     /// The caller gives them back when all went well.
-    pub(crate) fn take(&mut self, id: SegmentId) -> Option<WriteFiles<F>> {
-        self.kept.remove(&id).map(|kept| kept.files)
+    pub(crate) fn take(&mut self, id: SegmentId) -> WriteFiles<F> {
+        let none = WriteFiles {
+            segment: None,
+            map: None,
+        };
+        self.kept.remove(&id).map_or(none, |kept| kept.files)
+    }
+
+    /// The same of the map alone: runs may need the segment meanwhile.
+    pub(crate) fn take_map(&mut self, id: SegmentId) -> Option<F> {
+        self.kept.get_mut(&id)?.files.map.take()
     }
 
     /// The segment's file, which stays open as long as a clone of it lives.
-    pub(crate) fn segment(&self, id: SegmentId) -> Option<F>
+    pub(crate) fn use_segment(&mut self, id: SegmentId) -> Option<F>
     where
         F: Clone,
     {
-        self.kept.get(&id).map(|kept| kept.files.segment.clone())
+        let file = self.kept.get(&id)?.files.segment.clone()?;
+        let files = self.take(id);
+        self.put(id, files);
+        Some(file)
     }
 
-    pub(crate) fn put(&mut self, id: SegmentId, files: WriteFiles<F>) {
+    pub(crate) fn put_segment(&mut self, id: SegmentId, file: F) {
+        let mut files = self.take(id);
+        files.segment = Some(file);
+        self.put(id, files);
+    }
+
+    pub(crate) fn put_map(&mut self, id: SegmentId, file: F) {
+        let mut files = self.take(id);
+        files.map = Some(file);
+        self.put(id, files);
+    }
+
+    fn put(&mut self, id: SegmentId, files: WriteFiles<F>) {
         self.stamp += 1;
         let stamp = self.stamp;
         self.kept.insert(id, Kept { files, stamp });
@@ -94,23 +118,21 @@ mod tests {
         }
     }
 
-    fn files(n: u32) -> WriteFiles<u32> {
-        WriteFiles { segment: n, map: n }
-    }
-
     #[test]
     fn the_least_recently_used_go_first() {
         let mut written = Written::new(2);
-        written.put(id(1), files(1));
-        written.put(id(2), files(2));
-        let used = written.take(id(1)).expect("kept");
-        assert!(written.take(id(1)).is_none(), "taken");
-        written.put(id(1), used);
-        written.put(id(3), files(3));
-        assert!(written.take(id(2)).is_none(), "the oldest went");
-        assert_eq!(written.take(id(1)).map(|f| f.segment), Some(1));
+        written.put_segment(id(1), 1);
+        written.put_map(id(1), 10);
+        written.put_segment(id(2), 2);
+        assert_eq!(written.take_map(id(1)), Some(10));
+        assert_eq!(written.take_map(id(1)), None, "taken");
+        assert_eq!(written.use_segment(id(1)), Some(1), "it stays");
+        written.put_segment(id(3), 3);
+        assert_eq!(written.use_segment(id(2)), None, "the oldest went");
+        assert_eq!(written.take(id(1)).segment, Some(1));
+        assert_eq!(written.take(id(1)).segment, None, "taken");
         written.forget(|other| other.group == GroupId(3));
-        assert!(written.take(id(3)).is_none(), "forgotten");
+        assert!(written.use_segment(id(3)).is_none(), "forgotten");
     }
 
     #[test]
@@ -118,9 +140,9 @@ mod tests {
         let mut written = Written::new(4);
         let id = id(1);
         for n in 0..1000 {
-            written.put(id, files(n));
+            written.put_map(id, n);
             assert!(written.order.len() < 32);
         }
-        assert_eq!(written.take(id).map(|f| f.map), Some(999));
+        assert_eq!(written.take_map(id), Some(999));
     }
 }

@@ -14,9 +14,8 @@ use crate::codec::{count, index, round_down};
 use crate::disk::layout::{folder, map_path, segment_path};
 use crate::journal::reference::Place;
 use crate::segment::framing::{Framing, is_bare};
-use crate::segment::map::{ChunkSum, SegmentMap};
+use crate::segment::map::{ChunkSum, KnownSum, SegmentMap};
 use crate::segment::meta::SegmentMeta;
-use crate::state::bulk::Bulk;
 use crate::state::core::Core;
 use crate::state::group::Group;
 
@@ -42,6 +41,8 @@ pub(crate) struct Cycle {
     pub placed: Option<u64>,
     /// Of these data, if they are known.
     pub sums: Option<Vec<ChunkSum>>,
+    /// What the journal has summed of the bytes that `data` gives behind the head.
+    pub known: Vec<KnownSum>,
 }
 
 impl Cycle {
@@ -92,7 +93,7 @@ impl Cycle {
     /// head. Says how much of it belongs in the file.
     pub(crate) fn advance(&mut self, data: &[u8], block: u32) -> usize {
         let (bytes, file_bytes) = (index(self.data_bytes()), index(self.file_bytes(block)));
-        self.map.extend(&data[..file_bytes]);
+        self.map.extend_known(&data[..file_bytes], &self.known);
         self.map.tail = Bytes::copy_from_slice(&data[file_bytes..bytes]);
         self.finish();
         file_bytes
@@ -151,8 +152,7 @@ impl Group {
         let mut entries = Vec::new();
         let mut sums = Some(Vec::new());
         let first = self.tail.range(from..to).next().and_then(|t| t.place);
-        // What goes around the journal may be on its way into the segment, whose file and end belong to who
-        // writes it. If the group's durability has changed, it is committed before it is there.
+        // A run may be taking these entries to the segment, whose file and end belong to the task that writes it.
         let is_underway = first.is_none() && self.is_in_bulk();
         let to = if is_underway { from } else { to };
         for t in self.tail.range(from..to) {
@@ -175,10 +175,6 @@ impl Group {
         }
     }
 
-    fn is_in_bulk(&self) -> bool {
-        self.bulk.as_ref().is_some_and(Bulk::is_running)
-    }
-
     /// How far the newest segment's file has the data of these entries, which were placed there: what
     /// is behind that is in the journal's references. 0 if it has nothing of them.
     fn placed_upto(&self, entries: &[Entry]) -> u64 {
@@ -189,6 +185,19 @@ impl Group {
         let mut places = tails.flatten().filter_map(|t| t.place);
         let last = places.find(|place| place.written > place.position);
         last.map_or(0, |place| place.written)
+    }
+
+    /// The sums that the journal has kept of so many unsettled entries, by their places behind the bytes in the file.
+    fn known_sums(&self, map: &SegmentMap, entries: usize) -> Vec<KnownSum> {
+        let from = self.place(self.settled.index.next());
+        let mut end = index(map.whole - map.bytes);
+        let stored = self.tail.range(from..from + entries);
+        let known = stored.filter(|t| !is_bare(&t.entry)).filter_map(|t| {
+            end += index(map.framing.bytes_of(&t.entry));
+            let range = end - t.entry.data.len()..end;
+            t.crc.map(|crc| KnownSum { range, crc })
+        });
+        known.collect()
     }
 
     /// The next cycle; None if there is nothing to do.
@@ -217,15 +226,13 @@ impl Group {
             );
         }
         let mut end = map.whole;
-        let full = self.bulk.as_ref().and_then(Bulk::full);
-        let is_full = full.is_some_and(|full| full == map.base_offset);
-        let is_due = is_full || self.is_to_be_sealed(map.begun, now);
         // What was placed is behind the map's end: the segment cannot end there.
-        let mut seals = is_due && map.whole > 0 && !self.has_placed();
+        let may_end = !self.has_placed() && !self.is_in_bulk();
+        let mut seals = may_end && map.whole > 0 && self.is_to_be_sealed(map.begun, now);
         let mut taken = 0;
         for entry in &entries {
             let bytes = framing.bytes_of(entry);
-            let is_full = place.is_none() && end > 0 && end + bytes > self.config.segment_bytes_max;
+            let is_full = may_end && end > 0 && end + bytes > self.config.segment_bytes_max;
             if bytes > 0 && (is_full || seals) {
                 seals = true;
                 break;
@@ -237,15 +244,14 @@ impl Group {
             entries.truncate(taken);
             sums = None;
         }
-        seals &= !self.is_in_bulk();
-        // A group in bulk waits for a segment to begin.
-        let begins = is_new && (full.is_some() || self.segments.next_due);
+        let begins = is_new && self.segments.next_due;
         if entries.is_empty() && !seals && !begins {
             return None;
         }
         let placed = place.is_some().then(|| self.placed_upto(&entries));
         Some(Cycle {
             group,
+            known: self.known_sums(&map, entries.len()),
             folder: folder(dir, self.topic, self.partition),
             is_first: self.segments.list.is_empty(),
             map,
@@ -295,6 +301,7 @@ impl<F: Clone> Core<F> {
             seals: false,
             placed: None,
             sums: None,
+            known: Vec::new(),
         })
     }
 

@@ -48,10 +48,8 @@ impl<R: Runtime> Log<R> {
     /// The same error if all of the disk is gone; `DiskFull`; `Io`.
     pub(crate) async fn replace_missing(&self, hold: &Hold, error: Error) -> Result<(), Error> {
         let group = hold.group();
-        if let Some(ended) = self.with(|c| c.end_bulk(group)) {
-            // It has the file open that is gone.
-            ended.await;
-        }
+        // Its task has the file open that is gone.
+        self.end_bulk(group).await;
         let found = self.with(|c| {
             let state = c.groups.get(&group)?;
             let folder = folder(&c.options.dir, state.topic, state.partition);

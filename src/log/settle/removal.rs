@@ -37,6 +37,8 @@ impl<R: Runtime> Log<R> {
         partition: PartitionIndex,
     ) -> Result<(), Error> {
         let group = hold.group();
+        // A group of the same id may follow, which is to hear nothing of this one's runs.
+        self.end_bulk(group).await;
         if !self.write_last_record(group).await {
             return Err(Error::new(Kind::Fenced, "remove group").group(group));
         }

@@ -17,7 +17,6 @@ use crate::disk::bad_blocks::read_around;
 use crate::disk::files::{open_or_create, seal};
 use crate::disk::folders::make_folder;
 use crate::segment::map_file::replace_map;
-use crate::segment::write_files::WriteFiles;
 use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Log};
@@ -42,6 +41,9 @@ impl<R: Runtime> Log<R> {
         let begun_at = self.with(|c| c.committed(hold.group()));
         let mut least = 0;
         for _ in 0..CYCLES_MAX {
+            while let Some(progress) = self.with(|c| c.run_before_cycle(hold.group())) {
+                progress.await;
+            }
             let Some(cycle) = self.with(|c| c.plan(hold.group(), now)) else {
                 return;
             };
@@ -64,6 +66,10 @@ impl<R: Runtime> Log<R> {
     /// planned again.
     pub(crate) async fn run_cycle(&self, hold: &Hold, mut cycle: Cycle) -> bool {
         let group = cycle.group;
+        if cycle.placed.is_none() {
+            // The segment's end moves, and runs go on from the new one.
+            self.with(|c| c.leave_bulk(group));
+        }
         cycle.map.checkpoint = self
             .checkpoints
             .with(|c| c.checkpoint(group))
@@ -71,6 +77,9 @@ impl<R: Runtime> Log<R> {
         let settled = match self.write_cycle(&mut cycle).await {
             Ok(()) => {
                 self.with(|c| c.apply_cycle(group, cycle.map));
+                if self.with(|c| c.resume_bulk(group, self.rt.wall())) {
+                    self.wake.bulk.notify();
+                }
                 self.wake.events.notify();
                 Ok(())
             }
@@ -90,21 +99,28 @@ impl<R: Runtime> Log<R> {
         let block = self.with(|c| c.block);
         let id = cycle.map.id();
         // A cycle that fails closes its files.
-        let open = self.with(|c| c.cache.written.take(id));
-        let (segment, map) = open.map_or((None, None), |f| (Some(f.segment), Some(f.map)));
-        let path = cycle.segment();
-        let segment = write_segment(self, cycle, (segment, &path), block)
-            .await
-            .map_err(|e| Error::io("write segment", &path, e))?;
+        let map = self.with(|c| c.cache.written.take_map(id));
+        let mut segment = None;
+        if cycle.placed.is_some() {
+            cycle.advance_placed(block);
+        } else {
+            let open = self.with(|c| c.cache.written.take(id).segment);
+            let path = cycle.segment();
+            segment = write_segment(self, cycle, (open, &path), block)
+                .await
+                .map_err(|e| Error::io("write segment", &path, e))?;
+        }
         let path = cycle.map_path();
         let map = write_map(self, cycle, (map, &path), block)
             .await
             .map_err(|e| Error::io("write segment map", &path, e))?;
-        if let (Some(segment), Some(map)) = (segment, map)
-            && !cycle.seals
-        {
-            let files = WriteFiles { segment, map };
-            self.with(|c| c.cache.written.put(id, files));
+        if !cycle.seals {
+            self.with(|c| {
+                c.cache.written.put_map(id, map);
+                if let Some(segment) = segment {
+                    c.cache.written.put_segment(id, segment);
+                }
+            });
         }
         Ok(())
     }
@@ -117,10 +133,6 @@ async fn write_segment<R: Runtime>(
     (mut open, path): (Option<R::File>, &Path),
     block: u32,
 ) -> io::Result<Option<R::File>> {
-    if cycle.placed.is_some() {
-        cycle.advance_placed(block);
-        return Ok(open);
-    }
     let has_work = cycle.is_new || cycle.seals || cycle.file_bytes(block) > 0;
     if open.is_none() && has_work {
         open = Some(open_or_create(&log.rt, path, cycle.is_new).await?);
@@ -177,17 +189,16 @@ async fn read_head<F: File>(file: &F, head: Range<u64>, block: u32) -> io::Resul
     Ok((found, is_whole))
 }
 
-/// Writes and flushes a map's new record, or all of it again. The file, if it goes on being used.
+/// Writes and flushes a map's new record, or all of it again. The file that has it.
 async fn write_map<R: Runtime>(
     log: &Log<R>,
     cycle: &mut Cycle,
     (open, path): (Option<R::File>, &Path),
     block: u32,
-) -> io::Result<Option<R::File>> {
+) -> io::Result<R::File> {
     let rt = &log.rt;
     if cycle.seals || !cycle.is_new && cycle.map.is_bloated() {
-        let file = replace_map(rt, &mut cycle.map, path, block).await?;
-        return Ok(Some(file));
+        return replace_map(rt, &mut cycle.map, path, block).await;
     }
     let file = match open {
         Some(file) => file,
@@ -196,8 +207,7 @@ async fn write_map<R: Runtime>(
     let block = block.max(file.alignment());
     if !cycle.map.file.end.is_multiple_of(u64::from(block)) {
         // Its records were written when the file had a smaller alignment.
-        let file = replace_map(rt, &mut cycle.map, path, block).await?;
-        return Ok(Some(file));
+        return replace_map(rt, &mut cycle.map, path, block).await;
     }
     let encoded = cycle.map.encode_delta(block);
     let (bytes, position) = (count(encoded.buf.len()), encoded.position);
@@ -207,7 +217,7 @@ async fn write_map<R: Runtime>(
         rt.sync_dir(&cycle.folder).await?;
     }
     cycle.map.written(bytes, position);
-    Ok(Some(file))
+    Ok(file)
 }
 
 /// Starts jobs for groups that are due, until the log closes.

@@ -1,6 +1,6 @@
 //! Admission: which appends a log takes, which must wait for memory, and how they are queued for the disk.
 
-use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Slot};
+use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Monotonic, Slot, TimestampMs};
 use corelog_rt::Runtime;
 
 use super::core::Core;
@@ -79,7 +79,8 @@ impl<F: Clone> Core<F> {
         group: GroupId,
         entries: Vec<Entry>,
         hard_state: Option<HardState>,
-    ) -> Result<bool, Error> {
+        clock: impl FnOnce() -> (Monotonic, TimestampMs),
+    ) -> Result<(), Error> {
         let largest = entries.iter().map(|e| e.data.len()).max().unwrap_or(0);
         let (_, slot) = self.may_append(group.into(), count(largest))?;
         // What makes the group exist comes first.
@@ -88,6 +89,10 @@ impl<F: Clone> Core<F> {
         }
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| (entry.index, entry.term));
+        let end = self.groups.at(slot).map(|(_, state)| state.last().index);
+        if let Some(first) = first.filter(|first| Some(*first) <= end) {
+            self.cut_bulk(group, first);
+        }
         let mut at_once = false;
         if let Some((_, state)) = self.groups.at_mut(slot) {
             at_once = state.config.durability == Durability::Memory;
@@ -97,7 +102,11 @@ impl<F: Clone> Core<F> {
                 self.memory.unsettled_bytes -= appended.removed;
             }
         }
-        let begins = first.is_some_and(|first| self.enqueue(slot, first));
+        if let Some(first) = first
+            && !self.holds_back(slot, first, clock)
+        {
+            self.enqueue(slot, first);
+        }
         #[cfg(feature = "planted")]
         let at_once = at_once || crate::planted::is_awake(crate::planted::Bug::AcknowledgesEarly);
         if let Some((index, term)) = last
@@ -107,7 +116,7 @@ impl<F: Clone> Core<F> {
         }
         self.fill();
         self.check_pressure();
-        Ok(begins)
+        Ok(())
     }
 
     /// A new term or vote is flushed before it counts. A commit index alone may be forgotten: it
@@ -134,25 +143,18 @@ impl<F: Clone> Core<F> {
         });
     }
 
-    /// Puts what was appended from `first` on where it waits for its way to the disk. True if the group
-    /// begins to go around the journal.
-    fn enqueue(&mut self, slot: Slot, first: LogIndex) -> bool {
-        let begins = self.begins_bulk(slot, first);
-        let Some((_, state)) = self.groups.at_mut(slot) else {
-            return false;
+    /// Queues what was appended from `first` on for the journal.
+    fn enqueue(&mut self, slot: Slot, first: LogIndex) {
+        let Some((_, state)) = self.groups.at(slot) else {
+            return;
         };
         for TailEntry { entry, .. } in state.tail.range(state.place(first)..) {
-            let (index, term) = (entry.index, entry.term);
-            match &mut state.bulk {
-                Some(bulk) => bulk.push(index, term),
-                None => self.journal.enqueue(Item::Entry {
-                    group: slot.into(),
-                    index,
-                    term,
-                }),
-            }
+            self.journal.enqueue(Item::Entry {
+                group: slot.into(),
+                index: entry.index,
+                term: entry.term,
+            });
         }
-        begins
     }
 
     pub(crate) fn check_pressure(&mut self) {

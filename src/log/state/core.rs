@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use corelog_base::{GroupId, IdMap, Key, LogIndex, Slots, TopicId};
 use corelog_rt::local::Sender;
 
+use super::bulk_queue::BulkQueue;
 use super::compaction_queue::CompactionQueue;
 use super::disk_status::{Claims, Disk};
 use super::flush_times::FlushTimes;
@@ -47,6 +48,7 @@ pub(crate) struct Core<F> {
     pub(super) due: VecDeque<GroupId>,
     /// Groups whose files a task works on, and who waits for them.
     pub(super) busy: IdMap<GroupId, Vec<Sender<()>>>,
+    pub bulk: BulkQueue,
     pub cache: Cache<F>,
     pub compaction: CompactionQueue,
     pub positions: BatchPositions,
@@ -77,6 +79,7 @@ impl<F: Clone> Core<F> {
             events: Vec::new(),
             due: VecDeque::new(),
             busy: IdMap::default(),
+            bulk: BulkQueue::default(),
             cache: Cache::new(options.block_cache_bytes_max, options.segment_files_max),
             compaction: CompactionQueue::default(),
             positions: BatchPositions::default(),
@@ -111,10 +114,7 @@ impl<F: Clone> Core<F> {
             .options
             .settle_bytes
             .min(state.config.segment_bytes_max);
-        let due = state.commit(group, index) >= least;
-        if let Some(bulk) = &state.bulk {
-            bulk.notify.notify();
-        }
+        let due = state.commit(group, index) >= least || state.is_bulk_blocked();
         if due {
             self.ask(group);
         }
@@ -129,9 +129,6 @@ impl<F: Clone> Core<F> {
             return;
         }
         let memory = state.settle(group, settled);
-        if let Some(bulk) = &state.bulk {
-            bulk.notify.notify();
-        }
         self.memory.unsettled_bytes -= memory;
         self.memory.cached_bytes += memory;
         self.memory.evictable.push_back((group, settled.index));

@@ -128,7 +128,7 @@ impl<F: Clone> Core<F> {
                 let reference = place.encode(state.topic, state.partition, data);
                 builder.put(&head, &reference, &mut state.journaled.hint);
             }
-            None => builder.put(&head, data, &mut state.journaled.hint),
+            None => tail.crc = builder.put(&head, data, &mut state.journaled.hint),
         }
         tail.sequence = builder.sequence();
         if carried {

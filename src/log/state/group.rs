@@ -31,6 +31,8 @@ pub(crate) struct TailEntry {
     pub place: Option<Place>,
     /// Of the blocks that end in these data, if they were placed by this process.
     pub sums: Option<Box<[ChunkSum]>>,
+    /// CRC32C of its data, if the journal has kept that.
+    pub crc: Option<u32>,
 }
 
 /// What the journal holds of a group beside its entries.
@@ -73,10 +75,8 @@ pub(crate) struct Group {
     pub terms: Vec<TermStart>,
     pub journaled: Journaled,
     pub segments: Segments,
-    /// Some while its entries go around the journal.
-    pub bulk: Option<Bulk>,
-    /// Not before this entry again.
-    pub bulk_after: LogIndex,
+    /// Some once large entries were to go around the journal.
+    pub bulk: Option<Box<Bulk>>,
     /// Memory of entries that are not settled.
     pub unsettled_bytes: u64,
     /// Segment bytes of entries that are committed and not settled.
@@ -141,7 +141,6 @@ impl Group {
             journaled: Journaled::default(),
             segments: Segments::default(),
             bulk: None,
-            bulk_after: LogIndex(0),
             unsettled_bytes: 0,
             settleable_bytes: 0,
         }
@@ -242,6 +241,7 @@ impl Group {
             sequence: UNFRAMED,
             place: None,
             sums: None,
+            crc: None,
         });
         Appended { added, removed }
     }
@@ -258,9 +258,6 @@ impl Group {
         }
         let removed: u64 = self.tail.drain(at..).map(|t| memory_of(&t.entry)).sum();
         self.unsettled_bytes -= removed;
-        if let Some(bulk) = &mut self.bulk {
-            bulk.cut();
-        }
         while self.terms.last().is_some_and(|t| t.index >= from) {
             self.terms.pop();
         }

@@ -11,6 +11,7 @@ use crate::{Checkpoints, Error, Event, Kind};
 #[derive(Clone, Default)]
 pub(crate) struct Wake {
     pub write: Notify,
+    pub bulk: Notify,
     pub grow: Notify,
     pub settle: Notify,
     pub release: Notify,
@@ -95,6 +96,11 @@ impl<R: Runtime> Log<R> {
     /// Waits until all that was appended before is flushed, whatever its group's durability. False if
     /// nothing is flushed any more.
     pub async fn flush(&self) -> bool {
+        for (group, last) in self.with(|c| c.held_back()) {
+            while let Some(progress) = self.with(|c| c.run_before_flush(group, last)) {
+                progress.await;
+            }
+        }
         let flushed = self.with(|c| c.barrier());
         self.wake.write.notify();
         match flushed {
@@ -110,11 +116,8 @@ impl<R: Runtime> Log<R> {
     /// `Fenced` if a disk failed, or stays full: what was not written is lost, which for groups with
     /// `Durability::Memory` may be acknowledged records.
     pub async fn close(&self) -> Result<(), Error> {
-        self.with(|c| {
-            c.disk.begin_close();
-            let all = c.groups.values().filter_map(|g| g.bulk.as_ref());
-            all.for_each(|bulk| bulk.notify.notify());
-        });
+        self.with(|c| c.disk.begin_close());
+        self.wake.bulk.notify();
         self.wake.settle.notify();
         self.wake.release.notify();
         self.wake.monitor.notify();

@@ -53,13 +53,26 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    pub(crate) fn release_hold(&self, hold: Hold) {
-        let waiting = self.with(|c| {
-            if let Some(notify) = c.bulk_notify(hold.0) {
-                notify.notify();
-            }
-            c.busy.remove(&hold.0).unwrap_or_default()
+    /// Sends a group's entries back to the journal, without waiting for runs that are under way.
+    pub(crate) fn leave_bulk(&self, group: GroupId) {
+        self.with(|c| {
+            c.leave_bulk(group);
+            c.fill();
         });
+        self.wake.write.notify();
+    }
+
+    /// The same for a caller that holds the group. Afterwards the newest segment's file is the caller's alone, until its
+    /// next settle cycle.
+    pub(crate) async fn end_bulk(&self, group: GroupId) {
+        self.leave_bulk(group);
+        while let Some(progress) = self.with(|c| c.bulk_writer(group)) {
+            progress.await;
+        }
+    }
+
+    pub(crate) fn release_hold(&self, hold: Hold) {
+        let waiting = self.with(|c| c.busy.remove(&hold.0).unwrap_or_default());
         for sender in waiting {
             // A waiter may have been dropped.
             let _ = sender.send(());

@@ -23,22 +23,11 @@ impl<F: Clone> Core<F> {
             && !state.segments.queued
         {
             state.segments.queued = true;
-            match state.bulk {
-                Some(_) => self.due.push_front(group),
-                None => self.due.push_back(group),
+            match state.is_first_placed() {
+                true => self.due.push_front(group),
+                false => self.due.push_back(group),
             }
         }
-    }
-
-    /// Puts a group before all others: somebody waits for it.
-    pub(crate) fn ask_first(&mut self, group: GroupId) {
-        let Some(state) = self.groups.get_mut(&group) else {
-            return;
-        };
-        if std::mem::replace(&mut state.segments.queued, true) {
-            self.due.retain(|due| *due != group);
-        }
-        self.due.push_front(group);
     }
 
     /// The next group that is due and free.

@@ -3,7 +3,6 @@
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex};
 use corelog_rt::Runtime;
 
-use super::bulk_writer::write_bulk;
 use super::owned_entries::own;
 use crate::{Error, Kind, Log};
 
@@ -40,12 +39,13 @@ impl<R: Runtime> Log<R> {
         hard_state: Option<HardState>,
     ) -> Result<(), Error> {
         own(&mut entries);
-        let (begins, has_events) = self.with(|c| {
-            let begins = c.append(group, entries, hard_state)?;
-            Ok((begins, c.has_events()))
+        let (has_runs, has_events) = self.with(|c| {
+            let clock = || (self.rt.now(), self.rt.wall());
+            c.append(group, entries, hard_state, clock)?;
+            Ok((c.bulk.has_waiting(), c.has_events()))
         })?;
-        if begins {
-            self.start(write_bulk(self.clone(), group));
+        if has_runs {
+            self.wake.bulk.notify();
         }
         self.wake.write.notify();
         if has_events {

@@ -3,6 +3,7 @@
 use corelog_rt::Runtime;
 
 use crate::Log;
+use crate::journal::state::HANGS_AFTER;
 
 impl<R: Runtime> Log<R> {
     /// Whether the disk takes nothing at present: it is full, or it hangs. Called again and again, it finds out
@@ -13,7 +14,9 @@ impl<R: Runtime> Log<R> {
             let asks = c.journal.is_unasked(now) && !c.disk.is_closing();
             // Nobody waits for the answer.
             let asks = asks && c.barrier().is_some();
-            (c.disk.is_full() || c.journal.hangs(now), asks)
+            let run_hangs = |since| now.since(since) > HANGS_AFTER;
+            let hangs = c.journal.hangs(now) || c.bulk.waits_since().is_some_and(run_hangs);
+            (c.disk.is_full() || hangs, asks)
         });
         if asks {
             self.wake.write.notify();

@@ -4,7 +4,8 @@
 //! durable as its group asks.
 
 mod appends;
-mod bulk_writer;
+pub(crate) mod bulk_writer;
 mod disk_probe;
 pub(crate) mod journal_writer;
 mod owned_entries;
+mod run_layout;

@@ -90,6 +90,7 @@ fn every_key_flips_something() {
         ("log.block_cache_bytes", "1MiB"),
         ("log.compaction_bytes", "1MiB"),
         ("log.scrub_bytes_per_second", "0"),
+        ("log.bulk_bytes_per_second", "0"),
         ("log.disk_reserve_bytes", "1GiB"),
         ("log.level", "debug"),
         ("log.format", "json"),

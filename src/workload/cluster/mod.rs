@@ -5,6 +5,7 @@
 
 mod absence;
 mod acls;
+mod bulk;
 mod client;
 mod client_mix;
 mod cut;
@@ -29,6 +30,7 @@ mod transport;
 mod unguarded;
 
 pub use absence::absence;
+pub use bulk::bulk_percent;
 pub use cut::cut;
 pub use degraded::{Answers, Endured, Fault, degraded};
 pub use hang::hang;

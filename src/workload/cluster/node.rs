@@ -20,6 +20,7 @@ use super::members::Membership;
 use super::settings;
 use super::stop::Course;
 use super::transport::{Way, incarnation, name};
+use crate::BulkCounts;
 use crate::placement::{DIR, Failed, find, small_options};
 
 const REGISTER_WAIT: Duration = Duration::from_secs(10);
@@ -62,6 +63,8 @@ pub(super) struct Node {
     membership: Shared<Option<Membership>>,
     /// How often it has left the cluster.
     turns: Rc<Cell<u32>>,
+    /// Of the processes that have ended.
+    pub earlier_bulk: Rc<Cell<BulkCounts>>,
 }
 
 impl Node {
@@ -85,6 +88,7 @@ impl Node {
             ready: Rc::new(Cell::new(false)),
             membership: Shared::new(None),
             turns: Rc::new(Cell::new(0)),
+            earlier_bulk: Rc::default(),
         }
     }
 
@@ -130,6 +134,7 @@ impl Node {
         self.course.set(Course::Down);
         let (life, now) = (self.life.get(), self.host.sim().now());
         self.ends.with(|ends| *ends.entry(life).or_insert(now));
+        self.earlier_bulk.set(self.bulk_counts());
         self.listeners.with(Vec::clear);
         drop(self.ways.with(std::mem::take));
         let gone = self

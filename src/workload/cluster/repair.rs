@@ -69,7 +69,7 @@ pub fn repair(seed: u64, repair: Repair) -> Repaired {
     })
 }
 
-async fn make_topic(cluster: &Cluster) -> Vec<PartitionKey> {
+pub(super) async fn make_topic(cluster: &Cluster) -> Vec<PartitionKey> {
     let configs = [("durability", "disk"), ("segment.bytes", "1048576")];
     let topic = TopicSpec {
         name: "filled".into(),

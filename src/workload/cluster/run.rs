@@ -19,6 +19,7 @@ use super::node::{Directory, Handle, Node, on};
 use super::operator::{Operator, at_rest};
 use super::short_lived::{self, Passed, Passing};
 use super::topics::{self, PARTITIONS, Topic};
+use crate::BulkCounts;
 
 /// What a seed did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,6 +36,7 @@ pub struct Report {
     pub transactions: usize,
     /// How often a client without ACLs was refused.
     pub refusals: u64,
+    pub bulk: BulkCounts,
 }
 
 /// What was changed beside the harm, in counts.
@@ -317,6 +319,7 @@ impl Cluster {
                 epochs: self.leaders.with(|leaders| leaders.len()),
                 passes: self.nodes.iter().map(Node::passes).sum(),
                 refusals: 0,
+                bulk: self.nodes.iter().map(Node::bulk_counts).sum(),
                 transactions: history.operations().iter().filter(is_commit).count(),
             }
         })

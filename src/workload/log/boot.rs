@@ -23,6 +23,11 @@ pub(crate) struct Kit {
 pub(crate) async fn boot(rt: SimRuntime, cores: u16, kit: Kit, model: Shared<Model>) -> Opened {
     let (placement, found) = find(&rt, cores).await?;
     assert!(!found.is_incomplete(), "a frame is lost");
+    for (group, references) in found.references() {
+        // A node that is rolled back would seal the segment before them, and lose them.
+        let are_first = references.is_sorted_by_key(|is_reference| !is_reference);
+        assert!(are_first, "{group:?} has references behind data");
+    }
     let judged: Vec<_> = model.with(|model| {
         let groups = found.groups().iter();
         groups.filter_map(|found| judge(model, found)).collect()

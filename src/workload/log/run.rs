@@ -13,6 +13,7 @@ use super::boot::{Kit, boot};
 use super::model::Model;
 use super::reader::{Disk, Reader};
 use super::writer::{Writer, config};
+use crate::BulkCounts;
 use crate::placement::{owner, small_options};
 
 /// What a seed did.
@@ -27,8 +28,7 @@ pub struct Report {
     pub fenced: u64,
     /// Reads that named damage.
     pub damaged: u64,
-    /// Went around the journal.
-    pub bulk_bytes: u64,
+    pub bulk: BulkCounts,
     /// The operation of the setting failed.
     pub has_broken: bool,
 }
@@ -215,8 +215,8 @@ impl Node {
             self.work(logs);
             let ms = 1 + self.random.below(400);
             self.driver.sleep(Duration::from_millis(ms)).await;
-            let bulk = logs.iter().map(|log| log.core_stats().bulk_bytes_written);
-            self.report.bulk_bytes += bulk.sum::<u64>();
+            let bulk = logs.iter().map(|log| BulkCounts::of(&log.core_stats()));
+            self.report.bulk = bulk.chain([self.report.bulk]).sum();
             let is_fenced = logs.iter().any(|log| log.core_stats().fenced);
             assert!(
                 !is_fenced || self.is_faulty(),

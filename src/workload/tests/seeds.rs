@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use corelog_workload::cluster::{Loss, Repair};
-use corelog_workload::{cluster, compact, log, seeds};
+use corelog_workload::{BulkCounts, cluster, compact, log, seeds};
 
 const SEEDS: u64 = 40;
 /// Enough to see a pattern; the rest is saved.
@@ -41,6 +41,11 @@ fn check_cluster(name: &str, nodes: usize) {
     assert!(sum(|r| r.transactions as u64) > SEEDS);
     assert!(sum(|r| r.refusals) > 2 * SEEDS, "some seeds enforce ACLs");
     assert!(sum(|r| r.epochs as u64) > 4 * SEEDS, "leaders change");
+    let bulk: BulkCounts = reports.iter().map(|(_, r)| r.bulk).sum();
+    println!("{bulk:?}");
+    assert!(bulk.bytes > SEEDS << 16, "{bulk:?}");
+    assert!(bulk.catch_ups > SEEDS, "{bulk:?}");
+    assert!(nodes == 1 || bulk.truncations > 0, "by a new leader");
     // A lone node has nobody to wait for: the run ends before it compacts anything.
     assert!(nodes == 1 || sum(|r| r.passes) > SEEDS);
 }
@@ -55,11 +60,10 @@ fn a_log_keeps_its_promise() {
     assert!(sum(|r| u64::from(r.power_losses)) > SEEDS / 2);
     assert!(sum(|r| u64::from(r.closes)) > SEEDS / 10);
     assert!(sum(|r| r.fenced) > 0);
-    assert!(
-        sum(|r| r.bulk_bytes) > SEEDS << 12,
-        "{}",
-        sum(|r| r.bulk_bytes)
-    );
+    let bulk: BulkCounts = reports.iter().map(|(_, r)| r.bulk).sum();
+    println!("{bulk:?}");
+    assert!(bulk.bytes > SEEDS << 15, "{bulk:?}");
+    assert!(bulk.catch_ups.min(bulk.truncations) > SEEDS, "{bulk:?}");
 }
 
 /// Each failed once. 900997: bulk began in an empty segment whose map was not durable after a kill, and
@@ -230,6 +234,13 @@ fn a_new_disk_is_filled_at_the_permitted_rate_and_producers_do_not_feel_it() {
         assert!((80..=110).contains(&done.rate_percent), "{done:?}");
         assert!(done.meanwhile.p99 <= 2 * done.before.p99, "{done:?}");
         assert!(done.written_percent <= 105, "{done:?}");
+    }
+}
+
+#[test]
+fn leaders_and_followers_write_large_batches_once() {
+    for percents in figures("bulk", 2, cluster::bulk_percent) {
+        assert!(percents.iter().all(|p| *p >= 90), "{percents:?}");
     }
 }
 

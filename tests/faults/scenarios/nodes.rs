@@ -7,6 +7,7 @@ use corelog_client::Isolation;
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
+use crate::stream::{add_stream, any_rate};
 use crate::transactor::Transactor;
 use crate::{Bench, Run, STYLES, pause, remove};
 
@@ -49,6 +50,7 @@ pub(super) async fn rounds(
     healed.sort_unstable();
     let longest = healed.last().map_or(0, Duration::as_millis);
     run.note("nodes", run.plan.nodes);
+    run.note("rounds with bulk", run.outcome.bulk_rounds);
     run.note("whole again after at most", format!("{longest} ms"));
     Ok(())
 }
@@ -65,9 +67,10 @@ async fn epoch(
         ("log.journal_file_bytes", journal.to_owned()),
         ("log.disk_reserve_bytes", "16MiB".to_owned()),
     ];
-    // Where transactions are the work, nodes may have an earlier version, which doesn't know it.
+    // Where transactions are the work, nodes may have an earlier version, which doesn't know these.
     if work == Work::Records {
         settings.push(("log.scrub_bytes_per_second", "256MiB".to_owned()));
+        settings.push(any_rate());
     }
     let mut cluster = Cluster::found(run, 2, &settings).await?;
     let mut bench = run.bench_of(cluster.addresses(), PARTITIONS)?;
@@ -126,6 +129,8 @@ async fn round(
             load.add(|stopped| transactor.run(stopped));
         }
     }
+    let setups: Vec<_> = cluster.nodes.iter().map(|node| &node.setup).collect();
+    add_stream(run, (bench, &mut load), &setups).await?;
     pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
     harm(run, cluster, bench).await?;
     let since = Instant::now();

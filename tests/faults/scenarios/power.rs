@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::fuse::{Disk, NAME, SURVIVORS, Survivors};
 use crate::mount::{self, Inodes, Mount, check_unmended};
+use crate::stream::{add_stream, any_rate};
 use crate::{Bench, Broker, Run, STYLES, Setup, pause};
 
 const DISK_BYTES: u64 = 128 << 20;
@@ -69,6 +70,7 @@ pub async fn power(run: &mut Run) -> Result<(), String> {
     run.note("power losses", tally.cuts);
     run.note("of these in a start", tally.in_starts);
     run.note("unflushed writes", tally.unflushed);
+    run.note("rounds with bulk", run.outcome.bulk_rounds);
     Ok(())
 }
 
@@ -128,6 +130,7 @@ impl Epoch {
             ("log.journal_file_bytes", "1MiB".to_owned()),
             ("log.disk_reserve_bytes", "16MiB".to_owned()),
             ("log.unsettled_bytes", "8MiB".to_owned()),
+            any_rate(),
         ];
         let bench = run.bench(&setup, 3).map_err(Begin::Failed)?;
         let (broker, _) = setup.serve().await.map_err(Begin::Failed)?;
@@ -150,9 +153,11 @@ impl Epoch {
     ) -> Result<Self, (String, Bench)> {
         let bench = self.bench.clone();
         let load = bench.start(&STYLES, 1, run.random.next_u64()).await;
-        let load = load.map_err(|e| (format!("start the load: {e}"), bench.clone()))?;
-        pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
         let failed = |what: String| (what, bench.clone());
+        let mut load = load.map_err(|e| failed(format!("start the load: {e}")))?;
+        let added = add_stream(run, (&bench, &mut load), &[&self.setup]).await;
+        added.map_err(failed)?;
+        pause(run.between(Duration::ZERO, UNDER_LOAD_MAX)).await;
         self.stage = self.cut(run, tally, stages).map_err(failed)?;
         while run.random.chance(AGAIN_PER_MILLE) {
             let started = self.setup.start();

@@ -102,7 +102,8 @@ async fn a_request_that_the_disk_fails_loses_nothing() {
 async fn a_power_loss_loses_nothing() {
     let mut run = run("power", 5);
     scenarios::power(&mut run).await.unwrap();
-    finish(run);
+    let outcome = finish(run);
+    assert!(outcome.is_skipped() || outcome.bulk_rounds > 0, "{outcome}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,6 +36,16 @@ macro_rules! key {
     };
 }
 
+/// A size among the log's options, with its least value.
+macro_rules! log_bytes {
+    ($name:expr, $help:literal, $($field:ident).+ >= $min:expr) => {
+        key!($name, $help, |s, v| {
+            s.log.$($field).+ = bytes(v, $min)?;
+            Ok(())
+        })
+    };
+}
+
 /// A setting of TLS. It may also stand behind `listener.name.NAME.`.
 macro_rules! ssl {
     ($name:literal, $help:literal) => {
@@ -443,52 +453,39 @@ pub const KEYS: &[Key] = &[
             Ok(())
         }
     ),
-    key!(
+    log_bytes!(
         "log.unsettled_bytes",
         "memory for records not yet in segments (192 MiB)",
-        |s, v| {
-            s.log.unsettled_bytes_max = bytes(v, 8 << 20)?;
-            Ok(())
-        }
+        unsettled_bytes_max >= 8 << 20
     ),
-    key!(
+    log_bytes!(
         "log.tail_cache_bytes",
         "memory for recent records (64 MiB)",
-        |s, v| {
-            s.log.tail_cache_bytes_max = bytes(v, 0)?;
-            Ok(())
-        }
+        tail_cache_bytes_max >= 0
     ),
-    key!(
+    log_bytes!(
         "log.block_cache_bytes",
         "memory for records read from disk (64 MiB)",
-        |s, v| {
-            s.log.block_cache_bytes_max = bytes(v, 1 << 20)?;
-            Ok(())
-        }
+        block_cache_bytes_max >= 1 << 20
     ),
-    key!(
+    log_bytes!(
         "log.compaction_bytes",
         "memory for keys while a partition is compacted (32 MiB)",
-        |s, v| {
-            s.log.compaction_bytes_max = bytes(v, 1 << 16)?;
-            Ok(())
-        }
+        compaction_bytes_max >= 1 << 16
     ),
-    key!(
+    log_bytes!(
         "log.scrub_bytes_per_second",
         "what each core reads to scrub its disk for corrupt data, 0 for no scrubbing (8 MiB)",
-        |s, v| {
-            s.log.scrub.bytes_per_second = bytes(v, 0)?;
-            Ok(())
-        }
+        scrub.bytes_per_second >= 0
     ),
-    key!(
+    log_bytes!(
+        "log.bulk_bytes_per_second",
+        "above this rate per core, batches of 48 KiB or more are written once, with two flushes (2 MiB)",
+        bulk.bytes_per_second_min >= 0
+    ),
+    log_bytes!(
         "log.disk_reserve_bytes",
         "appends stop below this much free (256 MiB)",
-        |s, v| {
-            s.log.disk_reserve_bytes = bytes(v, 0)?;
-            Ok(())
-        }
+        disk_reserve_bytes >= 0
     ),
 ];

@@ -1,6 +1,7 @@
 //! A journal and the room that it has: full files, a full disk, and what was only in memory.
 
 mod anew;
+mod bulk;
 mod sectors;
 mod stage;
 
@@ -179,7 +180,7 @@ fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
             bulk: BulkOptions {
                 entry_bytes_min: 16 << 10,
                 bytes_ahead_min: 32 << 10,
-                wait_max: Duration::from_secs(1),
+                ..BulkOptions::default()
             },
             ..small
         };
