@@ -140,7 +140,8 @@ impl Entry {
     /// The name belongs to another topic, or did so before.
     fn replace(&mut self, told: &Told) {
         let is_newer = match (told.generation, self.generation) {
-            (Some(told), Some(known)) => told > known,
+            // Two topics have the same generation only if the cluster was restored from a backup in between.
+            (Some(told), Some(known)) => told >= known,
             (None, _) => !self.is_pushed,
             (Some(_), None) => true,
         };
@@ -163,8 +164,15 @@ fn merge_partition(topic: &mut Topic, told: Partition, keeps_newer: bool) -> boo
     let Some(known) = topic.partitions.get_mut(at) else {
         return false;
     };
+    if told.leader.is_none() {
+        if !keeps_newer {
+            // A restored cluster may answer before it has elected. The old epoch must not outrank the leader to come.
+            known.epoch = known.epoch.min(told.epoch);
+        }
+        return false;
+    }
     let is_older = keeps_newer && known.leader.is_some() && told.epoch < known.epoch;
-    told.leader.is_some() && !is_older && std::mem::replace(known, told) != told
+    !is_older && std::mem::replace(known, told) != told
 }
 
 #[cfg(test)]

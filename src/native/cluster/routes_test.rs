@@ -87,6 +87,25 @@ fn epochs_may_start_again_once_all_nodes_were_gone() {
 }
 
 #[test]
+fn a_restored_cluster_may_push_before_it_has_elected() {
+    let (mut routes, topic) = pushed(&whole(2, &[(0, 1, 5)]));
+    routes.lose_pushes();
+    routes.hear_push(&whole(2, &[(0, -1, 2)]), Instant::now());
+    assert_eq!(topic.borrow().partitions[0].leader, Some(NodeId(1)));
+    routes.hear_push(&part(2, &[(0, 2, 3)]), Instant::now());
+    assert_eq!(*topic.borrow(), whole(2, &[(0, 2, 3)]).topic);
+}
+
+#[test]
+fn a_restored_cluster_may_give_a_generation_again() {
+    let again = Told {
+        generation: Some(2),
+        ..whole(7, &[(0, 2, 1)])
+    };
+    check(&again, Some(again.clone()));
+}
+
+#[test]
 fn nobody_is_asked_while_pushes_may_come() {
     let first = whole(2, &[(0, 1, 5)]);
     let ((mut routes, _topic), now) = (pushed(&first), Instant::now());
