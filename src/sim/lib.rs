@@ -63,7 +63,7 @@ mod crash_test;
 #[cfg(test)]
 mod stream_test;
 
-pub use disk::{Disk, DiskFaults, Site, Snapshot, StoredFile};
+pub use disk::{Bandwidth, Disk, DiskFaults, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use file::SimFile;
 pub use host::Host;

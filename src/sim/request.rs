@@ -6,7 +6,7 @@ use std::panic::Location;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corelog_base::{Random, crc32c};
+use corelog_base::{Monotonic, Random, crc32c};
 use corelog_rt::local::Sender;
 use corelog_rt::{DirEntry, OpenMode, Space, oneshot};
 
@@ -249,17 +249,27 @@ fn change_names(request: &Request, disk: &mut Disk, random: &mut Random) -> io::
     }
 }
 
-/// How long a healthy disk takes.
-fn latency(world: &mut World, request: &Request) -> Duration {
+/// How long the bytes of a request take, with the wait for those of earlier ones.
+fn transfer(disk: &mut Disk, now: Monotonic, request: &Request) -> Duration {
     let pages = match request {
-        Request::Write { data, .. } | Request::Commit { data, .. } => data.pages.len() as u64,
+        Request::Write { data, .. } | Request::Commit { data, .. } => {
+            disk.written_bytes += 4096 * data.pages.len() as u64;
+            data.pages.len() as u64
+        }
         Request::Read { room, .. } => *room as u64 / 4096,
-        _ => 0,
+        Request::Flush { .. } => 0,
+        _ => return Duration::ZERO,
     };
-    // 4 KiB in 2 µs are 2 GB/s.
-    let transfer = Duration::from_micros(2 * pages);
-    transfer
-        + match request {
+    match &mut disk.bandwidth {
+        Some(shared) => shared.transfer(now, 4096 * pages),
+        // 4 KiB in 2 µs are 2 GB/s.
+        None => Duration::from_micros(2 * pages) * disk.faults.slowness.max(1),
+    }
+}
+
+/// How long a healthy disk takes beside that.
+fn latency(world: &mut World, request: &Request) -> Duration {
+        match request {
             Request::Bytes(_) | Request::Space => world.latency(0, 2),
             Request::Read { .. } | Request::Write { .. } => world.latency(10, 100),
             Request::Commit { .. } | Request::Flush { .. } => world.latency(50, 500),
@@ -322,7 +332,10 @@ impl SimRuntime {
                     *upto = world.host(rt.host).disk.completed(*file);
                 }
                 let slowness = world.host(rt.host).disk.faults.slowness.max(1);
-                let delay = latency(world, &request) * slowness;
+                let (now, latency) = (world.now, latency(world, &request));
+                let disk = &mut world.host(rt.host).disk;
+                let latency = disk.latency_max.map_or(latency, |most| latency.min(most));
+                let delay = transfer(disk, now, &request) + latency * slowness;
                 world.next_operation += 1;
                 let operation = world.next_operation;
                 let host = rt.host;

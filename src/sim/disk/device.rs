@@ -5,10 +5,12 @@ use std::io;
 use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use corelog_base::Random;
 use corelog_rt::{DirEntry, OpenMode, Space};
 
+use super::bandwidth::Bandwidth;
 use super::content::Content;
 use super::image::{Data, PAGE_BYTES};
 use super::tree::{Inode, Tree};
@@ -61,6 +63,12 @@ pub struct Disk {
     /// By inode; folders have none. Kept until the power goes, for a name may come back with it.
     pub(super) files: BTreeMap<u64, Content>,
     pub faults: DiskFaults,
+    /// None gives each operation 2 GB/s of its own, however many are under way.
+    pub bandwidth: Option<Bandwidth>,
+    /// Cuts off the outliers: one operation in a hundred takes up to twenty times as long as others, which hides a p99.
+    pub latency_max: Option<Duration>,
+    /// All that it was asked to write.
+    pub written_bytes: u64,
     /// What files that are opened from now on ask for, in bytes: a power of two, 4096 or more.
     pub alignment: u32,
     /// Who has a file open for writing, by inode: the host's life, and what is gone when it is closed.
@@ -79,6 +87,9 @@ impl Default for Disk {
             tree: Tree::default(),
             files: BTreeMap::new(),
             faults: DiskFaults::default(),
+            bandwidth: None,
+            latency_max: None,
+            written_bytes: 0,
             alignment: PAGE_BYTES as u32,
             writers: BTreeMap::new(),
             sites: BTreeMap::new(),

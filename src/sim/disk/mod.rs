@@ -1,6 +1,7 @@
 //! A host's disk: files and names, of which only what is flushed is durable. No time passes here;
 //! latencies are the runtime's.
 
+mod bandwidth;
 mod content;
 mod device;
 mod image;
@@ -10,6 +11,7 @@ mod tree;
 #[cfg(test)]
 mod disk_test;
 
+pub use bandwidth::Bandwidth;
 pub(crate) use device::broken;
 pub use device::{Disk, DiskFaults, Site};
 pub(crate) use image::Data;
