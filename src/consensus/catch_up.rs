@@ -53,11 +53,11 @@ impl Fetches {
 }
 
 impl Engine {
-    /// The node of a follower whose next entry is this one. Voters come first.
-    pub(crate) fn awaits(&self, index: LogIndex) -> Option<NodeId> {
-        let mut followers = self.followers();
-        let found = followers.find(|(_, progress)| progress.next_idx == index.0);
-        found.map(|(peer, _)| peer.member.node)
+    /// The nodes of the followers whose next entry is this one. Voters come first.
+    pub(crate) fn awaits(&self, index: LogIndex) -> Vec<NodeId> {
+        let followers = self.followers();
+        let found = followers.filter(|(_, progress)| progress.next_idx == index.0);
+        found.map(|(peer, _)| peer.member.node).collect()
     }
 
     /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.

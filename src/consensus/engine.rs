@@ -434,7 +434,7 @@ impl Engine {
             is_quiesced: self.is_quiesced(),
             // A replica that has given up has a disk that has failed, or is about to stop.
             is_stuck: self.members.is_stuck || self.election.has_given_up(),
-            unknown: 0,
+            ..Status::default()
         }
     }
 }

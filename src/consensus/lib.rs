@@ -77,4 +77,5 @@ pub use configuration::Configuration;
 pub use machine::Consensus;
 pub use message::{MessageError, PeerMessage};
 pub use observation::{ElectionReason, FollowerLag};
+pub use piggyback::Strain;
 pub use reconfiguration::TargetConfiguration;

@@ -28,7 +28,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{Gathered, GroupId, LogIndex, NodeId, crc32c, crc32c_combine};
 use raft::prelude::{Entry as RaftEntry, EntryType, Message, MessageType};
 
-use crate::piggyback::{FromLeader, FromMember, Piggyback};
+use crate::piggyback::{FromLeader, FromMember, Piggyback, Strain};
 
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 120;
@@ -128,6 +128,24 @@ impl PeerMessage {
         let appends = self.raft.get_msg_type() == MessageType::MsgAppend;
         let brings = appends && !self.raft.entries.is_empty();
         brings.then_some(LogIndex(self.raft.index))
+    }
+
+    /// Whether all of its entries were committed before it was sent, so that no producer waits for them.
+    pub fn is_committed(&self) -> bool {
+        let last = self.raft.entries.last();
+        last.is_some_and(|last| last.index <= self.raft.commit)
+    }
+
+    /// The node that it came from, and what it says of its producers. None if it speaks as a leader.
+    pub fn strain(&self) -> Option<(NodeId, Strain)> {
+        Some((self.sender?, self.of_member()?.status.strain))
+    }
+
+    /// Says how this node's producers fare, unless it speaks as a leader.
+    pub fn set_strain(&mut self, strain: Strain) {
+        if let Piggyback::Member(member) = &mut self.piggyback {
+            member.status.strain = strain;
+        }
     }
 
     /// What is left is an append that its leader could have sent.

@@ -349,8 +349,8 @@ fn a_follower_that_lags_is_read_for_once_and_sent_what_was_read() {
     let heartbeat = from_peer(MessageType::MsgHeartbeatResponse, 2, |m| m.from = 13);
     assert_eq!(said(&mut consensus, heartbeat), none, "it is under way");
     let read = LogIndex(1)..LogIndex(4);
-    assert_eq!(consensus.awaits(GROUP, read.start), Some(NodeId(13)));
-    assert_eq!(consensus.awaits(GROUP, LogIndex(2)), None);
+    assert_eq!(consensus.awaits(GROUP, read.start), [NodeId(13)]);
+    assert_eq!(consensus.awaits(GROUP, LogIndex(2)), []);
     let entries = (1..=3).map(|index| entry(index, 1));
     let fetched = In::Fetched {
         group: GROUP,

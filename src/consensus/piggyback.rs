@@ -69,8 +69,21 @@ pub(crate) struct Status {
     pub(crate) is_quiesced: bool,
     /// Bit 5: its disk takes nothing at present.
     pub(crate) is_stuck: bool,
+    /// Bit 6: producers wait for its node. Bit 7: they feel a repair.
+    pub(crate) strain: Strain,
     /// The higher bits, in their places. They mean nothing to this version.
     pub(crate) unknown: u64,
+}
+
+/// How a node's producers fare beside a repair. Consensus only carries it from members to their leaders.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Strain {
+    /// No producer waits for the node.
+    #[default]
+    Idle,
+    Calm,
+    /// Its flushes take much longer than usual.
+    Strained,
 }
 
 impl Status {
@@ -83,7 +96,16 @@ impl Status {
             is_corrupt: has(3),
             is_quiesced: has(4),
             is_stuck: has(5),
-            unknown: bits >> 6 << 6,
+            strain: match (has(6), has(7)) {
+                (false, _) => Strain::Idle,
+                (true, false) => Strain::Calm,
+                (true, true) => Strain::Strained,
+            },
+            // Bit 7 means nothing without bit 6.
+            unknown: match has(6) {
+                true => bits >> 8 << 8,
+                false => bits >> 7 << 7,
+            },
         }
     }
 
@@ -95,6 +117,8 @@ impl Status {
             self.is_corrupt,
             self.is_quiesced,
             self.is_stuck,
+            self.strain != Strain::Idle,
+            self.strain == Strain::Strained,
         ];
         let bits = (0..)
             .zip(all)
@@ -212,19 +236,23 @@ mod tests {
             [0, 0, u64::MAX, 5],
             member(none, Loss::State { life: 5 }),
         );
-        let flags: [fn(&mut Status); 7] = [
+        let flags: [fn(&mut Status); 8] = [
             |s| s.is_short = true,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
             |s| s.is_corrupt = true,
             |s| s.is_quiesced = true,
             |s| s.is_stuck = true,
-            |s| s.unknown = 64,
+            |s| s.strain = Strain::Calm,
+            |s| s.unknown = 128,
         ];
         for (bit, set) in flags.into_iter().enumerate() {
             let mut status = none;
             set(&mut status);
             check(kind, [0, 1 << bit, 0, 0], member(status, Loss::Nothing));
         }
+        let strain = Strain::Strained;
+        let strained = member(Status { strain, ..none }, Loss::Nothing);
+        check(kind, [0, 192, 0, 0], strained);
     }
 }

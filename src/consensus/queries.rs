@@ -31,9 +31,10 @@ impl Consensus {
         })
     }
 
-    /// The node of a follower that waits for what [`crate::Out::Read`] has asked for. None if nobody does any more.
-    pub fn awaits(&self, group: GroupId, from: LogIndex) -> Option<NodeId> {
-        self.groups.get(&group)?.awaits(from)
+    /// The nodes of the followers that still wait for what [`crate::Out::Read`] has asked for. Voters come first.
+    pub fn awaits(&self, group: GroupId, from: LogIndex) -> Vec<NodeId> {
+        let engine = self.groups.get(&group);
+        engine.map_or_else(Vec::new, |engine| engine.awaits(from))
     }
 
     /// Whether this leader has sent these entries to a follower, and waits for the answer.

@@ -55,6 +55,7 @@ pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use settle::retention::Ages;
 pub use state::flush_times::FlushTimes;
 pub use state::handle::Log;
+pub use state::load::{DiskLoad, DiskUsers};
 pub use tools::salvage::{Salvaged, salvage};
 pub use tools::verify::{Finding, dump, verify, verify_with};
 pub use types::{

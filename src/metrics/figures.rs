@@ -102,6 +102,8 @@ pub struct PeerFigures {
     pub lag_seconds: f64,
     /// Its replicas that are not in the ISR, whoever leads them.
     pub out_of_sync: u32,
+    /// This node sends what it lacks more slowly, for the sake of producers.
+    pub is_repair_yielding: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -269,13 +269,13 @@ fn transfer(disk: &mut Disk, now: Monotonic, request: &Request) -> Duration {
 
 /// How long a healthy disk takes beside that.
 fn latency(world: &mut World, request: &Request) -> Duration {
-        match request {
-            Request::Bytes(_) | Request::Space => world.latency(0, 2),
-            Request::Read { .. } | Request::Write { .. } => world.latency(10, 100),
-            Request::Commit { .. } | Request::Flush { .. } => world.latency(50, 500),
-            Request::SyncDir(_) => world.latency(50, 1000),
-            _ => world.latency(10, 200),
-        }
+    match request {
+        Request::Bytes(_) | Request::Space => world.latency(0, 2),
+        Request::Read { .. } | Request::Write { .. } => world.latency(10, 100),
+        Request::Commit { .. } | Request::Flush { .. } => world.latency(50, 500),
+        Request::SyncDir(_) => world.latency(50, 1000),
+        _ => world.latency(10, 200),
+    }
 }
 
 fn operation(request: &Request) -> &'static str {

@@ -62,7 +62,7 @@ pub(super) fn raft_message<R: Runtime>(here: &Rc<Core<R>>, message: PeerMessage)
 
 fn step_raft<R: Runtime>(here: &Rc<Core<R>>, message: PeerMessage) {
     here.run(|shard, fx| {
-        let admitted = follower::admit(message, shard.view().conditions, &here.log);
+        let admitted = shard.replicate(fx, |cx| follower::admit(message, cx, &here.log));
         fx.inputs.extend(admitted);
     });
 }

@@ -63,8 +63,7 @@ async fn ticks<R: Runtime>(here: Rc<Core<R>>) {
     loop {
         here.rt.sleep(TICK).await;
         here.run(timers::tick);
-        let produced_bytes = here.shard.with(|shard| shard.counters_mut().produced_bytes);
-        here.replicate(|cx| cx.state.tick(&cx.view, produced_bytes));
+        here.replicate(|cx| cx.state.tick(&cx.view, &here.log));
         announce::tell_missed(&here);
         for report in here.replicate(|cx| cx.state.reassignment_reports(&cx.view)) {
             let core = Rc::clone(&here);

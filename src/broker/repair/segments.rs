@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LeaderEpoch};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, NodeId};
 use corelog_log::{Kind, Log, SegmentFile};
 use corelog_rt::{Runtime, timeout};
 
@@ -15,7 +15,8 @@ use crate::Error;
 use crate::job::{InstallSnapshotJob, ServeSegmentJob};
 use crate::message::Reply;
 use crate::remote::{Answer, SegmentPart, SegmentPiece};
-use crate::replication::throttle;
+use crate::replication::room::{self, Room};
+use crate::replication::{Cargo, throttle};
 use crate::view::View;
 
 /// Of a segment, in one answer.
@@ -25,6 +26,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long a piece waits for the throttle and for a turn at the disk. After that it is not answered, and the other node
 /// asks again after [`ANSWER_MAX`]. So each of its replicas has one question in the queue at most.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// A piece that has waited so much longer for room in its window is not read any more.
+const LATE_MAX: Duration = Duration::from_secs(1);
 /// Until it is asked again where it cannot be reached.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -56,7 +59,7 @@ pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
     let Some(node) = job.reply_to.node else {
         unreachable!("only other nodes ask for segments")
     };
-    let (rt, mut turn) = (core.rt(), None);
+    let (rt, mut turn, mut room) = (core.rt(), None, None);
     let until = rt.now() + PAUSE_MAX;
     if let SegmentPart::Bytes(..) = job.part {
         core.log().lend(job.group);
@@ -65,23 +68,45 @@ pub(crate) async fn serve(core: &impl Driver, job: ServeSegmentJob) {
             // The other node gets no answer, asks again, and finds its place in the queue.
             return turn.keep();
         }
+        room = room::enter_for_segment(core, (job.group, node), PIECE_BYTES).await;
     }
-    let reading = core.replication_turns().take(node);
-    let Ok(_reading) = timeout(rt, until.since(rt.now()), reading).await else {
-        return;
-    };
-    let told = read(core.log(), job.group, job.part).await;
-    if let (Some(turn), Ok(SegmentPiece::Data(bytes))) = (&mut turn, &told) {
-        turn.used(bytes.len() as u64);
+    let bytes_max = room.as_ref().map_or(PIECE_BYTES, Room::bytes_max);
+    if let Some(told) = read_in_time(core, (&job, node), bytes_max, until).await {
+        if let (Some(turn), Ok(SegmentPiece::Data(bytes))) = (&mut turn, &told) {
+            turn.used(bytes.len() as u64);
+            // No question follows the empty piece at the end.
+            if let Some(room) = room.as_mut().filter(|_| !bytes.is_empty()) {
+                room.depart(Cargo::Segment, bytes.len() as u64).await;
+            }
+        }
+        let told = told.map_err(|error| Error::Storage(error.to_string()));
+        core.repair(|cx| cx.fx.reply(job.reply_to, Reply::Segment(told)));
     }
-    let told = told.map_err(|error| Error::Storage(error.to_string()));
-    core.repair(|cx| cx.fx.reply(job.reply_to, Reply::Segment(told)));
+    if let Some(room) = room {
+        room.leave();
+    }
+}
+
+/// None if it is so late that the other node may have given up its question.
+async fn read_in_time(
+    core: &impl Driver,
+    (job, node): (&ServeSegmentJob, NodeId),
+    bytes_max: u32,
+    until: Monotonic,
+) -> Option<Result<SegmentPiece, corelog_log::Error>> {
+    let (rt, reading) = (core.rt(), core.replication_turns().take(node));
+    if rt.now() > until + LATE_MAX {
+        return None;
+    }
+    let _reading = timeout(rt, until.since(rt.now()), reading).await.ok()?;
+    Some(read(core.log(), job.group, job.part, bytes_max).await)
 }
 
 async fn read<R: Runtime>(
     log: &Log<R>,
     group: GroupId,
     part: SegmentPart,
+    bytes_max: u32,
 ) -> Result<SegmentPiece, corelog_log::Error> {
     let data = match part {
         SegmentPart::List => {
@@ -91,7 +116,7 @@ async fn read<R: Runtime>(
         }
         SegmentPart::Map(file) => log.segment_to_copy(group, file).await?,
         SegmentPart::Bytes(file, position) => {
-            let read = log.read_to_copy(group, file, position, PIECE_BYTES);
+            let read = log.read_to_copy(group, file, position, bytes_max);
             read.await?
         }
         SegmentPart::Aside(name) => match log.read_aside(group, name).await {
@@ -100,7 +125,7 @@ async fn read<R: Runtime>(
             read => read?.unwrap_or_default(),
         },
         SegmentPart::Records { from, skip, bytes } => {
-            let bytes = bytes.min(PIECE_BYTES);
+            let bytes = bytes.min(bytes_max);
             log.read_for_repair(group, from, skip, bytes).await?
         }
     };
@@ -153,6 +178,7 @@ async fn fetch_segment(
         if bytes.is_empty() {
             return Ok(copy.finish().await?);
         }
+        core.replicate(|cx| cx.state.yielding.note_repair_in());
         copy.write(&bytes).await?;
     }
 }

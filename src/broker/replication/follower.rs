@@ -8,7 +8,7 @@ use corelog_consensus::{In, PeerMessage};
 use corelog_log::Log;
 use corelog_rt::Runtime;
 
-use crate::replica::condition::Conditions;
+use super::cx::Cx;
 
 /// The input for consensus that a peer's message makes, if any.
 ///
@@ -17,14 +17,23 @@ use crate::replica::condition::Conditions;
 /// committed entries leave the memory.
 pub(crate) fn admit<R: Runtime>(
     mut message: PeerMessage,
-    conditions: &Conditions,
+    cx: &mut Cx<'_>,
     log: &Log<R>,
 ) -> Option<In> {
     let group = message.group();
+    let yielding = &mut cx.state.yielding;
+    if let Some((node, strain)) = message.strain() {
+        yielding.hear(node, strain);
+    }
     if let Some(after) = message.appends_after() {
         // A failed log takes nothing, so entries would pile up in consensus.
-        if conditions.of(group).has_failed() {
+        if cx.view.conditions.of(group).has_failed() {
             return None;
+        }
+        match message.is_committed() {
+            _ if group == GroupId::METADATA => {}
+            true => yielding.note_repair_in(),
+            false => yielding.note_followed(),
         }
         if group != GroupId::METADATA && !log.may_follow(group, after) {
             message.drop_entries();

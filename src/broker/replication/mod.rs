@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `follower` | admits a leader's append on a follower |
 //! | `catch_up` | reads entries from the log for a follower that lags |
-//! | `throttle`, `window` | bound the rate of those reads, and the bytes in flight per node |
+//! | `throttle`, `window`, `room` | bound the rate of those reads, and the bytes in flight per node |
+//! | `strain`, `yielding` | find that producers feel a repair, and make its window smaller |
 //! | `isr` | finds the replicas that are out of sync |
 //! | `controller_move` | moves the controller away from a cut link |
 //! | `transfer`, `preferred` | move leadership: before a planned stop, and back to the preferred leader |
@@ -21,11 +22,15 @@ pub(crate) mod follower;
 pub(crate) mod isr;
 mod preferred;
 mod reassign;
+pub(crate) mod room;
 mod state;
+mod strain;
 pub(crate) mod throttle;
 pub(crate) mod transfer;
 mod window;
+mod yielding;
 
 pub(crate) use cx::{Cx, Driver};
 pub(crate) use reassign::REPORT_EVERY;
 pub(crate) use state::Replication;
+pub(crate) use window::Cargo;

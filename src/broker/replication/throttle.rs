@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, NodeId};
+use corelog_base::{CoreId, GroupId, Member, NodeId};
 use corelog_cluster::core_of;
 use corelog_consensus::{Configuration, Standing};
 use corelog_rt::Runtime;
@@ -137,6 +137,19 @@ pub(super) fn may_wait(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
     catching_up(view, group).is_some_and(|(_, behind)| behind.contains(&node))
 }
 
+/// Whether such a replica may also get less for the sake of producers: `min.insync.replicas` does without it, too.
+pub(super) fn may_yield(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
+    let Some((key, behind)) = catching_up(view, group) else {
+        return false;
+    };
+    let voters = view.consensus.configuration(group).map(|all| &all.voters);
+    let voters = voters.map_or(&[][..], Vec::as_slice);
+    let keeps_up = |voter: &&Member| !behind.contains(&voter.node) && view.can_reach(voter.node);
+    let least = view.image.settings(key.topic).min_insync_replicas as usize;
+    let are_enough = voters.iter().filter(keeps_up).count() >= least.min(voters.len());
+    behind.contains(&node) && (are_enough || voters.iter().all(|voter| voter.node != node))
+}
+
 /// What each of so many cores may send.
 fn part(rate: u64, cores: u64) -> u64 {
     (rate / cores).max(RATE_MIN)
@@ -172,7 +185,7 @@ fn are_needed(configuration: &Configuration, late: &[NodeId]) -> bool {
 }
 
 /// How many cores, here and elsewhere, send to a node's replicas that catch up: they share its rate.
-fn sender_count(view: &View<'_>, throttles: &mut Throttles, node: NodeId) -> u64 {
+pub(super) fn sender_count(view: &View<'_>, throttles: &mut Throttles, node: NodeId) -> u64 {
     let (now, (counted, known)) = (view.now(), &mut throttles.senders);
     if counted.is_none_or(|at| now.since(at) >= COUNT_EVERY) {
         (*counted, *known) = (Some(now), count_senders(view));

@@ -3,6 +3,9 @@
 //! A leader reads faster than a follower flushes. Without a bound, the surplus would wait in the follower's journal
 //! ahead of what producers write, or be dropped on the way and read again. So a read starts only when the node has
 //! acknowledged enough of the earlier ones: the receiver's disk sets the pace.
+//!
+//! Beside producers, `yielding.rs` sets a smaller window. Its bytes are spread evenly over the time that an answer takes,
+//! so a window may also be smaller than one batch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -13,7 +16,12 @@ use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::oneshot;
 
 /// The window of replicas that nobody waits for, while nothing is produced. A flush of so much takes milliseconds.
-const WINDOW_BYTES_MIN: u64 = 1 << 20;
+pub(super) const WINDOW_BYTES_MIN: u64 = 1 << 20;
+/// Of one read beside producers. A piece of a segment must be a multiple of the smallest.
+pub(super) const PIECE_BYTES_MIN: u64 = 64 << 10;
+pub(super) const PIECE_BYTES_MAX: u64 = 256 << 10;
+/// Between two pieces, however slow the last answer was.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Both windows of a node fit into the queue for its connection, and leave room for what producers write.
 const WINDOW_BYTES_MAX: u64 = 6 << 20;
 /// The reads under way may ask for so much. Each brings one whole batch at least, which may be larger than that.
@@ -29,14 +37,22 @@ const FLIGHT_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Way {
     pub(super) node: NodeId,
-    /// The replica catches up, and a majority does without it.
+    /// The replica catches up, and no producer waits for it.
     pub(super) may_wait: bool,
 }
 
-/// Entries that were sent.
+/// What a flight carries.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Cargo {
+    Entries(Range<LogIndex>),
+    /// A piece of a snapshot's segment.
+    Segment,
+}
+
+/// A read that was sent.
 pub(super) struct Flight {
     pub(super) group: GroupId,
-    pub(super) entries: Range<LogIndex>,
+    pub(super) cargo: Cargo,
     pub(super) bytes: u64,
     pub(super) sent: Monotonic,
 }
@@ -50,8 +66,14 @@ struct Window {
     answered: Monotonic,
     /// How long that answer took.
     answer_time: Duration,
+    /// The same over about eight answers. One outlier must not set the pace.
+    mean_answer_time: Duration,
     /// Reads that wait for room, with their sizes. First come, first served.
-    waiting: VecDeque<(u64, Sender<()>)>,
+    waiting: VecDeque<(GroupId, u64, Sender<()>)>,
+    /// The window while it yields to producers.
+    yielding_bytes: Option<u64>,
+    /// Meanwhile the next piece leaves no sooner than this.
+    departure: Monotonic,
 }
 
 impl Window {
@@ -59,6 +81,10 @@ impl Window {
         let landed = self.flights.extract_if(.., |flight| !is_underway(flight));
         if let Some(sent) = landed.map(|flight| flight.sent).min() {
             (self.answered, self.answer_time) = (now, now.since(sent));
+            self.mean_answer_time = match self.mean_answer_time {
+                Duration::ZERO => self.answer_time,
+                mean => (mean * 7 + self.answer_time) / 8,
+            };
         }
         self.flights.retain(|flight| {
             let silence = now.since(flight.sent.max(self.answered));
@@ -71,7 +97,7 @@ impl Window {
     fn bytes_max(&self, way: Way, produced: Produced) -> u64 {
         let more = 2 * produced.within(self.answer_time);
         match way.may_wait {
-            true => WINDOW_BYTES_MAX.min(WINDOW_BYTES_MIN + more),
+            true => WINDOW_BYTES_MAX.min(self.yielding_bytes.unwrap_or(WINDOW_BYTES_MIN) + more),
             false => WINDOW_BYTES_MAX,
         }
     }
@@ -82,10 +108,12 @@ impl Window {
         let room = self.bytes_max(way, produced).saturating_sub(sent_bytes);
         loop {
             let reading = self.reading_bytes;
-            let fits = |(bytes, _): &mut (u64, _)| {
-                sent_bytes + reading == 0 || reading + *bytes <= room.min(READING_BYTES_MAX)
+            let fits = |(_, bytes, _): &mut (_, u64, _)| {
+                // Pauses keep a window that yields, so its last read may reach beyond it.
+                let needed = self.yielding_bytes.map_or(*bytes, |_| 1);
+                sent_bytes + reading == 0 || reading + needed <= room.min(READING_BYTES_MAX)
             };
-            let Some((bytes, reader)) = self.waiting.pop_front_if(fits) else {
+            let Some((_, bytes, reader)) = self.waiting.pop_front_if(fits) else {
                 return;
             };
             if reader.send(()).is_ok() {
@@ -95,7 +123,7 @@ impl Window {
     }
 }
 
-/// What producers write on this core.
+/// What producers write to the partitions that this core repairs.
 #[derive(Clone, Copy, Default)]
 struct Produced {
     /// When the total was last looked at, and what it was.
@@ -117,13 +145,47 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    /// Asks for room for a read of so many bytes. Once it is given, [`Windows::leave`] must follow.
-    pub(super) fn enter(&mut self, way: Way, bytes: u64) -> Receiver<()> {
+    /// Asks for room for a read of so many bytes. Once it is given, [`Windows::leave`] must follow. The receiver gives
+    /// None if the read was [turned away](Windows::keep_waiting).
+    pub(super) fn enter(&mut self, way: Way, group: GroupId, bytes: u64) -> Receiver<()> {
         let (sender, receiver) = oneshot();
         let window = self.all.entry(way).or_default();
-        window.waiting.push_back((bytes, sender));
+        window.waiting.push_back((group, bytes, sender));
         window.admit(way, self.produced);
         receiver
+    }
+
+    /// Sets the window that yields to producers, or with None the usual one.
+    pub(super) fn limit(&mut self, way: Way, bytes: Option<u64>) {
+        self.all.entry(way).or_default().yielding_bytes = bytes;
+    }
+
+    /// How long a read of so many bytes must wait before it is sent.
+    pub(super) fn pace(&mut self, way: Way, bytes: u64, now: Monotonic) -> Duration {
+        let window = self.all.entry(way).or_default();
+        let part = bytes as f64 / window.bytes_max(way, self.produced) as f64;
+        let departure = window.departure.max(now);
+        window.departure = departure + PAUSE_MAX.min(window.mean_answer_time.mul_f64(part));
+        departure.since(now)
+    }
+
+    /// Asks of each read that waits behind a window that yields whether it still may. The others are turned away.
+    pub(super) fn keep_waiting(&mut self, mut may_wait: impl FnMut(NodeId, GroupId) -> bool) {
+        let all = self.all.iter_mut();
+        for (way, window) in all.filter(|(_, window)| window.yielding_bytes.is_some()) {
+            let waiting = &mut window.waiting;
+            waiting.retain(|(group, ..)| may_wait(way.node, *group));
+        }
+    }
+
+    /// A replica has written the last piece of a segment that it was sent.
+    pub(super) fn land_segment(&mut self, way: Way, group: GroupId, now: Monotonic) {
+        if let Some(window) = self.all.get_mut(&way) {
+            window.land(now, |sent| {
+                sent.group != group || sent.cargo != Cargo::Segment
+            });
+            window.admit(way, self.produced);
+        }
     }
 
     /// A read that had room for so many bytes has ended. What it has sent takes its place.
@@ -139,11 +201,14 @@ impl Windows {
         self.all.retain(|way, window| {
             window.land(now, &is_underway);
             window.admit(*way, self.produced);
-            window.reading_bytes > 0 || !window.flights.is_empty()
+            // The pace must outlast the moment between an answer and the next read.
+            let is_paced =
+                window.yielding_bytes.is_some() && now.since(window.answered) < SILENCE_MAX;
+            window.reading_bytes > 0 || !window.flights.is_empty() || is_paced
         });
     }
 
-    /// `total_bytes` is all that was ever produced on this core.
+    /// `total_bytes` is all that was ever produced to partitions while this core repaired them.
     pub(super) fn tick(&mut self, now: Monotonic, total_bytes: u64) {
         let (then, before) = std::mem::replace(&mut self.produced.total, (now, total_bytes));
         let ms = u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX);

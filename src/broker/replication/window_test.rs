@@ -1,5 +1,5 @@
 use std::pin::Pin;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 use super::*;
 
@@ -18,7 +18,7 @@ struct Reads(Way, VecDeque<Receiver<()>>);
 
 impl Reads {
     fn new(windows: &mut Windows, way: Way, count: usize) -> Self {
-        let entered = (0..count).map(|_| windows.enter(way, PIECE_BYTES));
+        let entered = (0..count).map(|_| windows.enter(way, GroupId(0), PIECE_BYTES));
         Self(way, entered.collect())
     }
 
@@ -30,7 +30,7 @@ impl Reads {
         while self.1.pop_front_if(&mut has_room).is_some() {
             let sent = Flight {
                 group: GroupId(count),
-                entries: LogIndex(1)..LogIndex(2),
+                cargo: Cargo::Entries(LogIndex(1)..LogIndex(2)),
                 bytes,
                 sent: NOW,
             };
@@ -115,5 +115,37 @@ fn the_window_grows_with_what_producers_write_while_an_answer_is_awaited() {
     assert_eq!(
         [sent(0, 110), sent(10, 1), sent(10, 110), sent(100, 110)],
         [4, 4, 12, 24]
+    );
+}
+
+#[test]
+fn a_window_that_yields_is_spread_over_the_time_of_an_answer() {
+    let pause_ms = |window_bytes, answer_ms| {
+        let windows = &mut Windows::default();
+        windows.limit(way(2), Some(window_bytes));
+        Reads::new(windows, way(2), 1).send(windows, PIECE_BYTES);
+        let now = NOW + Duration::from_millis(answer_ms);
+        windows.land(now, |_| false);
+        assert_eq!(windows.pace(way(2), PIECE_BYTES, now), Duration::ZERO);
+        windows.pace(way(2), PIECE_BYTES, now).as_millis()
+    };
+    assert_eq!(pause_ms(2 * PIECE_BYTES, 8), 4);
+    assert_eq!(pause_ms(PIECE_BYTES / 4, 8), 32);
+    assert_eq!(pause_ms(PIECE_BYTES / 4, 900), PAUSE_MAX.as_millis());
+}
+
+#[test]
+fn a_read_that_producers_come_to_wait_for_leaves_the_queue_of_those_that_yield() {
+    let windows = &mut Windows::default();
+    windows.limit(way(2), Some(1));
+    let mut reads = [1, 2, 3].map(|group| windows.enter(way(2), GroupId(group), PIECE_BYTES));
+    windows.keep_waiting(|_, group| group != GroupId(3));
+    let mut context = Context::from_waker(Waker::noop());
+    let answers = reads
+        .each_mut()
+        .map(|read| Pin::new(read).poll(&mut context));
+    assert_eq!(
+        answers,
+        [Poll::Ready(Some(())), Poll::Pending, Poll::Ready(None)]
     );
 }

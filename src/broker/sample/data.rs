@@ -47,6 +47,8 @@ pub struct PeerLag {
     pub bytes: u64,
     /// The longest.
     pub time: Duration,
+    /// The node gets what it lacks more slowly, for the sake of producers.
+    pub is_yielding: bool,
 }
 
 /// The way of one produced batch from its append to its commit.

@@ -43,7 +43,7 @@ fn take_out<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
             entries,
             hard_state,
         } => append(shard, group, entries, hard_state, fx),
-        Out::Send { to, message } => fx.peers.push((to, message)),
+        Out::Send { to, message } => fx.peers.push((to, shard.replication.with_strain(message))),
         Out::Committed { group, entries, .. } if group == GroupId::METADATA => {
             metadata_committed(shard, &entries, fx);
         }

@@ -21,7 +21,11 @@ impl<R: Runtime> Shard<R> {
         let (leaders, node) = (&self.leaders, Some(self.site.node));
         self.meter
             .keep_probes(|group| leaders.of(group).leader == node);
-        (self.meter.take(), self.replicas.keys().copied().collect())
+        let mut sample = self.meter.take();
+        for node in self.replication.yielding.held_back() {
+            sample.lags.entry(node).or_default().is_yielding = true;
+        }
+        (sample, self.replicas.keys().copied().collect())
     }
 
     /// Adds a replica, and gives how many steps that took.

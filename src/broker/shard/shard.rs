@@ -201,6 +201,8 @@ impl<R: Runtime> Shard<R> {
 
     pub(super) fn append(&mut self, id: GroupId, append: Append, fx: &mut Effects) {
         let appender = append.appender;
+        let bytes = append.batch.len() as u64;
+        self.replication.yielding.note_produced(id, bytes);
         let appended = self.with(id, fx, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
             self.take_news(id, News::Appended(appender, Err(self.no_replica(id))), fx);

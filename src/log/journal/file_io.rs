@@ -1,16 +1,14 @@
-//! Writes a frame, and creates journal files. Files are filled with zeros ahead of use, so a frame's flush changes no
-//! metadata of the file system.
+//! Writes a frame, and creates journal files. Files are filled with zeros ahead of small frames, so their flushes
+//! change no metadata of the file system.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
 use super::state::{Frame, JournalFile};
 use crate::codec::{count, index};
-
-/// Zeros are written in pieces of this.
-const ZERO_BYTES: u64 = 1 << 20;
 
 pub(crate) async fn write_once<F: File>(
     frame: &Frame<F>,
@@ -50,6 +48,7 @@ pub(crate) async fn create<R: Runtime>(
     path: &Path,
     number: u32,
     bytes: u64,
+    piece_bytes: u64,
 ) -> io::Result<JournalFile<R::File>> {
     let file = match rt.open(path, OpenMode::CreateNew).await {
         // Left by an attempt that ran out of space: it was never used.
@@ -58,7 +57,7 @@ pub(crate) async fn create<R: Runtime>(
         }
         other => other?,
     };
-    if let Err(error) = write_zeros(&file, 0, bytes).await {
+    if let Err(error) = write_zeros(&file, 0..bytes, piece_bytes).await {
         drop(file);
         // It was never used. If it stays, the next attempt takes it.
         drop(rt.remove_file(path).await);
@@ -77,11 +76,17 @@ pub(crate) async fn create<R: Runtime>(
     })
 }
 
-pub(crate) async fn write_zeros<F: File>(file: &F, from: u64, to: u64) -> io::Result<()> {
-    let mut buf = AlignedBuf::with_capacity(index(ZERO_BYTES.min(to - from)));
+/// Writes one piece at a time, and flushes the file.
+pub(crate) async fn write_zeros<F: File>(
+    file: &F,
+    range: Range<u64>,
+    piece_bytes: u64,
+) -> io::Result<()> {
+    let (from, to) = (range.start, range.end);
+    let mut buf = AlignedBuf::with_capacity(index(piece_bytes.min(to - from)));
     let mut at = from;
     while at < to {
-        buf.set_len(index(ZERO_BYTES.min(to - at)));
+        buf.set_len(index(piece_bytes.min(to - at)));
         let bytes = count(buf.len());
         let (result, back) = file.write(buf, at).await;
         result?;

@@ -1,5 +1,5 @@
 //! How many files a journal has and how large they are. Decided here without I/O; the grower in
-//! `write` does it.
+//! `write` does it. Large frames extend a file by themselves: see `extension.rs`.
 //!
 //! A journal takes `files_max` files of `Allowance::file_bytes`, and leaves the disk's reserve alone.
 //! Two things go beyond that, because nothing could move without them: a frame that is built
@@ -8,14 +8,17 @@
 
 use std::path::PathBuf;
 
+use corelog_base::Monotonic;
 use corelog_rt::File;
 
 use super::state::{Journal, JournalFile};
 use crate::codec::count;
 
-/// Files are extended ahead of use by at least this, in steps of this.
+/// For small frames, files are extended ahead of use by at least this.
 const AHEAD_BYTES: u64 = 32 << 20;
+/// The longest step of that, and the shortest.
 const EXTEND_BYTES: u64 = 8 << 20;
+const EXTEND_BYTES_MIN: u64 = 1 << 20;
 
 /// What the grower does next.
 pub(crate) enum Grow<F> {
@@ -144,7 +147,8 @@ impl<F: Clone> Journal<F> {
     }
 
     /// What to do next about the files.
-    pub(crate) fn grow(&mut self) -> Grow<F> {
+    pub(crate) fn grow(&mut self, now: Monotonic) -> Grow<F> {
+        self.forget_sizes_if_idle(now);
         self.room.grows = false;
         if self.room.has_refused {
             return Grow::Nothing;
@@ -187,11 +191,14 @@ impl<F: Clone> Journal<F> {
         })
     }
 
-    /// The file that is being filled, and the next one, are prewritten ahead of use.
-    fn extend(&mut self) -> Option<Grow<F>> {
+    /// The file that is being filled, and the next one, are prewritten ahead of use. Large frames do without.
+    fn extend(&self) -> Option<Grow<F>> {
+        let waiting = self.waiting_bytes();
+        if self.extension.is_some() || self.may_extend(waiting) {
+            return None;
+        }
         let file_bytes = self.file_bytes();
         let current = self.files.back()?;
-        let waiting = self.waiting_bytes();
         // A frame that is larger than a file has one of its own.
         let end = match current.used {
             0 => file_bytes.max(waiting),
@@ -199,16 +206,26 @@ impl<F: Clone> Journal<F> {
         };
         let fits = current.used + waiting <= end;
         let ahead = current.prewritten.saturating_sub(current.used);
-        if fits && current.prewritten < end && (ahead < AHEAD_BYTES || self.is_blocked()) {
-            let to = (current.prewritten + EXTEND_BYTES).min(end);
+        // Large frames only need zeros until there is a free file.
+        let is_due = match self.sizes.are_large {
+            true => ahead < EXTEND_BYTES && !self.may_add(),
+            false => ahead < AHEAD_BYTES,
+        };
+        if fits && current.prewritten < end && (is_due || self.is_blocked()) {
+            // A frame may soon wait for this step, so it is short while little is ahead.
+            let step = ahead.max(waiting).clamp(EXTEND_BYTES_MIN, EXTEND_BYTES);
+            let to = (current.prewritten + step).min(end);
             if waiting > 0 || self.may_take(to - current.prewritten) {
                 return Some(self.extend_to(current, to));
             }
         }
-        if current.used < file_bytes / 2 {
+        if self.sizes.are_large {
             return None;
         }
-        let next = self.free.iter().find(|f| f.prewritten < file_bytes)?;
+        // The next file keeps pace with the second half of this one. All of it at once would hold up every flush meanwhile.
+        let due = 2 * current.used.checked_sub(file_bytes / 2)? + self.first_bytes();
+        let next = self.free.first();
+        let next = next.filter(|f| f.prewritten < due.min(file_bytes))?;
         let to = (next.prewritten + EXTEND_BYTES).min(file_bytes);
         self.may_take(to - next.prewritten)
             .then(|| self.extend_to(next, to))
@@ -224,34 +241,39 @@ impl<F: Clone> Journal<F> {
     }
 
     /// Another file, if there is no free one and one will be needed.
-    fn add(&mut self) -> Option<Grow<F>> {
-        if !self.free.is_empty() {
-            return None;
-        }
-        let half = self.file_bytes() / 2;
-        let current = self.files.back();
-        let is_early = !self.is_blocked() && current.is_some_and(|f| f.used < half);
-        let is_early = is_early && !self.is_corrupt(current);
-        let has_place = count(self.file_count()) < self.files_max();
-        let may = !is_early && has_place && self.may_take(self.first_bytes());
-        if !may && !self.is_stuck() {
-            return None;
-        }
-        Some(Grow::Create {
+    fn add(&self) -> Option<Grow<F>> {
+        let adds = self.may_add() || self.free.is_empty() && self.is_stuck();
+        adds.then(|| Grow::Create {
             number: self.next_number,
             path: self.path(self.next_number),
         })
     }
 
-    fn may_take(&self, bytes: u64) -> bool {
-        !self.room.is_short && bytes <= self.room.spare_bytes
+    fn may_add(&self) -> bool {
+        let current = self.files.back();
+        // Large frames need a free file to get by without zeros. A release brings one soon.
+        let is_early = |f: &JournalFile<F>| {
+            let lacks_zeros = self.sizes.are_large && f.prewritten < self.file_bytes();
+            f.used < self.file_bytes() / 2 && (!lacks_zeros || self.releases())
+        };
+        let is_early = !self.is_blocked() && current.is_some_and(is_early);
+        let is_early = is_early && !self.is_corrupt(current);
+        let has_place = self.free.is_empty() && count(self.file_count()) < self.files_max();
+        !is_early && has_place && self.may_take(self.first_bytes())
+    }
+
+    pub(super) fn may_take(&self, bytes: u64) -> bool {
+        !self.room.is_short && !self.room.has_refused && bytes <= self.room.spare_bytes
+    }
+
+    fn releases(&self) -> bool {
+        self.release_due().is_some() || !self.retired.is_empty()
     }
 
     /// Nothing but another file lets the journal go on: a frame waits that is built already, as what
     /// a release carries is, or nothing can be released.
     fn is_stuck(&self) -> bool {
-        let releases = self.release_due().is_some() || !self.retired.is_empty();
-        self.is_blocked() && (self.waiting_bytes() > 0 || !releases)
+        self.is_blocked() && (self.waiting_bytes() > 0 || !self.releases())
     }
 
     pub(crate) fn path(&self, number: u32) -> PathBuf {
@@ -265,7 +287,7 @@ impl<F: Clone> Journal<F> {
         self.free.push(file);
     }
 
-    /// A file was extended with zeros.
+    /// A file was extended, with zeros or by a frame.
     pub(crate) fn extended(&mut self, number: u32, to: u64) {
         let all = self.files.iter_mut().chain(&mut self.retired);
         let file = all.chain(&mut self.free).find(|f| f.number == number);
@@ -282,12 +304,7 @@ impl<F: Clone> Journal<F> {
 
     /// Whether the grower should look.
     pub(crate) fn wants_growth(&self) -> bool {
-        let file_bytes = self.file_bytes();
-        self.files.back().is_some_and(|f| {
-            let whole = f.prewritten >= file_bytes;
-            !whole && f.prewritten - f.used < AHEAD_BYTES
-                || whole && self.free.is_empty() && f.used >= file_bytes / 2
-        })
+        !self.room.grows && (self.may_add() || self.extend().is_some())
     }
 
     /// Sets the size at which a file is left for the next one.

@@ -5,6 +5,7 @@
 
 pub(crate) mod audit;
 mod entry_sum;
+mod extension;
 pub(crate) mod file_io;
 pub(crate) mod frame;
 pub(crate) mod group_record;

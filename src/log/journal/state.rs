@@ -12,6 +12,7 @@ use corelog_base::{GroupId, HardState, Monotonic};
 use corelog_rt::AlignedBuf;
 use corelog_rt::local::Sender;
 
+use super::extension::{Extension, FrameSizes};
 use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
 use super::growth::Allowance;
 use super::intake::Item;
@@ -40,7 +41,7 @@ const ASKED_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct JournalFile<F> {
     pub number: u32,
     pub file: F,
-    /// Frames may be written up to here.
+    /// The file has its blocks up to here: zeros, or frames.
     pub prewritten: u64,
     /// Where the next frame goes.
     pub used: u64,
@@ -126,6 +127,9 @@ pub(crate) struct Journal<F> {
     pub(super) closed: bool,
     pub(super) next_number: u32,
     pub(super) room: Allowance,
+    pub(super) sizes: FrameSizes,
+    /// Some while the frame in flight makes its file longer.
+    pub(super) extension: Option<Extension>,
     /// Something waits for room, as far as the writer has seen.
     blocked: bool,
     /// The frame that waits for room, in bytes; 0 if none does.
@@ -170,6 +174,8 @@ impl<F: Clone> Journal<F> {
             closing: false,
             closed: false,
             next_number: 0,
+            sizes: FrameSizes::default(),
+            extension: None,
             blocked: false,
             waiting_bytes: 0,
         }
@@ -251,10 +257,14 @@ impl<F: Clone> Journal<F> {
         let own_bytes = open.bytes_with(0);
         let room_behind = self.last_directory.room(own_bytes, block);
         let bytes = count(own_bytes + room_behind).next_multiple_of(u64::from(block));
-        self.blocked = !self.make_room(bytes);
+        let is_seal = open.is_empty();
+        self.blocked = !self.make_room(bytes) && !self.extend_for(bytes);
         self.waiting_bytes = if self.blocked { bytes } else { 0 };
         if self.blocked {
             return Next::Blocked;
+        }
+        if !is_seal {
+            self.note_frame(bytes);
         }
         self.busy_at = now;
         Next::Frame(self.take(block, room_behind))
@@ -352,6 +362,7 @@ impl<F: Clone> Journal<F> {
         flushed: Option<u64>,
     ) {
         self.in_flight = false;
+        self.extension = None;
         if self.spare.len() < 2 && buf.capacity() <= SPARE_BYTES_MAX {
             self.spare.push(buf);
         }

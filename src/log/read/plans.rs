@@ -249,6 +249,8 @@ pub struct EntriesPlan {
     /// Exclusive.
     pub to: LogIndex,
     pub bytes_max: u32,
+    /// If it goes on where the last read has ended, what follows is read meanwhile, in large pieces.
+    pub may_read_ahead: bool,
 }
 
 impl EntriesPlan {
@@ -279,6 +281,7 @@ impl EntriesPlan {
         if ahead {
             log.with(|c| c.cache.forget_passed(map.id(), cursor.position));
         }
+        let ahead = ahead && self.may_read_ahead;
         let mut held = nothing();
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
@@ -415,6 +418,7 @@ impl<R: Runtime> Log<R> {
                 from,
                 to,
                 bytes_max,
+                may_read_ahead: true,
             }))
         })
     }

@@ -40,7 +40,7 @@ pub(crate) async fn open_journal<R: Runtime>(
         let number = journal.next_number();
         let path = journal.path(number);
         let bytes = journal.first_bytes();
-        match create(rt, &path, number, bytes).await {
+        match create(rt, &path, number, bytes, journal.zeros_piece_bytes()).await {
             Ok(file) => journal.created(file),
             Err(error) => {
                 let error = Error::io("create journal file", &path, error);

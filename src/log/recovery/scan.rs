@@ -418,7 +418,7 @@ impl Scan {
             .iter()
             .zip(Claims::of(journals.len()))
             .map(|(id, claims)| Share {
-                claims,
+                claims: Box::new(claims),
                 journal: *id,
                 epoch,
                 groups: Vec::new(),
@@ -448,7 +448,7 @@ pub struct Share {
     pub(crate) kept: Vec<ScannedGroup>,
     pub(crate) dead: Vec<PathBuf>,
     pub(crate) found: Option<ScannedJournal>,
-    pub(crate) claims: Claims,
+    pub(crate) claims: Box<Claims>,
 }
 
 impl Share {

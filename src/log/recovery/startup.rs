@@ -52,7 +52,13 @@ async fn open<R: Runtime>(
     check(&options.journal)?;
     replace_again(&rt, &options.dir, &share).await?;
     let (journal, block) = open_journal(&rt, &options, &share).await?;
-    let mut core = Core::new(options, share.epoch, share.claims.clone(), journal, block);
+    let mut core = Core::new(
+        options,
+        share.epoch,
+        (*share.claims).clone(),
+        journal,
+        block,
+    );
     let (mut orphans, mut unsure) = (Vec::new(), Vec::new());
     let (mut replaced, mut whole) = (Vec::new(), Vec::new());
     let id = share.journal;

@@ -11,3 +11,4 @@ mod removal;
 pub(crate) mod retention;
 pub(crate) mod rollover;
 pub(crate) mod settler;
+mod slices;

@@ -12,6 +12,7 @@ use corelog_rt::{AlignedBuf, File, Runtime};
 
 use super::cycle::Cycle;
 use super::reflush::reflush;
+use super::slices::write_data;
 use crate::codec::{count, index, round_down};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::files::{open_or_create, seal};
@@ -157,7 +158,7 @@ async fn write_segment<R: Runtime>(
     if has_work && let Some(file) = open.take() {
         if file_bytes > 0 {
             buf.set_len((head.len() + file_bytes).next_multiple_of(block as usize));
-            (result, buf) = file.write(buf, position).await;
+            (result, buf) = write_data(log, &file, buf, position).await;
         }
         if result.is_ok() {
             result = if cycle.seals {

@@ -6,12 +6,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use corelog_base::{GroupId, IdMap, Key, LogIndex, Slots, TopicId};
+use corelog_rt::Credits;
 use corelog_rt::local::Sender;
 
 use super::bulk_queue::BulkQueue;
 use super::compaction_queue::CompactionQueue;
 use super::disk_status::{Claims, Disk};
-use super::flush_times::FlushTimes;
+use super::flush_times::{FlushTimes, RecentFlushes};
 use super::group::{Group, memory_of};
 use crate::journal::state::Journal;
 use crate::segment::buffers::Buffers;
@@ -57,6 +58,9 @@ pub(crate) struct Core<F> {
     pub buffers: Buffers,
     pub stats: CoreStats,
     pub flushes: FlushTimes,
+    pub recent_flushes: RecentFlushes,
+    /// One slice of a segment is written at a time.
+    pub(super) slice_turn: Credits,
 }
 
 impl<F: Clone> Core<F> {
@@ -87,6 +91,8 @@ impl<F: Clone> Core<F> {
             buffers: Buffers::default(),
             stats: CoreStats::default(),
             flushes: FlushTimes::default(),
+            recent_flushes: RecentFlushes::default(),
+            slice_turn: Credits::new(1),
             options,
         }
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use corelog_rt::{Runtime, Space};
 
 use super::core::Core;
+use super::load::Loads;
 use crate::codec::count;
 use crate::{Error, Event, Kind, Log};
 
@@ -76,20 +77,22 @@ impl Disk {
 }
 
 /// What each core has accepted and not settled: it will need room in segments, whichever core is
-/// the first to write them. The only thing that logs of several cores have in common.
+/// the first to write them. Logs of several cores have only this in common, and the disk's load.
 #[derive(Clone, Debug)]
 pub(crate) struct Claims {
     all: Arc<[AtomicU64]>,
     core: usize,
+    pub(super) loads: Loads,
 }
 
 impl Claims {
     /// One for each core.
     pub(crate) fn of(cores: usize) -> Vec<Self> {
         let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
-        let claims = (0..cores).map(|core| Self {
+        let claims = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
             all: Arc::clone(&all),
             core,
+            loads,
         });
         claims.collect()
     }

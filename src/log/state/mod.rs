@@ -15,6 +15,7 @@ pub(crate) mod frames;
 pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod holds;
+pub(crate) mod load;
 mod loan;
 mod names;
 mod reports;

@@ -36,7 +36,7 @@ impl<R: Runtime> Log<R> {
         let mut core = Core::new(
             options,
             share.epoch,
-            share.claims.clone(),
+            (*share.claims).clone(),
             journal,
             BLOCK_BYTES,
         );

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use corelog_rt::{File, Runtime, timeout};
 
+use crate::codec::count;
 use crate::journal::file_io::{create, write_once, write_zeros};
 use crate::journal::growth::Grow;
 use crate::journal::state::{Frame, Next};
@@ -101,13 +102,20 @@ async fn write<R: Runtime>(log: &Log<R>, mut frame: Frame<R::File>) {
     let (result, buf) = loop {
         let (result, back) = write_once(&frame, buf).await;
         match result {
+            Err(error) if is_full(&error) && relocate(log, &mut frame, count(back.len())).await => {
+                buf = back;
+            }
             // Prewritten blocks take room only where they are shared with a copy of the file. The same
             // bytes go to the same place once there is some.
             Err(error) if is_full(&error) && wait_for_disk(log, &error).await => buf = back,
             result => break (result, back),
         }
     };
-    log.with(|c| c.flushes.end(log.rt.now()));
+    log.with(|c| {
+        if let Some(took) = c.flushes.end(log.rt.now()) {
+            c.recent_flushes.push(took);
+        }
+    });
     let is_due = log.with(|c| match result {
         Ok(()) => c.frame_done(frame, buf),
         Err(error) => {
@@ -119,6 +127,21 @@ async fn write<R: Runtime>(log: &Log<R>, mut frame: Frame<R::File>) {
     if is_due {
         log.wake.settle.notify();
     }
+}
+
+/// The disk has no room for a longer file. False unless the frame has found a place in another file.
+async fn relocate<R: Runtime>(log: &Log<R>, frame: &mut Frame<R::File>, bytes: u64) -> bool {
+    let Some((left, length)) = log.with(|c| c.journal.relocate(frame, bytes)) else {
+        return false;
+    };
+    log.with(|c| {
+        c.disk.note_full();
+        c.journal.refused();
+    });
+    log.wake.release.notify();
+    // This only gives room back. A start passes over a part of a frame, and takes a whole one for the same frame.
+    drop(left.set_len(length).await);
+    true
 }
 
 /// A frame did not get its room on the disk: back-pressure. False if nobody should wait any longer.
@@ -145,11 +168,15 @@ pub(crate) async fn grow_files<R: Runtime>(log: Log<R>) {
             if c.disk.is_fenced() || c.journal.is_closed() {
                 return None;
             }
-            Some(c.journal.grow())
+            Some(c.journal.grow(log.rt.now()))
         });
+        let piece_bytes = log.with(|c| c.journal.zeros_piece_bytes());
         let result = match next {
             None => return,
             Some(Grow::Nothing) => {
+                if log.with(|c| c.journal.may_go_on()) {
+                    log.wake.write.notify();
+                }
                 log.wake.grow.notified().await;
                 continue;
             }
@@ -159,7 +186,7 @@ pub(crate) async fn grow_files<R: Runtime>(log: Log<R>) {
                 from,
                 to,
             }) => {
-                let result = write_zeros(&file, from, to).await;
+                let result = write_zeros(&file, from..to, piece_bytes).await;
                 if result.is_ok() {
                     log.with(|c| c.journal.extended(number, to));
                 }
@@ -167,7 +194,7 @@ pub(crate) async fn grow_files<R: Runtime>(log: Log<R>) {
             }
             Some(Grow::Create { number, path }) => {
                 let bytes = log.with(|c| c.journal.first_bytes());
-                let result = create(&log.rt, &path, number, bytes).await;
+                let result = create(&log.rt, &path, number, bytes, piece_bytes).await;
                 result.map(|file| log.with(|c| c.journal.created(file)))
             }
             Some(Grow::Shorten { file, to }) => file.set_len(to).await,

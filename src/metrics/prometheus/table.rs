@@ -153,6 +153,8 @@ metrics! {
         each!(peers, |p| [p.node] p.lag_bytes);
     Gauge "peer_lag_seconds" [peer] "The longest time since another node had all committed records of a partition that this node leads"
         each!(peers, |p| [p.node] p.lag_seconds);
+    Gauge "peer_repair_yielding" [peer] "1 while this node slows down a repair or move to another node, so that producers don't feel it"
+        each!(peers, |p| [p.node] p.is_repair_yielding);
     Counter "leader_elections_total" [reason] "Leaderships that this node has won: at a start, by a transfer, after leader_lost or a timeout"
         each!(cluster.elections, |e| [e.name] e.count);
     Gauge "moving_partitions" [reason] "Partitions of the cluster whose replicas are changing: requested, for a drain, for missing replicas or for balance"

@@ -91,6 +91,7 @@ pub(super) fn peers(me: NodeId, cluster: &ClusterSample, cores: &[Interval]) -> 
             lag_bytes: lags().map(|lag| lag.bytes).sum(),
             lag_seconds: time.as_secs_f64(),
             out_of_sync: cluster.out_of_sync.get(&node).copied().unwrap_or(0),
+            is_repair_yielding: lags().any(|lag| lag.is_yielding),
         }
     });
     peers.collect()

@@ -28,6 +28,7 @@ mod stop;
 mod topics;
 mod transport;
 mod unguarded;
+mod yielding;
 
 pub use absence::absence;
 pub use bulk::bulk_percent;
@@ -41,3 +42,4 @@ pub use repair::{Repair, Repaired, repair};
 pub use run::{Changed, Report, Setting, run};
 pub use steady::Felt;
 pub use unguarded::{Ending, Survived, unguarded};
+pub use yielding::{Copied, Copying, yielding};

@@ -39,6 +39,8 @@ pub(super) struct Node {
     pub host: Host,
     pub directory: Directory,
     pub enforces_acls: bool,
+    /// None draws small ones at each start.
+    pub log: Option<corelog_log::Options>,
     nodes: usize,
     /// The lines of its configuration file that not all workloads have.
     file: &'static [(&'static str, &'static str)],
@@ -76,6 +78,7 @@ impl Node {
             nodes: directory.with(|nodes| nodes.len()),
             directory,
             enforces_acls: false,
+            log: None,
             file,
             cores: Rc::new(Cell::new(1)),
             course: Rc::new(Cell::new(Course::Down)),
@@ -238,6 +241,7 @@ impl Node {
         let incomplete = found.is_incomplete();
         assert!(!incomplete, "node {} has lost a frame's directory", self.id);
         let log = settings::log(&mut Random::new(rt.random()), self.nodes);
+        let log = self.log.clone().unwrap_or(log);
         let [a, b, c, ..] = rt.random().to_le_bytes();
         let mut opening = Vec::new();
         let shares = placement.share_out(found);

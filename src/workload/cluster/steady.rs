@@ -32,12 +32,22 @@ pub(super) fn on_three_nodes<T: 'static>(
     seed: u64,
     scene: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
 ) -> T {
+    on_three_nodes_with(seed, |_| {}, scene)
+}
+
+/// The same on nodes that are equipped before their first start.
+pub(super) fn on_three_nodes_with<T: 'static>(
+    seed: u64,
+    equip: impl Fn(&mut Node),
+    scene: impl AsyncFnOnce(Cluster, Vec<PartitionKey>) -> T + 'static,
+) -> T {
     let options = corelog_sim::Options {
         stalls_ppm: 0,
         ..corelog_sim::Options::default()
     };
     let sim = Sim::new(seed, options);
     let (mut cluster, driver) = Cluster::new(&sim, &Setting::of(3));
+    cluster.nodes.iter_mut().for_each(equip);
     let directory = cluster.directory.clone();
     let out = sim.block_on(&driver, async move {
         for node in &cluster.nodes {
@@ -60,6 +70,8 @@ pub(super) struct Load {
     keys: Vec<PartitionKey>,
     /// Of a record's value.
     bytes: usize,
+    /// Compaction removes none of its records.
+    pub(super) has_unique_keys: bool,
     took: Shared<Vec<Duration>>,
     unanswered: Shared<u64>,
 }
@@ -71,6 +83,7 @@ impl Load {
             nodes: cluster.nodes.clone(),
             keys: keys.to_vec(),
             bytes,
+            has_unique_keys: false,
             took: Shared::new(Vec::new()),
             unanswered: Shared::new(0),
         }
@@ -151,7 +164,10 @@ impl Load {
             is_transactional: false,
             has_keys: true,
         };
-        let value = Value(self.count());
+        let value = match self.has_unique_keys {
+            true => Value(3 * (self.rt.random() >> 8)),
+            false => Value(self.count()),
+        };
         let padding = self.bytes - size_of::<Value>();
         let batch = value_batch(&[value], &kind, self.rt.wall(), padding);
         let part = ProducePart {

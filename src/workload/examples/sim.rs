@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use corelog_workload::cluster::{Loss, Repair};
+use corelog_workload::cluster::{Copying, Loss, Repair};
 use corelog_workload::{cluster, compact, log, seeds};
 
 /// The workload `degraded` weighs the memory of nodes.
@@ -28,8 +28,8 @@ const CHECKED: [&str; 12] = [
     "unguarded",
 ];
 /// They give figures, of which the tests say how large they may be.
-const MEASURED: [&str; 8] = [
-    "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase",
+const MEASURED: [&str; 9] = [
+    "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase", "yielding",
 ];
 
 const SAY_EVERY: Duration = Duration::from_secs(10);
@@ -121,6 +121,10 @@ fn measure(name: &str, seed: u64) -> String {
         "kill" => pause(Loss::Kill),
         "stop" => pause(Loss::Hang),
         "split" => pause(Loss::Cut),
+        "yielding" => format!(
+            "{:?}",
+            Copying::ALL.map(|why| (why, cluster::yielding(seed, why)))
+        ),
         "repair" => repair(Repair::Limited),
         _ => repair(Repair::Chased),
     }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use corelog_workload::cluster::{Loss, Repair};
+use corelog_workload::cluster::{Copied, Copying, Loss, Repair};
 use corelog_workload::{BulkCounts, cluster, compact, log, seeds};
 
 const SEEDS: u64 = 40;
@@ -251,6 +251,63 @@ fn a_repair_never_chases_itself() {
         // One of the two leaders may have four of the six partitions: then the other's way is idle in the end.
         assert!(done.rate_percent >= 60, "{done:?}");
         assert!(done.written_percent <= 105, "{done:?}");
+    }
+}
+
+fn copied(copying: Copying) -> Vec<Copied> {
+    let all = figures("yielding", 1, |seed| cluster::yielding(seed, copying));
+    println!("{copying:?}: {all:?}");
+    all
+}
+
+/// The disks have no outliers, so the p99 before is hardly more than one flush. Without yielding it is tens of times that.
+fn check_yields(copying: Copying, p99_percent_max: u32) {
+    for done in copied(copying) {
+        let [before, meanwhile] = done.felt.expect("producers have written");
+        assert!(
+            meanwhile.p99 <= before.p99 * p99_percent_max / 100,
+            "{done:?}"
+        );
+        assert!(done.written_percent >= 50, "{done:?}");
+        assert!(done.has_yielded, "{done:?}");
+        assert_eq!(
+            done.appended_percent < 25,
+            copying == Copying::Segments,
+            "{done:?}"
+        );
+    }
+}
+
+#[test]
+fn a_repair_yields_to_the_producers_of_its_senders() {
+    check_yields(Copying::NewDisk, 250);
+}
+
+/// These producers share one journal with the move, so each record also waits for a flush of the move's.
+#[test]
+fn a_move_yields_to_the_producers_of_its_receiver() {
+    check_yields(Copying::Move, 400);
+}
+
+#[test]
+fn a_snapshot_yields_to_the_producers_of_its_receiver() {
+    check_yields(Copying::Segments, 300);
+}
+
+#[test]
+fn a_move_yields_no_further_than_its_floor() {
+    for done in copied(Copying::SlowerDisk) {
+        assert!(done.has_yielded && done.written_percent >= 25, "{done:?}");
+    }
+}
+
+#[test]
+fn nothing_yields_without_producers_or_while_a_quorum_waits() {
+    for done in [Copying::Unwatched, Copying::Needed]
+        .into_iter()
+        .flat_map(copied)
+    {
+        assert!(!done.has_yielded && done.written_percent >= 85, "{done:?}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod anew;
 mod bulk;
+mod extension;
 mod sectors;
 mod stage;
 
@@ -74,11 +75,11 @@ fn a_start_with_full_journal_files_goes_on() {
         run(1, move |stage, _| async move {
             let life = stage.open(options(6), FIRST, FIRST).await;
             life.create(Durability::Disk);
-            // Three files and not quite the half of a fourth, so that there is no fifth yet.
+            // Three files and a part of a fourth. The fifth is the free one that large frames need.
             life.append(1, 164, 20 * KIB);
             let written = life.clone();
             stage.run(async move { written.persisted().await }).await;
-            assert_eq!(journal_files(&stage.host), 4);
+            assert_eq!(journal_files(&stage.host), 5);
             stage.host.kill();
 
             let life = stage.open(options(2), FIRST, to).await;

@@ -1,0 +1,35 @@
+//! Writes a cycle's data to its segment: at once, or in slices while a repair comes in beside producers.
+//!
+//! A repair fills a cycle of several MiB many times per second. A flush of the journal would wait for the whole write, and
+//! for those of other partitions. With one slice in flight per core it waits for one slice.
+
+use std::io;
+
+use corelog_rt::{AlignedBuf, File, Runtime};
+
+use crate::Log;
+use crate::codec::count;
+
+/// As [`File::write`].
+pub(super) async fn write_data<R: Runtime>(
+    log: &Log<R>,
+    file: &R::File,
+    buf: AlignedBuf,
+    position: u64,
+) -> (io::Result<()>, AlignedBuf) {
+    let mut done = 0;
+    while done < buf.len() {
+        let (_turn, end) = match log.with(|c| c.slicing()) {
+            Some((bytes, turn)) => (Some(turn.take(1).await), buf.len().min(done + bytes)),
+            None if done == 0 => return file.write(buf, position).await,
+            None => (None, buf.len()),
+        };
+        let mut slice = AlignedBuf::uncleared(end - done);
+        slice.extend_from_slice(&buf[done..end]);
+        if let (Err(error), _) = file.write(slice, position + count(done)).await {
+            return (Err(error), buf);
+        }
+        done = end;
+    }
+    (Ok(()), buf)
+}

@@ -1,0 +1,143 @@
+//! Who uses the node's disk at present, and how long flushes take meanwhile.
+//!
+//! All cores share the disk, so a repair on one core delays the producers of another. Each core publishes its latest
+//! interval in one atomic number. The broker decides what follows from it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use corelog_rt::{Credits, Runtime};
+
+use super::core::Core;
+use crate::Log;
+
+/// A multiple of every alignment.
+const SLICE_BYTES_MIN: usize = 64 << 10;
+
+/// Who uses the disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskUsers {
+    /// Producers wait for what this node writes.
+    pub producers: bool,
+    /// Replicas on this node get records that nobody waits for.
+    pub repair_in: bool,
+    /// This node reads such records for other nodes.
+    pub repair_out: bool,
+}
+
+/// The latest interval of one core, or of all cores together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskLoad {
+    pub users: DiskUsers,
+    /// Nine of ten flushes of a journal took no longer. Zero if there was no flush.
+    pub slow_flush: Duration,
+}
+
+impl DiskLoad {
+    /// Bits 0 to 2 are the users, and the others are microseconds.
+    fn encode(self) -> u64 {
+        let micros = u32::try_from(self.slow_flush.as_micros()).unwrap_or(u32::MAX);
+        u64::from(micros) << 3
+            | u64::from(self.users.repair_out) << 2
+            | u64::from(self.users.repair_in) << 1
+            | u64::from(self.users.producers)
+    }
+
+    fn decode(word: u64) -> Self {
+        Self {
+            users: DiskUsers {
+                producers: word & 1 != 0,
+                repair_in: word & 2 != 0,
+                repair_out: word & 4 != 0,
+            },
+            slow_flush: Duration::from_micros(word >> 3),
+        }
+    }
+}
+
+/// One core's part in the load of all.
+#[derive(Clone, Debug)]
+pub(crate) struct Loads {
+    all: Arc<[AtomicU64]>,
+    core: usize,
+    /// Of all cores, at the last exchange.
+    users: DiskUsers,
+}
+
+impl Loads {
+    /// One for each core.
+    pub(crate) fn of(cores: usize) -> Vec<Self> {
+        let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
+        let loads = (0..cores).map(|core| Self {
+            all: Arc::clone(&all),
+            core,
+            users: DiskUsers::default(),
+        });
+        loads.collect()
+    }
+
+    /// Publishes this core's load. Gives the users of all cores, and the slowest of their flush times.
+    fn exchange(&mut self, own: DiskLoad) -> DiskLoad {
+        if let Some(word) = self.all.get(self.core) {
+            word.store(own.encode(), Ordering::Relaxed);
+        }
+        let words = self.all.iter().map(|word| word.load(Ordering::Relaxed));
+        let (any, highest) = words.fold((0, 0), |(any, highest), word| {
+            (any | word, word.max(highest))
+        });
+        self.users = DiskLoad::decode(any).users;
+        DiskLoad {
+            users: self.users,
+            ..DiskLoad::decode(highest)
+        }
+    }
+}
+
+impl<F: Clone> Core<F> {
+    /// If writes to segments are to be sliced now: the size of a slice, and the turn that each must take.
+    ///
+    /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes
+    /// then take longer, which slows the repair down before producers have to wait for memory.
+    pub(crate) fn slicing(&self) -> Option<(usize, Credits)> {
+        let users = self.claims.loads.users;
+        let eighths = 8 * self.memory.unsettled_bytes / self.options.unsettled_bytes_max.max(1);
+        let has_time = eighths < 6 && !self.journal.is_blocked() && !self.disk.is_closing();
+        (users.producers && users.repair_in && has_time)
+            .then(|| (SLICE_BYTES_MIN << eighths, self.slice_turn.clone()))
+    }
+}
+
+impl<R: Runtime> Log<R> {
+    /// Ends an interval in which this core had these users, and gives the load of the whole node. While a repair comes in
+    /// beside producers, segments are written in small slices.
+    pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {
+        let now = self.rt.now();
+        self.with(|c| {
+            let slow_flush = c.recent_flushes.take_slow(c.flushes.running, now);
+            c.claims.loads.exchange(DiskLoad { users, slow_flush })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_core_sees_the_users_of_all_and_the_slowest_flush() {
+        let load = |producers, repair_in, repair_out, micros| DiskLoad {
+            users: DiskUsers {
+                producers,
+                repair_in,
+                repair_out,
+            },
+            slow_flush: Duration::from_micros(micros),
+        };
+        let mut cores = Loads::of(3);
+        let mut check = |core: usize, own, all| assert_eq!(cores[core].exchange(own), all);
+        check(0, load(true, false, false, 5), load(true, false, false, 5));
+        check(2, load(false, true, false, 2), load(true, true, false, 5));
+        check(0, load(false, false, true, 0), load(false, true, true, 2));
+    }
+}
