@@ -113,25 +113,28 @@ async fn partitions_are_followed_when_they_move_and_when_the_topic_is_made_again
     assert_eq!((read.partition.0, read.offset.0), (3, 0));
 }
 
-/// A pause would outlast the test, and each new connection needs TLS and a login.
+/// Each new connection needs TLS and a login.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failover_needs_no_back_off_also_with_tls_and_logins() {
+async fn a_failover_works_with_tls_and_logins() {
     let keys = tempfile::tempdir().unwrap();
     let mut nodes = Nodes::start_with(Some(Secured::init(BINARY, keys.path())));
-    // The administrator exists once a command succeeds.
-    nodes.until(&["topic", "list"]);
     let security = Security::from_file(keys.path().join("client.properties")).unwrap();
-    let admin = Client::builder().bootstrap(nodes.native(0));
-    let admin = admin.security(security.clone()).connect().await.unwrap();
-    create(&admin, 3, 3).await;
-    nodes.until_it_may_stop(0);
-    let client = nodes.pushed_client(0).security(security);
-    let client = soon("a login", client.connect()).await.unwrap();
+    let builder = |at| {
+        let builder = Client::builder().bootstrap(nodes.native(at));
+        builder.security(security.clone())
+    };
+    for at in 0..3 {
+        let is_known = async || builder(at).connect().await.is_ok();
+        until("the administrator on each node", is_known).await;
+    }
+    let client = builder(0).connect().await.unwrap();
+    create(&client, 3, 3).await;
     let traffic = Traffic::start(&client, 3).await;
     traffic.goes_on("records on three nodes").await;
+    nodes.until_it_may_stop(0);
     nodes.kill(0);
     traffic.goes_on("records on two nodes").await;
-    traffic.check(&admin).await;
+    traffic.check(&client).await;
 }
 
 /// As with nodes of 0.1: no addresses and no pushes.

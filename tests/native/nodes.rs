@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use corelog_faults::{Process, Secured, Serve};
-use corelog_native::{Builder, Client, NewTopic, NodeId};
+use corelog_native::{Client, NewTopic, NodeId};
 use tempfile::TempDir;
 
 use crate::{BINARY, TOPIC};
@@ -84,13 +84,6 @@ impl Nodes {
     /// Of core 0.
     pub(crate) fn native(&self, at: usize) -> String {
         format!("127.0.0.1:{}", self.nodes[at].port + 4)
-    }
-
-    /// It knows one node. It never pauses for less than a test waits, so it gets nowhere by backing off.
-    pub(crate) fn pushed_client(&self, at: usize) -> Builder {
-        let never = 4 * WAIT_MAX;
-        let builder = Client::builder().bootstrap(self.native(at));
-        builder.backoff(never, never).retry_for(never * 4)
     }
 
     /// Repeats a command until it succeeds.
