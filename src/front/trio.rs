@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, Member, Monotonic, NodeId, PartitionIndex, TopicId};
+use corelog_base::{CoreId, Gathered, Member, Monotonic, NodeId, PartitionIndex, TopicId};
 use corelog_broker::{AdminRequest, Broker, PartitionKey, Peers, Setup, Traffic, lanes};
 use corelog_cluster::{ClusterId, Local, Node, TopicSpec};
 use corelog_log::JournalId;
@@ -52,7 +52,7 @@ struct Wire {
 }
 
 impl Peers for Wire {
-    fn send(&self, to: NodeId, _: CoreId, _: Traffic, frame: Vec<Bytes>) -> bool {
+    fn send(&self, to: NodeId, _: CoreId, _: Traffic, frame: Gathered) -> bool {
         if !self.is_jammed.with(|is_jammed| *is_jammed) {
             let (inbox, arrived) = &self.inboxes[place(to.0)];
             let frame = (self.rt.now() + LATENCY, self.from, frame.concat().into());
