@@ -4,6 +4,7 @@
 //! file waits for them, and the backlog may in turn wait for that release.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use corelog_base::{GroupId, HardState, Key, LogIndex, Term};
 use corelog_rt::local::Sender;
@@ -38,6 +39,18 @@ impl<F: Clone> Journal<F> {
     /// Queues an item ahead of the backlog.
     pub(crate) fn carry(&mut self, item: Item) {
         self.carry.push_back(item);
+    }
+
+    /// Takes these entries of a group out of the carried items. The caller carries them again.
+    pub(crate) fn withdraw_carried(&mut self, group: GroupId, indexes: Range<LogIndex>) {
+        self.carry.retain(|item| match item {
+            Item::Entry {
+                group: Key::Id(id),
+                index,
+                ..
+            } => *id != group || !indexes.contains(index),
+            _ => true,
+        });
     }
 
     pub(crate) fn has_carried(&self) -> bool {

@@ -14,6 +14,7 @@ use super::bulk::{Bulk, Chain, Placed, Run, Turn, Way};
 use super::bulk_rate::BulkRate;
 use super::core::Core;
 use super::group::UNFRAMED;
+use crate::codec::count;
 use crate::is_full;
 use crate::journal::intake::Item;
 
@@ -178,6 +179,9 @@ impl<F: Clone> Core<F> {
             return;
         };
         let mut next = run.chain.next;
+        // A release may have queued later ones of these entries. Their references must not pass those of earlier ones.
+        let end = LogIndex(next.0 + count(placed.len()));
+        self.journal.withdraw_carried(group, next..end);
         for (entry, placed) in run.entries.iter().zip(placed) {
             let (index, term) = (entry.index, entry.term);
             assert!(
