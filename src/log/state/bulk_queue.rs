@@ -29,8 +29,9 @@ pub(crate) struct BulkQueue {
     rate: BulkRate,
     /// One whose turn is not `Waiting` any more is passed over.
     waiting: VecDeque<GroupId>,
-    /// Each with the time at which its turn began or its last run was done.
-    writing: Vec<(GroupId, Monotonic)>,
+    writing: Vec<GroupId>,
+    /// When the first of them began, or the last run was done.
+    advanced: Option<Monotonic>,
 }
 
 /// What a turn has written so far.
@@ -48,9 +49,9 @@ impl BulkQueue {
         !self.waiting.is_empty()
     }
 
-    /// Since when the slowest writer has waited for the disk.
+    /// Since when the disk has finished no run. One that is only slow takes long for each of many runs.
     pub(crate) fn waits_since(&self) -> Option<Monotonic> {
-        self.writing.iter().map(|(_, since)| *since).min()
+        self.advanced.filter(|_| !self.writing.is_empty())
     }
 }
 
@@ -123,7 +124,8 @@ impl<F: Clone> Core<F> {
             let bulk = self.groups.get_mut(&group).and_then(|g| g.bulk.as_mut());
             if let Some(bulk) = bulk.filter(|bulk| bulk.turn == Turn::Waiting) {
                 bulk.turn = Turn::Writing;
-                self.bulk.writing.push((group, now));
+                self.bulk.advanced = self.bulk.waits_since().or(Some(now));
+                self.bulk.writing.push(group);
                 return Some((group, bulk.notify.clone()));
             }
         }
@@ -170,9 +172,7 @@ impl<F: Clone> Core<F> {
         placed: Vec<Placed>,
         now: Monotonic,
     ) {
-        for writer in self.bulk.writing.iter_mut().filter(|w| w.0 == group) {
-            writer.1 = now;
-        }
+        self.bulk.advanced = Some(now);
         let counts = |bulk: &Bulk| bulk.chain.is_some();
         let state = self.groups.get_mut(&group);
         let Some(state) = state.filter(|g| g.bulk.as_deref().is_some_and(counts)) else {
@@ -224,7 +224,7 @@ impl<F: Clone> Core<F> {
 
     /// Nothing of the group is under way any more, and its task has closed the file.
     pub(crate) fn end_turn(&mut self, group: GroupId, now: TimestampMs) {
-        self.bulk.writing.retain(|(writer, _)| *writer != group);
+        self.bulk.writing.retain(|writer| *writer != group);
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
@@ -322,7 +322,7 @@ impl<F: Clone> Core<F> {
 
     /// The groups that keep entries from the journal, each with its last entry.
     pub(crate) fn held_back(&self) -> Vec<(GroupId, LogIndex)> {
-        let writing = self.bulk.writing.iter().map(|(group, _)| group);
+        let writing = self.bulk.writing.iter();
         let groups = writing.chain(&self.bulk.waiting);
         let last = |group: &GroupId| Some((*group, self.groups.get(group)?.last().index));
         groups.filter_map(last).collect()
