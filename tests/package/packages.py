@@ -154,6 +154,22 @@ def a_refused_start_is_told(machine, kind):
     passed(f"{kind}: a start that is refused is told, and doesn't fail the installation")
 
 
+def a_service_made_by_hand_is_told(machine, kind):
+    machine.sh(REMOVE[kind])
+    by_hand = "/etc/systemd/system/corelog.service"
+    unit = "[Service]\nExecStart=/bin/sleep 600\n[Install]\nWantedBy=multi-user.target\n"
+    (machine.root / by_hand[1:]).write_text(unit)
+    machine.sh("systemctl daemon-reload; systemctl enable --now corelog")
+    told = machine.sh(INSTALL[kind].format("second") + " 2>&1")
+    has(told, f"{by_hand} hides")
+    same(told.count(" hides "), 1)
+    has(told, "still runs the version before")
+    machine.sh(f"rm {by_hand}; systemctl reenable corelog; systemctl restart corelog")
+    same(machine.sh("systemctl is-enabled corelog"), "enabled")
+    has_its_records(machine)
+    passed(f"{kind}: a service that was made by hand is told, and the advice replaces it")
+
+
 def form_a_cluster(a, b, c):
     """Only /etc/hosts knows `a`, and only the name server knows the others."""
     for machine in (a, b, c):
@@ -210,6 +226,7 @@ def main(scratch, kinds):
             is_removed(machine, kind)
             if kind == kinds[0]:
                 a_refused_start_is_told(machine, kind)
+                a_service_made_by_hand_is_told(machine, kind)
         if len(machines) == 3:
             form_a_cluster(*machines)
             a_long_start_is_left_alone(*machines)
