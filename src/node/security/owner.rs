@@ -9,6 +9,9 @@ use std::path::Path;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
+/// The group `nogroup`.
+const NO_GROUP: u32 = 65534;
+
 /// Does `work` as the owner of `dir`, if that exists, is another user's, and this process is root's.
 ///
 /// # Errors
@@ -21,7 +24,12 @@ pub(super) fn as_owner_of<O: Send>(
     let Some(found) = foreign.filter(|found| geteuid().is_root() && found.uid() != 0) else {
         return work();
     };
-    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+    // `chown USER DIR` leaves root's group, which may read files that the owner may not.
+    let group = match found.gid() {
+        0 => NO_GROUP,
+        group => group,
+    };
+    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(group));
     // Linux keeps the identity per thread, and this one ends with the work.
     let as_owner = || {
         let (shown, owner) = (dir.display(), found.uid());
@@ -33,4 +41,26 @@ pub(super) fn as_owner_of<O: Send>(
     };
     let done = std::thread::scope(|scope| scope.spawn(as_owner).join());
     done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::getegid;
+
+    use super::*;
+
+    #[test]
+    fn only_root_becomes_the_owner_and_never_keeps_its_group() {
+        let identity = || (geteuid().as_raw(), getegid().as_raw());
+        let (dir, own) = (tempfile::tempdir().unwrap(), identity());
+        let inside = || as_owner_of(dir.path(), || Ok(identity())).unwrap();
+        assert_eq!(inside(), own);
+        if geteuid().is_root() {
+            for (group, expected) in [(54322, 54322), (0, NO_GROUP)] {
+                std::os::unix::fs::chown(dir.path(), Some(54321), Some(group)).unwrap();
+                assert_eq!(inside(), (54321, expected));
+            }
+        }
+        assert_eq!(identity(), own);
+    }
 }
