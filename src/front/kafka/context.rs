@@ -9,11 +9,11 @@ use corelog_rt::{Credit, Credits, Runtime, Shared};
 use corelog_wire::kafka::NodeEndpoint;
 
 use super::door::Listener;
-use super::elections::RollCalls;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::access::Access;
 use crate::connection::Meter;
+use crate::operation::RollCalls;
 use crate::quota::Ledger;
 use crate::status::Desk;
 

@@ -10,12 +10,12 @@ use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::Requests;
 use super::context::Context;
-use super::elections::RollCalls;
 use super::login::KafkaLogin;
 use super::sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
 use crate::login::{Guarded, Logins};
+use crate::operation::RollCalls;
 
 /// Key, version and correlation id: no request is shorter.
 const FRAME_BYTES_MIN: u32 = 8;

@@ -9,7 +9,6 @@ mod call;
 mod checkpoint;
 mod context;
 mod door;
-mod elections;
 mod error;
 mod handlers;
 mod login;

@@ -8,6 +8,7 @@ use corelog_broker::{
 use corelog_rt::{Credit, Credits, Runtime};
 use futures_lite::future::or;
 
+use super::elections::{lacks_leader, outlast};
 use super::rights::{Denied, Rights, WATCH_EVERY};
 
 /// The most that one response carries, whatever the client permits; less where memory is short.
@@ -137,6 +138,37 @@ impl Read {
         let (found, allowance) = self.read_now(memory).await;
         self.count_delivered(memory, &found);
         (found, allowance.credit)
+    }
+
+    /// A partition whose leader changes gets that leader's name, or its offsets if it can be read here then. It gets no
+    /// records, because the other partitions may have filled the response.
+    pub(crate) async fn outlast_elections<R: Runtime>(
+        &self,
+        broker: &Broker<R>,
+        outcomes: &mut [Result<Fetched, Error>],
+        limit: impl FnOnce() -> Duration,
+    ) {
+        if !outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
+            return;
+        }
+        let part = |place: usize| self.parts[place].as_ref().ok().copied();
+        let key_of = |place, error: &Error| Some(part(place).filter(|_| lacks_leader(error))?.key);
+        let ask = async |places: &[usize]| {
+            let request = FetchRequest {
+                source: self.source,
+                isolation: self.isolation,
+                wait_max: Duration::ZERO,
+                bytes_min: 0,
+                bytes_max: 0,
+                parts: places.iter().filter_map(|place| part(*place)).collect(),
+            };
+            let mut found = broker.fetch(request).await;
+            for fetched in found.iter_mut().flatten() {
+                (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());
+            }
+            found
+        };
+        Box::pin(outlast(broker, outcomes, limit(), key_of, ask)).await;
     }
 
     fn count_delivered<R: Runtime>(&self, memory: &Memory<'_, R>, found: &Outcomes<Fetched>) {

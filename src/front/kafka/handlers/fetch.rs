@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Principal, TopicId};
-use corelog_broker::{
-    Broker, Error, FetchPart, FetchRequest, Fetched, Isolation, Outcomes, PartitionKey, Source,
-};
+use corelog_broker::{Error, FetchPart, Fetched, Isolation, Outcomes, PartitionKey, Source};
 use corelog_record::{Codec, batches};
 use corelog_rt::{Credit, Runtime};
 use corelog_wire::kafka::{
@@ -18,7 +16,6 @@ use futures_lite::future::or;
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Context;
-use super::super::elections::{lacks_leader, outlast};
 use super::super::error::{code, session_code};
 use super::super::sessions::{Asked, Key, Plan, Told, TopicRef, Wanted};
 use super::nearest::{Redirect, redirect};
@@ -86,16 +83,9 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
     };
     let until = now + read.wait_max.min(patience.wait_max);
     let (mut outcomes, credit) = poll(call, &mut read, &memory, patience.wait_max).await;
-    if outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
-        let limit = until.since(rt.now());
-        Box::pin(outlast_elections(
-            &context.broker,
-            &read,
-            &mut outcomes,
-            limit,
-        ))
+    let limit = || until.since(rt.now());
+    read.outlast_elections(&context.broker, &mut outcomes, limit)
         .await;
-    }
     drop(patience);
     let found = outcomes.into_iter().zip(redirects).zip(&read.parts);
     let found =
@@ -129,34 +119,6 @@ async fn poll<R: Runtime>(
             None => read.wait_max = Duration::ZERO,
         }
     }
-}
-
-/// A partition whose leader changes gets that leader's name, or its offsets if it can be read here then. It gets no
-/// records, because the other partitions may have filled the response.
-async fn outlast_elections<R: Runtime>(
-    broker: &Broker<R>,
-    read: &Read,
-    outcomes: &mut [Result<Fetched, Error>],
-    limit: Duration,
-) {
-    let part = |place: usize| read.parts[place].as_ref().ok().copied();
-    let key_of = |place, error: &Error| Some(part(place).filter(|_| lacks_leader(error))?.key);
-    let ask = async |places: &[usize]| {
-        let request = FetchRequest {
-            source: read.source,
-            isolation: read.isolation,
-            wait_max: Duration::ZERO,
-            bytes_min: 0,
-            bytes_max: 0,
-            parts: places.iter().filter_map(|place| part(*place)).collect(),
-        };
-        let mut found = broker.fetch(request).await;
-        for fetched in found.iter_mut().flatten() {
-            (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());
-        }
-        found
-    };
-    outlast(broker, outcomes, limit, key_of, ask).await;
 }
 
 /// A follower serves consumers that name a rack, whatever its own settings say: a leader with other settings may have

@@ -11,9 +11,9 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Endpoint;
-use super::super::elections::await_leaders;
 use super::super::error::coordinator_code;
 use crate::connection::Reply;
+use crate::operation::await_leaders;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = FindCoordinatorRequest::decode(call.version, call.body())?;

@@ -14,10 +14,10 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::context::{Context, Endpoint};
-use super::super::elections::await_leaders;
 use super::{operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
+use crate::operation::await_leaders;
 
 /// Longer than an answer waits for an election.
 const LOST_LISTED_FOR: Duration = LEADER_WAIT_MAX.saturating_mul(2);

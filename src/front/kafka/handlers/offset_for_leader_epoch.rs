@@ -10,9 +10,9 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Fault, Malformed};
-use super::super::elections::ask_leaders;
 use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
+use crate::operation::ask_leaders;
 
 pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
     let request = OffsetForLeaderEpochRequest::decode(call.version, call.body())?;

@@ -16,10 +16,11 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
-use super::super::elections::{lacks_leader, outlast};
 use super::produce_transaction::{Batch, check_transactions, verify};
 use crate::connection::{ApiId, Reply, Started, Task};
-use crate::operation::{Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd};
+use crate::operation::{
+    Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
+};
 
 /// With acks 0 and 1, which Kafka answers at the append, clients may send any timeout.
 const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);

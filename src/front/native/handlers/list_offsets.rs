@@ -10,7 +10,7 @@ use corelog_wire::native::{v1, v2};
 use super::super::call::{Call, Malformed};
 use super::fetch::isolation;
 use crate::connection::Reply;
-use crate::operation::code;
+use crate::operation::{ask_leaders, code};
 
 /// How many times the frame a request takes, decoded.
 const WORK_TIMES: u64 = 6;
@@ -46,7 +46,10 @@ async fn find<R: Runtime>(
     });
     let asked: Vec<Result<OffsetPart, ErrorCode>> = asked.collect();
     let good = asked.iter().flatten().copied().collect();
-    let mut found = call.context.broker.list_offsets(good).await.into_iter();
+    let broker = &call.context.broker;
+    let ask = async |parts| broker.list_offsets(parts).await;
+    let found = ask_leaders(broker, good, |part: &OffsetPart| part.key, ask).await;
+    let mut found = found.into_iter();
     let parts = asked.iter().map(|part| match part {
         Ok(_) => listed(found.next().unwrap_or(Err(Error::Stopping))),
         Err(code) => failed(*code),

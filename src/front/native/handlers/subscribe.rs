@@ -248,10 +248,14 @@ impl<R: Runtime> Subscription<R> {
             bytes_max: bytes_max.min(self.place.control.credit()).max(1),
         };
         let memory = self.context.memory();
-        let (found, credit) = match self.is_behind {
+        let (mut found, credit) = match self.is_behind {
             true => read.run(&memory, self.context.silence_max).await,
             false => read.follow(&memory, self.context.silence_max).await,
         };
+        // The client comes as soon as a leader is elected, which is a moment before that one can be read.
+        let limit = || self.context.silence_max;
+        read.outlast_elections(&self.context.broker, &mut found, limit)
+            .await;
         let is_news = |outcome: &Result<Fetched, Error>| match outcome {
             Ok(fetched) => !fetched.batches.is_empty(),
             Err(_) => true,

@@ -25,13 +25,13 @@ const ROLL_CALL_MAX: Duration = Duration::from_millis(50);
 const ROLL_CALL_PAUSE: Duration = Duration::from_secs(2);
 
 /// The replica that was asked knows no leader, or is one that has just been elected.
-pub(super) fn lacks_leader(error: &Error) -> bool {
+pub(crate) fn lacks_leader(error: &Error) -> bool {
     matches!(error, Error::NotLeader { leader: None, .. })
 }
 
 /// Asks again for the parts that have failed because their leader changes, for at most `limit`. `key_of` gets the place
 /// and the error of a part, and names its partition if a new leader ends that error. `ask` gets the places.
-pub(super) async fn outlast<R: Runtime, T>(
+pub(crate) async fn outlast<R: Runtime, T>(
     broker: &Broker<R>,
     outcomes: &mut [Result<T, Error>],
     limit: Duration,
@@ -58,7 +58,7 @@ pub(super) async fn outlast<R: Runtime, T>(
 }
 
 /// Asks a partition's leader about offsets. A new leader can answer once it knows what is committed.
-pub(super) async fn ask_leaders<R: Runtime, P: Clone, T>(
+pub(crate) async fn ask_leaders<R: Runtime, P: Clone, T>(
     broker: &Broker<R>,
     parts: Vec<P>,
     key_of: fn(&P) -> PartitionKey,
@@ -77,7 +77,7 @@ pub(super) async fn ask_leaders<R: Runtime, P: Clone, T>(
 }
 
 /// Waits until this core can name the leaders of these partitions, or expects none.
-pub(super) async fn await_leaders<R: Runtime>(broker: &Broker<R>, keys: &[PartitionKey]) {
+pub(crate) async fn await_leaders<R: Runtime>(broker: &Broker<R>, keys: &[PartitionKey]) {
     let look = |key: &PartitionKey| {
         let known = broker.route(*key).leadership;
         known.leader.ok_or(Error::NotLeader {
@@ -96,7 +96,7 @@ pub(super) async fn await_leaders<R: Runtime>(broker: &Broker<R>, keys: &[Partit
 /// The sockets of a killed process close one after the other. A client asks as soon as its own has closed, and this
 /// node may find the loss milliseconds later. Requests share the roll calls, so a core has one under way at most.
 #[derive(Default)]
-pub(super) struct RollCalls {
+pub(crate) struct RollCalls {
     /// When the last one began that has ended.
     began: Cell<Option<Monotonic>>,
     /// One is under way until then at the latest. Its request may be dropped, so this is no flag.
@@ -106,7 +106,7 @@ pub(super) struct RollCalls {
 
 impl RollCalls {
     /// Returns once each other node has answered since this call or is known to be lost, or after two roll calls' time.
-    pub(super) async fn take<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(crate) async fn take<R: Runtime>(&self, broker: &Broker<R>) {
         let rt = broker.runtime();
         let asked = rt.now();
         loop {
