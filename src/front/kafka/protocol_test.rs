@@ -8,7 +8,7 @@ use corelog_base::{Random, TopicId};
 use corelog_rt::{Runtime, timeout};
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FetchPartition, FetchRequest,
-    FetchTopic, MetadataRequest, ResponseHeader,
+    FetchTopic, ResponseHeader,
 };
 
 use super::api::{Api, advertised};
@@ -387,8 +387,13 @@ fn responses_come_in_request_order_and_long_polls_hold_up_nobody_else() {
         node.topic("t", &[]).await;
         let (mut waiting, mut other) = (node.client(0).await, node.client(0).await);
         waiting.send(4, &long_poll("t")).await;
-        waiting.send(4, &MetadataRequest::default()).await;
-        node.runtime().sleep(Duration::from_secs(1)).await;
+        // Metadata would end the poll.
+        waiting.send(0, &ApiVersionsRequest::default()).await;
+        let early = timeout(node.runtime(), Duration::from_secs(1), waiting.frame()).await;
+        assert!(
+            early.is_err(),
+            "the poll waits, and so does what follows it"
+        );
         let started = node.runtime().now();
         let written = other.produce("t", 0, &batch(&["one"])).await;
         assert_eq!(written, (ErrorCode::NONE, 0));
