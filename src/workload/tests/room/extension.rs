@@ -151,12 +151,15 @@ fn a_disk_that_fills_while_frames_extend_a_file_takes_them_and_a_vote() {
                 ..GroupConfig::default()
             };
             life.log.configure(GROUP, config);
-            for _ in 0..20 {
+            // Until the zeros of the start are used up, and only the free file has some.
+            let frames = || life.log.core_stats().journal_bytes_written;
+            let mut count = 0;
+            while count < 20 || journal_bytes(&stage.host) != frames() + (1 << 20) {
+                assert!(count < 50, "no frame extends the first file");
                 life.append(1, 1, 300 * KIB);
                 life.persisted().await;
+                count += 1;
             }
-            let frames = life.log.core_stats().journal_bytes_written;
-            assert_eq!(journal_bytes(&stage.host), frames + (1 << 20));
             fill_disk(&stage.host, 0);
             write_one(&stage, &life, 300 * KIB).await;
             assert!(life.log.admit(GROUP, 1).is_err());
@@ -171,7 +174,7 @@ fn a_disk_that_fills_while_frames_extend_a_file_takes_them_and_a_vote() {
             let group = &found.groups()[0];
             assert_eq!(
                 (group.last().index, group.hard_state.term),
-                (LogIndex(22), Term(2))
+                (LogIndex(count + 2), Term(2))
             );
             assert_eq!(group.corruption, []);
         });
