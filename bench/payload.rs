@@ -49,19 +49,19 @@ impl Template {
             fill(&mut value, &mut random);
             fill(&mut key, &mut random);
             if batch.is_empty() {
-                value[..8].copy_from_slice(&run.to_be_bytes());
                 value[8..STAMP_BYTES].fill(0xff);
             }
             let key = (load.key_bytes > 0).then_some(&key[..]);
             batch.push(now, key, Some(&value), &[])?;
         }
-        let batch = batch.finish().to_vec();
-        // Letters never look like 0xff: the first such run is the stamp.
+        let mut batch = batch.finish().to_vec();
+        // Letters never look like 0xff: the first such run is the stamp. The run's number may, so it is written later.
         let mark = [0xff; 8];
         let from = BatchHeader::BYTES;
         let time_at = batch[from..].windows(8).position(|window| window == mark);
-        let time_at = time_at.expect("the first value holds the mark");
-        Ok(Self::of(batch, time_at + from, load.compression))
+        let time_at = from + time_at.expect("the first value holds the mark");
+        batch[time_at - 8..time_at].copy_from_slice(&run.to_be_bytes());
+        Ok(Self::of(batch, time_at, load.compression))
     }
 
     fn of(mut batch: Vec<u8>, time_at: usize, codec: Codec) -> Self {
@@ -212,7 +212,7 @@ mod tests {
             consumers: 1,
         };
         let now = TimestampMs(1_700_000_000_000);
-        let mut template = Template::new(&load, 77, now, 3).unwrap();
+        let mut template = Template::new(&load, 0x77ff, now, 3).unwrap();
         for time in [1, 2_000_000_000, u64::MAX] {
             let bytes = template.stamp(Monotonic(time)).to_vec();
             let header = BatchHeader::parse(&bytes).unwrap();
@@ -221,7 +221,7 @@ mod tests {
             assert_eq!(header.record_count as usize, batch);
             assert_eq!(header.attributes.codec(), Ok(compression));
             let expected = Stamp {
-                run: 77,
+                run: 0x77ff,
                 intended: Monotonic(time),
             };
             assert_eq!(stamp_of(&bytes).unwrap(), Some(expected));
