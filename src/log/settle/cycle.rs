@@ -153,7 +153,9 @@ impl Group {
         let mut sums = Some(Vec::new());
         // Behind corrupt entries, the first one that is here doesn't follow the settled ones.
         let first = self.tail.range(from..to).next();
-        let first = first.filter(|t| t.entry.index == next).and_then(|t| t.place);
+        let first = first
+            .filter(|t| t.entry.index == next)
+            .and_then(|t| t.place);
         // A run may be taking these entries to the segment, whose file and end belong to the task that writes it.
         let is_underway = first.is_none() && self.is_in_bulk();
         let to = if is_underway { from } else { to };

@@ -1,5 +1,7 @@
 //! Admission: which appends a log takes, which must wait for memory, and how they are queued for the disk.
 
+use std::time::Duration;
+
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Monotonic, Slot, TimestampMs};
 use corelog_rt::Runtime;
 
@@ -11,6 +13,8 @@ use crate::{Durability, Error, Event, Kind, Log};
 
 /// Waiting producers are woken when a quarter of the budget is free.
 const RELEASES: u64 = 4;
+/// A disk that is merely busy makes room for a batch much sooner.
+const STARVED_AFTER: Duration = Duration::from_secs(3);
 
 impl<F: Clone> Core<F> {
     pub(crate) fn may_append(&self, key: Key, bytes: u64) -> Result<(GroupId, Slot), Error> {
@@ -157,6 +161,15 @@ impl<F: Clone> Core<F> {
         }
     }
 
+    fn is_starved(&mut self, now: Monotonic) -> bool {
+        let refused = self.memory.refused_bytes;
+        if refused == 0 || self.has_memory(refused) {
+            self.memory.starved_since = None;
+            return false;
+        }
+        now.since(*self.memory.starved_since.get_or_insert(now)) > STARVED_AFTER
+    }
+
     pub(crate) fn check_pressure(&mut self) {
         let (used, limit) = (
             self.memory.unsettled_bytes,
@@ -186,6 +199,13 @@ impl<F: Clone> Core<F> {
 }
 
 impl<R: Runtime> Log<R> {
+    /// Whether a batch has found no room for seconds. Followers may take more than the budget, so on a slow disk they
+    /// can keep it from what is led here for ever. To be called again and again.
+    pub fn is_starved(&self) -> bool {
+        let now = self.rt.now();
+        self.with(|c| c.is_starved(now))
+    }
+
     /// How much of the budget for unsettled entries is free.
     pub fn unsettled_bytes_free(&self) -> u64 {
         self.with(|c| {

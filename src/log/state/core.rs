@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use corelog_base::{GroupId, IdMap, Key, LogIndex, Slots, TopicId};
+use corelog_base::{GroupId, IdMap, Key, LogIndex, Monotonic, Slots, TopicId};
 use corelog_rt::Credits;
 use corelog_rt::local::Sender;
 
@@ -31,6 +31,8 @@ pub(super) struct Memory {
     pub(super) pressure: bool,
     /// The most that was refused since this began.
     pub(super) refused_bytes: u64,
+    /// Since when that has not fitted, whenever somebody looked.
+    pub(super) starved_since: Option<Monotonic>,
     /// `unsettled_bytes` when the settler last looked who has the most.
     pub(super) looked_at_bytes: u64,
 }
