@@ -18,6 +18,7 @@ SIZE = 1000
 PARTITIONS = 6
 PORTS_OF_A_NODE = 10
 WARM_UP_SECONDS = 3
+TRIES = 4
 # Records in a batch, connections, and requests in flight on each.
 LOADS = {"100kB": (100, 6, 4), "16kB": (16, 6, 4), "single": (1, 12, 16)}
 # Valgrind counts `rep movsb` as one instruction per byte, so glibc shall copy and fill with vectors.
@@ -62,17 +63,28 @@ class Counted(Corelog):
         self.clear()
 
 
-def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int:
-    """Gives how many records were acknowledged."""
+def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int | None:
+    """Gives how many records were acknowledged. None if the run is not valid."""
     out = os.path.join(options.build, "instructions-run")
     topic = ["--topic", load, "--partitions", str(PARTITIONS), "--replicas", str(nodes), "--size", str(SIZE)]
     batch, connections, in_flight = LOADS[load]
     how = ["--mode", "produce", "--rate", "max", "--warmup", "0s", "--duration", f"{seconds}s"]
     how += ["--batch", str(batch), "--connections", str(connections), "--in-flight", str(in_flight)]
     command = [options.binary, "bench", "run", "--bootstrap", f"127.0.0.1:{options.port}", "--out", out, *topic, *how]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    if subprocess.run(command, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL).returncode:
+        return None
     with open(os.path.join(out, "result.json")) as file:
         return batch * json.load(file)["counted"]["requests_acknowledged"]
+
+
+def measure(options: Namespace, load: str, nodes: list[Counted]) -> float:
+    """Nodes that are this slow change their leaders now and then, which spoils a run."""
+    for _ in range(TRIES):
+        for node in nodes:
+            node.control("--zero")
+        if records := produce(options, load, len(nodes), options.seconds):
+            return sum(node.count(load) for node in nodes) / records
+    raise RuntimeError(f"no run of {load} was valid: see {options.build}/instructions-run/result.json")
 
 
 def per_record(options: Namespace, size: int) -> dict[str, float]:
@@ -89,10 +101,7 @@ def per_record(options: Namespace, size: int) -> dict[str, float]:
         for load in options.loads:
             print(f"{size} of {size}: {load}", file=sys.stderr)
             produce(options, load, size, WARM_UP_SECONDS)
-            for node in nodes:
-                node.control("--zero")
-            records = produce(options, load, size, options.seconds)
-            counts[load] = sum(node.count(load) for node in nodes) / records
+            counts[load] = measure(options, load, nodes)
     return counts
 
 
