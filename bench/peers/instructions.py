@@ -1,6 +1,6 @@
 """Instructions per record, counted by callgrind: of three nodes with three replicas, and of one node with one.
 
-Unlike CPU time, the count holds on a noisy machine. It leaves out the kernel, and what memory costs that is in no cache.
+The count varies less than CPU time on a noisy machine. It leaves out the kernel, and what memory costs that is in no cache.
 The profiles stay in the build folder, for `callgrind_annotate`. Valgrind 3.19 hangs in io_uring; 3.27 works.
 """
 
