@@ -52,11 +52,16 @@ fn every_mode_counts_what_was_written() {
     let (read, text) = measure(&broker, "consume", "max", &[]);
     assert_eq!(read["counted"]["records_read"], 2400, "{text}");
     assert_eq!(read["publish_latency_us"], Value::Null);
+    // Either process may be the first to start, so the producer runs for as long as the tail does.
+    let mut runs = 0u64;
     let tail = std::thread::scope(|scope| {
         let tail = scope.spawn(|| measure(&broker, "tail", "max", &[]));
-        measure(&broker, "produce", "1000", &[]);
+        while !tail.is_finished() {
+            measure(&broker, "produce", "1000", &[]);
+            runs += 1;
+        }
         tail.join().unwrap().0
     });
     let read = tail["end_to_end_latency_us"]["samples"].as_u64().unwrap();
-    assert!((100..=1200).contains(&read), "{read}");
+    assert!((100..=1200 * runs).contains(&read), "{read}");
 }
