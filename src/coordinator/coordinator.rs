@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{Monotonic, TimestampMs, TopicId};
+use corelog_base::{LeaderEpoch, Monotonic, PartitionIndex, TimestampMs, TopicId};
 
 use crate::api::{groups, shares, transactions};
 use crate::{Bookmark, Producer, ProgressPage, Result, Settings};
@@ -79,6 +79,10 @@ pub trait Topics {
     fn with_id(&self, id: TopicId) -> Option<(&str, u32)>;
     /// Every topic, by name.
     fn each(&self, take: &mut dyn FnMut(&str, TopicId, u32));
+    /// The epoch of a partition's leader, if this node knows of one.
+    fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
+        None
+    }
     /// Whether the ACLs let a member describe a topic.
     fn is_visible(&self, _viewer: &groups::Viewer, _name: &str) -> bool {
         false

@@ -1,6 +1,6 @@
 //! What a step of one coordinator works with, and what it leaves.
 
-use corelog_base::{GroupId, LeaderEpoch, Monotonic, TopicId};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, PartitionIndex, TopicId};
 use corelog_cluster::{AclOperation, GroupSettings as OfGroup, Image, Requester, ResourceType};
 use corelog_coordinator::groups::Viewer;
 use corelog_coordinator::{
@@ -8,6 +8,7 @@ use corelog_coordinator::{
 };
 
 use crate::effects::Effects;
+use crate::leaders::Leaders;
 use crate::replica::Append;
 
 pub(crate) struct Cx<'a> {
@@ -22,8 +23,8 @@ pub(crate) struct Cx<'a> {
     pub(crate) fx: &'a mut Effects,
 }
 
-/// The image, as coordinators see it.
-pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image);
+/// The image and the leaders, as coordinators see them.
+pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image, pub(crate) &'a Leaders);
 
 impl Topics for ImageTopics<'_> {
     fn named(&self, name: &str) -> Option<(TopicId, u32)> {
@@ -40,6 +41,11 @@ impl Topics for ImageTopics<'_> {
         for topic in self.0.topics() {
             take(&topic.name, topic.id, topic.partition_count());
         }
+    }
+
+    fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
+        let known = self.1.of(self.0.topic(topic)?.partition(partition)?.group);
+        known.leader.map(|_| known.epoch)
     }
 
     fn is_visible(&self, viewer: &Viewer, name: &str) -> bool {

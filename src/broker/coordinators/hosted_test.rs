@@ -6,6 +6,7 @@ use corelog_coordinator::{At, Kind};
 use super::*;
 use crate::coordinators::{Coordinators, ImageTopics, settings};
 use crate::effects::Effects;
+use crate::leaders::Leaders;
 
 fn commit() -> Request {
     let partition = CommitPartition {
@@ -39,7 +40,7 @@ fn with_cx(look: impl FnOnce(&mut Cx<'_>)) -> Effects {
             wall: TimestampMs(1),
             steady: TimestampMs(1),
             permitted: TimestampMs(1),
-            topics: &ImageTopics(&image),
+            topics: &ImageTopics(&image, &Leaders::default()),
             settings: &settings(&image),
         },
         group: GroupId(7),

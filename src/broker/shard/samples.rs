@@ -55,7 +55,10 @@ impl<R: Runtime> Shard<R> {
 
     /// A page of the coordinator that lives in a partition. Empty if there is none, or it doesn't know its state yet.
     pub(crate) fn progress(&mut self, host: GroupId, from: &Bookmark) -> ProgressPage {
-        let (hosted, topics) = (self.coordinators.get_mut(host), ImageTopics(&self.image));
+        let (hosted, topics) = (
+            self.coordinators.get_mut(host),
+            ImageTopics(&self.image, &self.leaders),
+        );
         let hosted = hosted.filter(|hosted| !hosted.is_loading());
         hosted.map_or_else(ProgressPage::default, |hosted| {
             hosted.progress(from, &topics)

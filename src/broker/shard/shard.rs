@@ -232,7 +232,7 @@ impl<R: Runtime> Shard<R> {
                 wall: self.site.rt.wall(),
                 steady: self.rounds.clock(&self.site),
                 permitted: self.rounds.permitted(),
-                topics: &ImageTopics(&self.image),
+                topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
             },
             group: id,

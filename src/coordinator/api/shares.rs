@@ -51,7 +51,8 @@ pub enum Request {
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
     Done,
-    /// The group has not begun in this partition.
+    /// The group has not begun in this partition. Or a verdict is refused, and the member may have lost its lock
+    /// with an earlier leader or coordinator.
     Unknown,
     /// None if everything is held, or as much as may be.
     Next(Option<Offset>),
@@ -194,6 +195,20 @@ fn base64(id: TopicId) -> String {
 }
 
 impl Request {
+    pub(crate) fn key(&self) -> &Key {
+        match self {
+            Request::Begin { key, .. }
+            | Request::Next(Next { key, .. })
+            | Request::Cut { key, .. }
+            | Request::Acquire(Acquire { key, .. })
+            | Request::Acknowledge(Acknowledge { key, .. })
+            | Request::Release { key, .. }
+            | Request::Read(key)
+            | Request::Set { key, .. }
+            | Request::Delete(key) => key,
+        }
+    }
+
     pub(crate) fn only_reads(&self) -> bool {
         matches!(
             self,

@@ -23,8 +23,10 @@ mod portion;
 mod random_test;
 #[cfg(test)]
 mod shares_test;
+mod snapshot;
 mod state;
 mod stored;
+mod tenure;
 #[cfg(test)]
 mod testing;
 mod writes;

@@ -3,34 +3,32 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use corelog_base::{Monotonic, Offset, TimestampMs};
-use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateBatch};
+use corelog_base::{Monotonic, Offset};
 
 use super::archiving::Archiving;
 use super::portion::{Portion, extend};
-use super::stored::{ARCHIVED, ARCHIVING, AVAILABLE, DONE, made, runs, snapshot_key};
-use super::{Acquire, Acquired, Cause, ConnectionId, Key, Mode, Position, Verdicts};
-use crate::{Error, Result, ShareSettings, Stored};
+use super::tenure::Tenure;
+use super::{Acquire, Acquired, Cause, ConnectionId, Mode, Position, Verdicts};
+use crate::{Error, Result, ShareSettings};
 
 /// A member's verdicts. By the last one it goes on with a record.
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// Open records that are restored; far more than a group may have. Those beyond are delivered again.
-const RESTORED_MAX: usize = 100_000;
-
 /// A record that is not done with.
-struct Record {
+pub(super) struct Record {
     /// How often it was delivered.
-    count: i16,
-    holder: Option<Holder>,
+    pub(super) count: i16,
+    pub(super) holder: Option<Holder>,
     /// An earlier coordinator may have given it to somebody, and this one has given it to nobody.
-    may_be_held: bool,
+    pub(super) may_be_held: bool,
+    /// Who held it under an earlier leader, if nobody has got it since.
+    pub(super) former: Option<Holder>,
 }
 
 #[derive(Clone)]
-struct Holder {
+pub(super) struct Holder {
     member: Rc<str>,
     /// Through which the member got it.
     connection: ConnectionId,
@@ -40,17 +38,18 @@ struct Holder {
 
 /// Records from `start` to `next` that are not in `open` are delivered no more.
 pub(super) struct Partition {
-    start: i64,
-    next: i64,
-    open: BTreeMap<i64, Record>,
+    pub(super) start: i64,
+    pub(super) next: i64,
+    pub(super) open: BTreeMap<i64, Record>,
     /// All are before `next`, and some may be before `start`.
     pub(super) archiving: Archiving,
     /// Where `next` was when this was loaded, if it was. An earlier coordinator may have given out records from there
     /// on, and have answered for those before.
-    restored: Option<i64>,
-    snapshot_epoch: i32,
+    pub(super) restored: Option<i64>,
+    pub(super) snapshot_epoch: i32,
     /// When its locks are looked at next.
     pub(super) timer: Option<Monotonic>,
+    pub(super) tenure: Tenure,
 }
 
 impl Partition {
@@ -63,11 +62,12 @@ impl Partition {
             restored: None,
             snapshot_epoch: 0,
             timer: None,
+            tenure: Tenure::default(),
         }
     }
 
     /// Records that are not done with.
-    fn in_flight(&self) -> usize {
+    pub(super) fn in_flight(&self) -> usize {
         self.open.len() + self.archiving.len()
     }
 
@@ -107,7 +107,7 @@ impl Partition {
         true
     }
 
-    fn advance(&mut self) {
+    pub(super) fn advance(&mut self) {
         let first = self.open.keys().next().copied();
         self.start = first.unwrap_or(self.next).max(self.start);
     }
@@ -151,8 +151,9 @@ impl Partition {
             let taken = self.take((first, last), most, &mut portion, settings);
             for offset in &taken {
                 if let Some(record) = self.open.get_mut(offset) {
-                    // A last delivery that a change of the coordinator has interrupted is repeated under its number.
-                    if !record.may_be_held || record.count < settings.deliveries_max {
+                    // A last delivery that a new leader or coordinator has interrupted is repeated under its number.
+                    let is_interrupted = record.former.take().is_some() || record.may_be_held;
+                    if !is_interrupted || record.count < settings.deliveries_max {
                         record.count = record.count.saturating_add(1);
                     }
                     record.holder = Some(holder.clone());
@@ -209,6 +210,7 @@ impl Partition {
                 count: 0,
                 holder: None,
                 may_be_held: false,
+                former: None,
             };
             self.open.insert(self.next, fresh);
             taken.push(self.next);
@@ -236,6 +238,7 @@ impl Partition {
         }
         let before = (self.next, self.restored);
         for batch in batches {
+            self.relock(member, batch);
             // A lock that is to go on must be there.
             let is_believed = !batch.types.contains(&RENEW);
             if is_believed {
@@ -271,6 +274,7 @@ impl Partition {
                 count: 1,
                 holder: None,
                 may_be_held: true,
+                former: None,
             };
             self.open.insert(self.next, record);
             self.next += 1;
@@ -368,6 +372,25 @@ impl Partition {
         self.free_all(is_gone, settings)
     }
 
+    /// Others may have what is held. Until they do, the verdict of who had it counts.
+    pub(super) fn unlock(&mut self) {
+        for record in self
+            .open
+            .values_mut()
+            .filter(|record| record.holder.is_some())
+        {
+            record.former = record.holder.take();
+        }
+    }
+
+    fn relock(&mut self, member: &str, batch: &Verdicts) {
+        for (_, record) in self.open.range_mut(batch.first.0..=batch.last.0) {
+            if let Some(holder) = record.former.take_if(|former| *former.member == *member) {
+                record.holder = Some(holder);
+            }
+        }
+    }
+
     /// Members could not say anything for a while: they hold what they have for as long once more.
     pub(super) fn renew(&mut self, now: Monotonic, settings: &ShareSettings) {
         for holder in self.open.values_mut().filter_map(|r| r.holder.as_mut()) {
@@ -408,70 +431,6 @@ impl Partition {
             start: Offset(start),
             done: self.next - start - in_flight,
         }
-    }
-
-    /// The whole state, so that a compacted topic keeps all that counts.
-    pub(super) fn record(&mut self, key: &Key, wall: TimestampMs) -> Stored {
-        self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
-        let Position { start, done } = self.position();
-        let open = self.open.iter();
-        let open = open.map(|(offset, record)| (*offset, AVAILABLE, record.count));
-        let archiving = self.archiving.iter();
-        let archiving = archiving.map(|(offset, count)| (offset, ARCHIVING, count));
-        let mut in_flight: Vec<(i64, i8, i16)> = open.chain(archiving).collect();
-        in_flight.sort_unstable();
-        let value = ShareSnapshotValue {
-            snapshot_epoch: self.snapshot_epoch,
-            state_epoch: 0,
-            leader_epoch: 0,
-            start_offset: start.0,
-            create_timestamp: wall.0,
-            write_timestamp: wall.0,
-            state_batches: runs(start.0..self.next, &in_flight).into(),
-            delivery_complete_count: i32::try_from(done).unwrap_or(-1),
-        };
-        Stored {
-            key: snapshot_key(key),
-            value: Some(made(value.encode(0))),
-        }
-    }
-
-    pub(super) fn restore(value: &ShareSnapshotValue<'_>) -> Self {
-        let mut partition = Self::new(Offset(value.start_offset));
-        partition.snapshot_epoch = value.snapshot_epoch;
-        for run in value.state_batches.iter() {
-            if !partition.restore_run(&run) {
-                break;
-            }
-        }
-        partition.restored = Some(partition.next);
-        partition.advance();
-        partition
-    }
-
-    /// False if there is no room for all of its records.
-    fn restore_run(&mut self, run: &ShareStateBatch) -> bool {
-        if !matches!(run.delivery_state, DONE | ARCHIVED) {
-            for offset in run.first_offset.max(self.start)..=run.last_offset {
-                if self.in_flight() >= RESTORED_MAX {
-                    self.next = offset;
-                    return false;
-                }
-                let count = run.delivery_count;
-                if run.delivery_state == ARCHIVING {
-                    self.archiving.add(offset, count, None);
-                } else {
-                    let record = Record {
-                        count,
-                        holder: None,
-                        may_be_held: true,
-                    };
-                    self.open.insert(offset, record);
-                }
-            }
-        }
-        self.next = self.next.max(run.last_offset.saturating_add(1));
-        true
     }
 
     #[cfg(test)]

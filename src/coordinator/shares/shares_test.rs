@@ -246,11 +246,39 @@ fn a_verdict_counts_with_the_next_coordinator_too() {
         bench.acquire_of("b", 5, after, 100, Mode::Batches),
         [(6, 10, 1)]
     );
+    assert_eq!(bench.acknowledge("a", 6, 10, &[1]), Ok(Reply::Unknown));
+    assert_eq!(bench.position(), (6, 0));
+    assert_eq!(bench.acknowledge("b", 6, 10, &[1]), Ok(Reply::Done));
+    // No lock of an earlier coordinator is left.
+    bench.pass(bench.settings.shares.lock);
     assert_eq!(
-        bench.acknowledge("a", 6, 10, &[1]),
+        bench.acknowledge("a", 11, 11, &[1]),
         Err(Error::InvalidRecordState)
     );
-    assert_eq!(bench.acknowledge("b", 6, 10, &[1]), Ok(Reply::Done));
+}
+
+#[test]
+fn a_new_leader_ends_locks_and_only_their_holders_may_take_them_up() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.acquire("a", 3, Mode::Records), [(0, 2, 1)]);
+    bench.leader.0 += 1;
+    assert_eq!(bench.acknowledge("b", 0, 0, &[3]), Ok(Reply::Unknown));
+    assert_eq!(bench.acknowledge("a", 0, 1, &[1, 4]), Ok(Reply::Done));
+    assert_eq!(bench.acquire("b", 1, Mode::Records), [(2, 2, 2)]);
+    assert_eq!(bench.acknowledge("a", 2, 2, &[1]), Ok(Reply::Unknown));
+    assert_eq!(bench.acknowledge("a", 1, 1, &[1]), Ok(Reply::Done));
+    assert_eq!(bench.position(), (2, 0));
+}
+
+#[test]
+fn no_record_is_given_up_because_leaders_change() {
+    let mut bench = Bench::new();
+    for count in [1, 2, 3, 4, 5, 5] {
+        assert_eq!(bench.acquire("a", 1, Mode::Records), [(0, 0, count)]);
+        bench.leader.0 += 1;
+        bench.pass(bench.settings.shares.lock);
+    }
+    assert_eq!(bench.position(), (0, 0));
 }
 
 #[test]
@@ -272,6 +300,6 @@ fn a_refused_acknowledgement_counts_no_delivery() {
     let mut bench = Bench::new();
     bench.reload();
     let refused = bench.acknowledge("a", 0, 9_999, &[1]);
-    assert_eq!(refused, Err(Error::InvalidRecordState));
+    assert_eq!(refused, Ok(Reply::Unknown));
     assert_eq!(bench.acquire("b", 2, Mode::Records), [(0, 1, 1)]);
 }

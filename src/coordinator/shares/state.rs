@@ -9,7 +9,7 @@ use corelog_wire::kafka::internal::{ShareSnapshotValue, ShareStateKey};
 use super::partition::Partition;
 use super::stored::snapshot_key;
 use super::writes::Writes;
-use super::{Key, Next, Reply, Request};
+use super::{Acknowledge, Key, Next, Reply, Request};
 use crate::{
     At, Bookmark, Coordinator, Effect, Error, Event, Marker, PAGE_STEPS, Progress, ProgressPage,
     Replayed, Reply as AnyReply, Request as AnyRequest, Result, ShareSettings, Stored, Topics,
@@ -36,6 +36,7 @@ fn settings(at: &At<'_>, key: &Key) -> ShareSettings {
 
 impl Shares {
     fn request(&mut self, at: &At<'_>, request: Request, out: &mut Vec<Stored>) -> Result<Reply> {
+        self.follow_leader(at, request.key());
         match request {
             Request::Begin { key, start } => {
                 if !self.partitions.contains_key(&key) {
@@ -65,18 +66,7 @@ impl Shares {
                 self.wake(&asked.key, at.now);
                 reply
             }
-            Request::Acknowledge(asked) => {
-                let settings = &settings(at, &asked.key);
-                let reply = self.with(&asked.key, |partition| {
-                    let (member, batches) = (&asked.member, &asked.batches);
-                    if partition.acknowledge(member, batches, settings, at.now)? {
-                        out.push(partition.record(&asked.key, at.wall));
-                    }
-                    Ok(Reply::Done)
-                });
-                self.wake(&asked.key, at.now);
-                reply
-            }
+            Request::Acknowledge(asked) => self.acknowledge(at, &asked, out),
             Request::Release {
                 key,
                 member,
@@ -99,6 +89,44 @@ impl Shares {
                 Ok(Reply::Done)
             }
         }
+    }
+
+    fn follow_leader(&mut self, at: &At<'_>, key: &Key) {
+        let epoch = at
+            .topics
+            .leader_epoch(key.topic, PartitionIndex(key.partition));
+        if let Some(partition) = self.partitions.get_mut(key)
+            && partition.tenure.hear(epoch)
+        {
+            partition.tenure.begin(at.now, settings(at, key).lock);
+            partition.unlock();
+        }
+    }
+
+    fn acknowledge(
+        &mut self,
+        at: &At<'_>,
+        asked: &Acknowledge,
+        out: &mut Vec<Stored>,
+    ) -> Result<Reply> {
+        let Acknowledge {
+            key,
+            member,
+            batches,
+        } = asked;
+        let reply = self.with(key, |partition| {
+            match partition.acknowledge(member, batches, &settings(at, key), at.now) {
+                Ok(true) => out.push(partition.record(key, at.wall)),
+                Ok(false) => {}
+                Err(Error::InvalidRecordState) if partition.tenure.is_young(at.now) => {
+                    return Ok(Reply::Unknown);
+                }
+                Err(error) => return Err(error),
+            }
+            Ok(Reply::Done)
+        });
+        self.wake(key, at.now);
+        reply
     }
 
     fn with(
@@ -188,6 +216,7 @@ impl Shares {
             && due <= at.now
         {
             self.timers.pop_first();
+            self.follow_leader(at, &key);
             // The group may have begun anew since, with a timer of its own.
             if let Some(partition) = self.partitions.get_mut(&key)
                 && partition.timer == Some(due)
@@ -233,7 +262,8 @@ impl Coordinator for Shares {
     fn replay_marker(&mut self, _marker: &Marker) {}
 
     fn loaded(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
-        for (key, partition) in &self.partitions {
+        for (key, partition) in &mut self.partitions {
+            partition.tenure.begin(at.now, settings(at, key).lock);
             if !partition.archiving.is_empty() {
                 self.writes.queue(key, at.now);
             }

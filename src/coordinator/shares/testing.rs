@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use corelog_base::{Monotonic, Offset, TimestampMs, TopicId};
+use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use super::*;
-use crate::testing::NoTopics;
 use crate::{
     At, Coordinator, Effect, Event, Replayed, Reply as AnyReply, Request as AnyRequest, Result,
-    Settings, Stored, Token,
+    Settings, Stored, Token, Topics,
 };
 
 pub(super) struct Bench {
@@ -22,6 +21,26 @@ pub(super) struct Bench {
     pub(super) writes: Vec<DeadLetters>,
     /// Through which members ask.
     pub(super) connection: ConnectionId,
+    pub(super) leader: Leader,
+}
+
+/// No topics, and one leader epoch for every partition.
+pub(super) struct Leader(pub(super) i32);
+
+impl Topics for Leader {
+    fn named(&self, _: &str) -> Option<(TopicId, u32)> {
+        None
+    }
+
+    fn with_id(&self, _: TopicId) -> Option<(&str, u32)> {
+        None
+    }
+
+    fn each(&self, _: &mut dyn FnMut(&str, TopicId, u32)) {}
+
+    fn leader_epoch(&self, _: TopicId, _: PartitionIndex) -> Option<LeaderEpoch> {
+        Some(LeaderEpoch(self.0))
+    }
 }
 
 pub(super) fn batch(first: i64, last: i64) -> Batch {
@@ -40,13 +59,13 @@ pub(super) fn key() -> Key {
     }
 }
 
-fn at(now: Monotonic, settings: &Settings) -> At<'_> {
+fn at<'a>(now: Monotonic, settings: &'a Settings, topics: &'a Leader) -> At<'a> {
     At {
         now,
         wall: TimestampMs(1),
         steady: TimestampMs(1),
         permitted: TimestampMs(1),
-        topics: &NoTopics,
+        topics,
         settings,
     }
 }
@@ -61,6 +80,7 @@ impl Bench {
             log: Vec::new(),
             writes: Vec::new(),
             connection: ConnectionId(1),
+            leader: Leader(1),
         };
         let begin = Request::Begin {
             key: key(),
@@ -72,7 +92,7 @@ impl Bench {
 
     pub(super) fn event(&mut self, event: Event) -> Option<Result<Reply>> {
         let mut out = Vec::new();
-        let at = at(self.now, &self.settings);
+        let at = at(self.now, &self.settings, &self.leader);
         self.shares.step(&at, event, &mut out);
         self.take(out)
     }
@@ -106,7 +126,8 @@ impl Bench {
         self.shares = self.replay(&self.log);
         self.writes.clear();
         let mut out = Vec::new();
-        self.shares.loaded(&at(self.now, &self.settings), &mut out);
+        self.shares
+            .loaded(&at(self.now, &self.settings, &self.leader), &mut out);
         self.take(out);
     }
 
@@ -123,7 +144,7 @@ impl Bench {
 
     pub(super) fn replay(&self, log: &[Stored]) -> Shares {
         let mut shares = Shares::default();
-        let at = at(self.now, &self.settings);
+        let at = at(self.now, &self.settings, &self.leader);
         for stored in log {
             let replayed = Replayed {
                 key: &stored.key,
@@ -139,7 +160,7 @@ impl Bench {
     /// What another one says of all that it knows.
     pub(super) fn retold(&self, other: &mut Shares) -> Vec<Stored> {
         let mut out = Vec::new();
-        other.retell(&at(self.now, &self.settings), &mut out);
+        other.retell(&at(self.now, &self.settings, &self.leader), &mut out);
         match out.remove(0) {
             Effect::Append { records, .. } => records,
             other => panic!("{other:?}"),

@@ -7,13 +7,12 @@ use corelog_broker::{Error, LEADER_WAIT_MAX, PartitionKey};
 use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, FetchRequest, FetchResponse, FetchTopic, FindCoordinatorRequest,
-    FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
-    OffsetForLeaderTopic, ProduceResponse,
+    FindCoordinatorResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    ProduceResponse,
 };
 
 use super::fetch_test::{filled, partition, request, told};
+use super::{offsets_test, shares_test};
 use crate::node::{Client, batch, produce_request};
 use crate::trio::{Trio, check};
 
@@ -196,22 +195,7 @@ async fn just_elected(trio: &Trio) -> ([TopicId; 2], Client) {
 fn a_new_leader_tells_where_an_epoch_ends() {
     check(async |trio| {
         let (_, mut client) = just_elected(&trio).await;
-        let partition = OffsetForLeaderPartition {
-            partition: 0,
-            current_leader_epoch: 2,
-            leader_epoch: 1,
-        };
-        let topic = OffsetForLeaderTopic {
-            topic: "t",
-            partitions: vec![partition].into(),
-        };
-        let request = OffsetForLeaderEpochRequest {
-            topics: vec![topic].into(),
-            ..Default::default()
-        };
-        let body = client.ask(4, &request).await;
-        let response = OffsetForLeaderEpochResponse::decode(4, &body).unwrap();
-        let found = response.topics.first().unwrap().partitions.first().unwrap();
+        let found = offsets_test::end_of(&mut client, 4, 0, 2, 1).await;
         assert_eq!((found.error_code, found.end_offset), (NONE, 1));
     });
 }
@@ -220,22 +204,9 @@ fn a_new_leader_tells_where_an_epoch_ends() {
 fn a_new_leader_lists_offsets() {
     check(async |trio| {
         let (_, mut client) = just_elected(&trio).await;
-        let partition = ListOffsetsPartition {
-            timestamp: -1,
-            ..Default::default()
-        };
-        let topic = ListOffsetsTopic {
-            name: "t",
-            partitions: vec![partition].into(),
-        };
-        let request = ListOffsetsRequest {
-            topics: vec![topic].into(),
-            ..Default::default()
-        };
-        let body = client.ask(7, &request).await;
-        let response = ListOffsetsResponse::decode(7, &body).unwrap();
-        let found = response.topics.first().unwrap().partitions.first().unwrap();
-        assert_eq!((found.error_code, found.offset), (NONE, 1));
+        let latest = offsets_test::partition(0, -1);
+        let (code, offset, ..) = offsets_test::ask(&mut client, 7, "t", latest).await;
+        assert_eq!((code, offset), (NONE, 1));
     });
 }
 
@@ -328,6 +299,73 @@ fn a_client_that_never_goes_does_not_keep_a_stopping_node() {
         assert!(client.frame().await.is_none());
         assert!(trio.rt.now().since(began) < 540 * MS);
     });
+}
+
+/// A member holds the only record of a topic, from its leader on node 0. The coordinator of the lock is elsewhere.
+async fn holding(trio: &Trio) -> (TopicId, Client) {
+    let mut client = trio.client(0).await;
+    shares_test::configure(&mut client, "share.auto.offset.reset", "earliest").await;
+    for name in ["t", "u", "v", "w", "x", "y"] {
+        let topic = trio.topic(name, ALL).await;
+        let key = super::shares::key("g", (topic, 0)).coordinator_key();
+        let find = FindCoordinatorRequest {
+            key_type: 2,
+            coordinator_keys: vec![key.as_str()].into(),
+            ..Default::default()
+        };
+        // The internal topic is made, and its leaders settle.
+        client.ask(6, &find).await;
+        trio.rt.sleep(10_000 * MS).await;
+        let body = client.ask(6, &find).await;
+        let found = FindCoordinatorResponse::decode(6, &body).unwrap();
+        if found.coordinators.first().unwrap().node_id > 0 {
+            assert_eq!(client.produce(name, 0, &batch(&["v"])).await.0, NONE);
+            let given = shares_test::fetch(&mut client, "m", topic, 0).await;
+            assert_eq!(given, Ok((NONE, vec![(0, 0, 1)])));
+            return (topic, client);
+        }
+    }
+    panic!("node 0 coordinates all of them");
+}
+
+/// Waits until a node other than 0 leads, and connects to it.
+async fn next_leader(trio: &Trio, topic: TopicId) -> Client {
+    let partition = PartitionIndex(0);
+    let leader = || trio.broker(1).leadership(PartitionKey { topic, partition });
+    trio.until(|| leader().leader.is_some_and(|node| node.0 != 0))
+        .await;
+    trio.rt.sleep(20 * MS).await;
+    trio.client(leader().leader.unwrap().0).await
+}
+
+#[test]
+fn what_a_dead_leader_gave_to_a_share_consumer_is_free_at_once() {
+    check(async |trio| {
+        let (topic, _client) = holding(&trio).await;
+        trio.kill(0, Duration::ZERO);
+        let mut client = next_leader(&trio, topic).await;
+        let given = shares_test::fetch(&mut client, "other", topic, 0).await;
+        assert_eq!(given, Ok((NONE, vec![(0, 0, 2)])));
+    });
+}
+
+#[test]
+fn a_verdict_after_a_transfer_counts_unless_another_member_has_the_record() {
+    for (is_taken, code) in [(false, NONE), (true, NOT_LEADER)] {
+        check(async move |trio| {
+            let (topic, mut client) = holding(&trio).await;
+            let broker = trio.broker(0);
+            let rt = broker.runtime().clone();
+            rt.spawn(async move { broker.hand_over().await });
+            let mut other = next_leader(&trio, topic).await;
+            if is_taken {
+                let given = shares_test::fetch(&mut other, "other", topic, 0).await;
+                assert_eq!(given, Ok((NONE, vec![(0, 0, 2)])));
+            }
+            let accepted = shares_test::acknowledge(&mut client, topic, 1, (0, 0), vec![1]);
+            assert_eq!(accepted.await, code);
+        });
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::node::{Client, batch, check};
 const NONE: ErrorCode = ErrorCode::NONE;
 const BASE: i64 = 1_700_000_000_000;
 
-fn partition(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
+pub(super) fn partition(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition {
         partition_index,
         timestamp,
@@ -19,7 +19,7 @@ fn partition(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
     }
 }
 
-async fn ask(
+pub(super) async fn ask(
     client: &mut Client,
     version: i16,
     topic: &str,
@@ -143,7 +143,7 @@ fn every_version_and_every_refusal() {
     });
 }
 
-async fn end_of(
+pub(super) async fn end_of(
     client: &mut Client,
     version: i16,
     partition: i32,

@@ -187,7 +187,8 @@ pub(super) async fn acknowledge<R: Runtime>(
         batches,
     });
     match ask(&call.context, &key, asked, Some(until)).await {
-        Ok(Reply::Unknown) => ErrorCode::INVALID_RECORD_STATE,
+        // A lock that has gone with a leader or a coordinator is no mistake of the member. Kafka's leaders are both.
+        Ok(Reply::Unknown) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Ok(_) => ErrorCode::NONE,
         Err(code) => code,
     }
