@@ -149,6 +149,9 @@ def live(context, members, group, read_all=True):
         seen = [value for member in running for value in list(member.seen)]
         missing = wanted - set(seen)
         assert not missing, f"{members}: {len(missing)} records were not read: {sorted(missing)[:5]}"
+        if not read_all:
+            # A record whose acknowledgement has failed comes again, and needs a member then.
+            wait_for_places(context, group, topic, RECORDS)
     finally:
         for member in running:
             if member.process.poll() is None:
@@ -208,8 +211,7 @@ def groups_of_all_clients(context):
 
 def share_groups(context):
     """Every record is accepted, some after they were given back or their holder was killed."""
-    topic, _ = live(context, [("java", "share")] * 3, "shared", read_all=False)
-    wait_for_places(context, "shared", topic, RECORDS)
+    live(context, [("java", "share")] * 3, "shared", read_all=False)
 
 
 def groups_are_administered(context):
