@@ -265,6 +265,7 @@ impl Engine {
             return;
         }
         self.lost_state.restrain(&mut message);
+        self.note_answer(&message.raft);
         match self.validate(&message.raft) {
             Verdict::Sound => {}
             Verdict::Senseless => return,
@@ -285,7 +286,7 @@ impl Engine {
                 let last = is_heartbeat.then_some(message.raft.index);
                 let is_refusal = message.raft.reject;
                 if self.hear(&message) {
-                    self.see(*message.raft);
+                    self.see_answer(*message.raft);
                 }
                 if is_heartbeat || is_refusal {
                     self.check_snapshot_needed(now, (from, last), out);

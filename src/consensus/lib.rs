@@ -34,6 +34,7 @@ mod contradiction;
 mod durability;
 mod election;
 mod engine;
+mod flow;
 mod force;
 mod lease;
 mod lost_state;

@@ -7,6 +7,7 @@ use raft::RawNode;
 
 use crate::api::Standing;
 use crate::configuration::Configuration;
+use crate::flow::Question;
 use crate::lost_state::PeerLoss;
 use crate::piggyback::Status;
 use crate::store::Store;
@@ -34,6 +35,7 @@ pub(crate) struct Peer {
     caught_up: Option<Monotonic>,
     /// The highest commit index that was sent to it.
     pub(crate) told: u64,
+    pub(crate) question: Question,
     pub(crate) lost_state: PeerLoss,
     pub(crate) status: Status,
     /// When it was last sent a snapshot.
@@ -54,6 +56,7 @@ impl Peer {
             is_back: false,
             caught_up: None,
             told: 0,
+            question: Question::None,
             lost_state: PeerLoss::default(),
             status: Status::default(),
             offered: None,
@@ -221,7 +224,7 @@ impl Members {
         for peer in &mut self.all {
             (peer.heard, peer.is_silent, peer.caught_up) = (now, true, None);
             peer.is_back = false;
-            peer.told = 0;
+            (peer.told, peer.question) = (0, Question::None);
             (peer.lost_state, peer.offered, peer.begins) = (PeerLoss::default(), None, None);
         }
     }
