@@ -33,8 +33,7 @@ pub(crate) fn tick<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     fx.inputs.push(In::Tick);
     let (now, is_stalled) = (shard.site.rt.now(), shard.site.log.is_stalled());
     // A node that is alone has nobody who could do better.
-    let log = &shard.site.log;
-    let is_stuck = shard.view().has_peers() && (log.is_starved() | log.is_stuck());
+    let is_stuck = shard.view().has_peers() && shard.site.log.is_stuck();
     if shard.raft.consensus.is_stuck() != is_stuck {
         fx.inputs.push(In::Stuck(is_stuck));
     }

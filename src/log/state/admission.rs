@@ -72,9 +72,12 @@ impl<F: Clone> Core<F> {
         state.is_none_or(|state| state.unsettled_bytes == 0 || after < state.last().index)
     }
 
-    /// Whether so much more fits into the budget. One entry always does, however large it is.
     fn has_memory(&self, bytes: u64) -> bool {
-        let used = self.memory.unsettled_bytes;
+        self.fits(bytes, self.memory.unsettled_bytes)
+    }
+
+    /// Whether so much more fits into the budget. One entry always does, however large it is.
+    fn fits(&self, bytes: u64, used: u64) -> bool {
         used == 0 || used + bytes <= self.options.unsettled_bytes_max
     }
 
@@ -161,13 +164,26 @@ impl<F: Clone> Core<F> {
         }
     }
 
-    fn is_starved(&mut self, now: Monotonic) -> bool {
+    /// Whether a batch has found no room for seconds, and the disk is to blame. Followers may take more than the budget,
+    /// so on a slow disk they can keep it from what is led here for ever.
+    pub(crate) fn is_starved(&mut self, now: Monotonic) -> bool {
         let refused = self.memory.refused_bytes;
         if refused == 0 || self.has_memory(refused) {
             self.memory.starved_since = None;
             return false;
         }
-        now.since(*self.memory.starved_since.get_or_insert(now)) > STARVED_AFTER
+        let since = *self.memory.starved_since.get_or_insert(now);
+        now.since(since) > STARVED_AFTER && self.fits(refused, self.bytes_without_quorum())
+    }
+
+    /// The memory of groups whose entries are all flushed, and wait to be committed. No disk could free it.
+    fn bytes_without_quorum(&self) -> u64 {
+        let flushed_through = self.journal.flushed_through();
+        let waiting = self.groups.iter().filter(|(_, group)| {
+            let last = group.tail.back();
+            last.is_some_and(|t| t.sequence <= flushed_through && t.entry.index > group.committed)
+        });
+        waiting.map(|(_, group)| group.unsettled_bytes).sum()
     }
 
     pub(crate) fn check_pressure(&mut self) {
@@ -199,13 +215,6 @@ impl<F: Clone> Core<F> {
 }
 
 impl<R: Runtime> Log<R> {
-    /// Whether a batch has found no room for seconds. Followers may take more than the budget, so on a slow disk they
-    /// can keep it from what is led here for ever. To be called again and again.
-    pub fn is_starved(&self) -> bool {
-        let now = self.rt.now();
-        self.with(|c| c.is_starved(now))
-    }
-
     /// How much of the budget for unsettled entries is free.
     pub fn unsettled_bytes_free(&self) -> u64 {
         self.with(|c| {

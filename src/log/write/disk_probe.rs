@@ -6,8 +6,8 @@ use crate::Log;
 use crate::journal::state::HANGS_AFTER;
 
 impl<R: Runtime> Log<R> {
-    /// Whether the disk takes nothing at present: it is full, or it hangs. Called again and again, it finds out
-    /// even if nobody writes: an empty frame goes to the journal now and then.
+    /// Whether the disk takes nothing at present: it is full, it hangs, or a batch has found no room for seconds. Called
+    /// again and again, it finds out even if nobody writes: an empty frame goes to the journal now and then.
     pub fn is_stuck(&self) -> bool {
         let now = self.rt.now();
         let (is_stuck, asks) = self.with(|c| {
@@ -16,7 +16,7 @@ impl<R: Runtime> Log<R> {
             let asks = asks && c.barrier().is_some();
             let run_hangs = |since| now.since(since) > HANGS_AFTER;
             let hangs = c.journal.hangs(now) || c.bulk.waits_since().is_some_and(run_hangs);
-            (c.disk.is_full() || hangs, asks)
+            (c.is_starved(now) || c.disk.is_full() || hangs, asks)
         });
         if asks {
             self.wake.write.notify();

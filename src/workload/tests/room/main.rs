@@ -341,6 +341,33 @@ fn a_follower_takes_no_more_than_twice_its_budget() {
     });
 }
 
+/// Leaders send nothing to a replica that says it is stuck. Two nodes that need each other would wait for ever.
+#[test]
+fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
+    run(1, |stage, _| async move {
+        let options = Options {
+            unsettled_bytes_max: 256 << 10,
+            ..options(4)
+        };
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        let other = GroupId(8);
+        let created =
+            life.log
+                .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
+        created.unwrap();
+        life.append_to(other, 1, 13, 20 * KIB);
+        for _ in 0..100 {
+            assert!(life.log.admit(other, 20 << 10).is_err());
+            // The disk is busy with a group that this core follows.
+            life.append(1, 1, KIB);
+            stage.driver.sleep(Duration::from_millis(1)).await;
+            assert!(!life.log.is_stuck());
+            stage.driver.sleep(Duration::from_millis(100)).await;
+        }
+    });
+}
+
 /// Writes some small segments.
 async fn open_segments(stage: &Stage) -> Life {
     let options = Options {

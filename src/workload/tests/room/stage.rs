@@ -101,7 +101,12 @@ impl Life {
         self.rt.spawn(async move {
             loop {
                 for event in life.log.events().await {
-                    if let Event::Persisted { index, .. } = event {
+                    if let Event::Persisted {
+                        group: GROUP,
+                        index,
+                        ..
+                    } = event
+                    {
                         life.log.commit(GROUP, index);
                         life.persisted.with(|p| *p = index.max(*p));
                     }
@@ -123,7 +128,12 @@ impl Life {
 
     /// Appends so many entries; the first of a term comes with its vote.
     pub(crate) fn append(&self, term: u64, count: u64, bytes: usize) {
-        let last = self.log.last(GROUP).unwrap();
+        self.append_to(GROUP, term, count, bytes);
+    }
+
+    /// Entries of another group are never committed.
+    pub(crate) fn append_to(&self, group: GroupId, term: u64, count: u64, bytes: usize) {
+        let last = self.log.last(group).unwrap();
         let is_new = last.term < Term(term);
         let vote = HardState {
             term: Term(term),
@@ -141,7 +151,7 @@ impl Life {
         });
         let appended = self
             .log
-            .append(GROUP, entries.collect(), is_new.then_some(vote));
+            .append(group, entries.collect(), is_new.then_some(vote));
         appended.unwrap();
     }
 
