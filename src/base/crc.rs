@@ -82,29 +82,6 @@ const fn multiply(a: u32, b: u32) -> u32 {
     low_terms ^ high_terms
 }
 
-/// CRC32C of bytes that arrive in parts.
-pub struct Crc32c(Digest);
-
-impl Crc32c {
-    pub fn new() -> Self {
-        Self(Digest::new(CrcAlgorithm::Crc32Iscsi))
-    }
-
-    pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    pub fn finish(&self) -> u32 {
-        narrow(self.0.finalize())
-    }
-}
-
-impl Default for Crc32c {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 /// The library returns every width as u64; a 32-bit checksum always fits.
 fn narrow(sum: u64) -> u32 {
     debug_assert!(sum <= u64::from(u32::MAX));
@@ -140,11 +117,6 @@ mod tests {
     #[test]
     fn parts_equal_whole() {
         let bytes: Vec<u8> = (0..1000u32).map(|i| (i % 251) as u8).collect();
-        let mut parts = Crc32c::new();
-        parts.update(&bytes[..13]);
-        parts.update(&bytes[13..777]);
-        parts.update(&bytes[777..]);
-        assert_eq!(parts.finish(), crc32c(&bytes));
         let (first, second) = bytes.split_at(321);
         assert_eq!(crc32c_append(crc32c(first), second), crc32c(&bytes));
         assert_eq!(crc32c_append(crc32c(b""), &bytes), crc32c(&bytes));

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use corelog_base::{Crc32c, Entry, EntryKind, LogIndex, Monotonic, NodeId, Random, Term};
+use corelog_base::{Entry, EntryKind, LogIndex, Monotonic, NodeId, Random, Term, crc32c_append};
 
 use crate::reconfiguration_test::Metadata;
 use crate::simulated_node_test::{Disk, GROUP, Node, member, node_of, place_of};
@@ -47,7 +47,7 @@ pub(crate) struct Sim {
     leaders: BTreeMap<Term, u64>,
     now: u64,
     /// Of everything that happened, in its order: a seed replays identically.
-    trace: Crc32c,
+    trace: u32,
     reads: u64,
     recalled: u64,
     replaced: u64,
@@ -72,7 +72,7 @@ impl Sim {
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
             now: 0,
-            trace: Crc32c::new(),
+            trace: 0,
             reads: 0,
             recalled: 0,
             replaced: 0,
@@ -154,8 +154,8 @@ impl Sim {
     fn commit(&mut self, at: usize, entries: Vec<Entry>) {
         for entry in entries {
             let index = entry.index;
-            self.trace.update(&index.0.to_le_bytes());
-            self.trace.update(&entry.data);
+            self.trace = crc32c_append(self.trace, &index.0.to_le_bytes());
+            self.trace = crc32c_append(self.trace, &entry.data);
             let follows = index == self.nodes[at].applied.next();
             self.expect(follows, || format!("index {index} is applied out of order"));
             self.nodes[at].applied = index;
@@ -171,7 +171,7 @@ impl Sim {
         }
         let to = place_of(message.to());
         let bytes = Bytes::from(message.encode(&[]).concat());
-        self.trace.update(&bytes);
+        self.trace = crc32c_append(self.trace, &bytes);
         if self.random.chance(10) {
             self.network.push((to, bytes.clone()));
         }
@@ -409,7 +409,7 @@ pub(crate) fn run(seed: u64, count: u64, bug: Bug, changes: bool) -> Result<Outc
         return Err(broken);
     }
     Ok(Outcome {
-        trace: sim.trace.finish(),
+        trace: sim.trace,
         committed: sim.committed.len(),
         elections: sim.leaders.len(),
         reads: sim.reads,

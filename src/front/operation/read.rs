@@ -132,7 +132,7 @@ impl Read {
             }
         } else {
             let bytes_max = self.bytes_max.min(RESPONSE_BYTES_MAX);
-            let request = self.request(wait_max, bytes_max);
+            let request = self.request(self.sound_parts(), wait_max, bytes_max);
             memory.broker.wait_for_bytes(request).await;
         }
         let (found, allowance) = self.read_now(memory).await;
@@ -154,14 +154,8 @@ impl Read {
         let part = |place: usize| self.parts[place].as_ref().ok().copied();
         let key_of = |place, error: &Error| Some(part(place).filter(|_| lacks_leader(error))?.key);
         let ask = async |places: &[usize]| {
-            let request = FetchRequest {
-                source: self.source,
-                isolation: self.isolation,
-                wait_max: Duration::ZERO,
-                bytes_min: 0,
-                bytes_max: 0,
-                parts: places.iter().filter_map(|place| part(*place)).collect(),
-            };
+            let parts = places.iter().filter_map(|place| part(*place));
+            let request = self.request(parts, Duration::ZERO, 0);
             let mut found = broker.fetch(request).await;
             for fetched in found.iter_mut().flatten() {
                 (fetched.batches, fetched.aborted) = (Vec::new(), Vec::new());
@@ -209,7 +203,7 @@ impl Read {
         wait_max: Duration,
         allowance: &Allowance,
     ) -> Outcomes<Fetched> {
-        let request = self.request(wait_max, allowance.bytes);
+        let request = self.request(self.sound_parts(), wait_max, allowance.bytes);
         let mut read = memory.broker.fetch(request).await.into_iter();
         let outcomes = self.parts.iter().map(|part| match part {
             Ok(_) => read.next().unwrap_or(Err(Error::Stopping)),
@@ -218,14 +212,23 @@ impl Read {
         outcomes.collect()
     }
 
-    fn request(&self, wait_max: Duration, bytes_max: u64) -> FetchRequest {
+    fn sound_parts(&self) -> impl Iterator<Item = FetchPart> {
+        self.parts.iter().flatten().copied()
+    }
+
+    fn request(
+        &self,
+        parts: impl Iterator<Item = FetchPart>,
+        wait_max: Duration,
+        bytes_max: u64,
+    ) -> FetchRequest {
         FetchRequest {
             source: self.source,
             isolation: self.isolation,
             wait_max,
             bytes_min: self.bytes_min.min(bytes_max),
             bytes_max,
-            parts: self.parts.iter().flatten().copied().collect(),
+            parts: parts.collect(),
         }
     }
 }
