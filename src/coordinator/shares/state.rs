@@ -114,6 +114,9 @@ impl Shares {
             member,
             batches,
         } = asked;
+        if !self.partitions.contains_key(key) {
+            return Err(Error::InvalidRecordState);
+        }
         let reply = self.with(key, |partition| {
             match partition.acknowledge(member, batches, &settings(at, key), at.now) {
                 Ok(true) => out.push(partition.record(key, at.wall)),
