@@ -85,7 +85,8 @@ fn tolerant(factor: usize) -> usize {
 }
 
 /// Internal topics get the replicas that their settings ask for, once there are nodes. They also get as many as new
-/// topics do, up to three.
+/// topics do, up to three. A drain comes first: the node that a partition grows to may be the only one for its drained
+/// replica, whose node could then never leave.
 pub(super) fn grow_internal_topics(layout: &mut Layout<'_>) {
     let image = layout.image();
     let default = usize::from(image.broker_settings().replication_default);
@@ -97,6 +98,9 @@ pub(super) fn grow_internal_topics(layout: &mut Layout<'_>) {
                 continue;
             }
             let mut nodes = partition.target_nodes();
+            if nodes.iter().any(|node| image.is_drained(*node)) {
+                continue;
+            }
             let is_short = grow(layout, partition, &mut nodes, factor).is_err();
             // Some of the missing replicas are better than none, unless they make two.
             if !is_short || nodes.len() != FRAGILE || asked == FRAGILE {
