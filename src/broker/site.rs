@@ -84,6 +84,10 @@ impl<R: Runtime> Outside for Site<R> {
         self.log.compact(group, now, upto)
     }
 
+    fn shorten_loan(&self, group: GroupId) {
+        self.log.shorten_loan(group);
+    }
+
     fn compacted_upto(&self, group: GroupId) -> Offset {
         self.log.compacted_upto(group)
     }

@@ -37,6 +37,15 @@ impl Consensus {
         engine.map_or_else(Vec::new, |engine| engine.awaits(from))
     }
 
+    /// Whether this replica leads, and a follower may be installing its snapshot.
+    pub fn rebuilds_follower(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|engine| {
+            engine.followers().any(|(peer, progress)| {
+                !peer.status.accepts_snapshot || peer.begins > Some(progress.matched)
+            })
+        })
+    }
+
     /// Whether this leader has sent these entries to a follower, and waits for the answer.
     pub fn are_underway(&self, group: GroupId, entries: &Range<LogIndex>) -> bool {
         let engine = self.groups.get(&group);

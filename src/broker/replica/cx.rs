@@ -28,6 +28,7 @@ pub(crate) trait Outside {
     fn flushed_start(&self, group: GroupId) -> Offset;
     fn retention(&self, group: GroupId, ages: &Ages) -> Option<LogStart>;
     fn compact(&self, group: GroupId, now: TimestampMs, upto: Offset) -> Option<LogStart>;
+    fn shorten_loan(&self, group: GroupId);
     fn compacted_upto(&self, group: GroupId) -> Offset;
     fn settled_upto(&self, group: GroupId) -> Offset;
     fn is_short(&self) -> bool;

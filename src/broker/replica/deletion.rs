@@ -103,6 +103,9 @@ fn compact(replica: &mut Replica, noted: Offset, permit: Permit, cx: &mut Cx<'_>
     replica.partition.producers_mut().trim(compacted);
     // The log may be another one by now.
     let upto = agree_on_bound(replica, noted.min(replica.partition.last_stable()), cx);
+    if !cx.consensus.rebuilds_follower(group) {
+        cx.outside.shorten_loan(group);
+    }
     let start = cx.outside.compact(group, permit.time, upto);
     let limit = start_limit(replica, cx);
     let start = start.and_then(|start| replica.upkeep.compaction_waits.choose(start, limit));

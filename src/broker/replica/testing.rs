@@ -90,6 +90,8 @@ impl Outside for Core {
         None
     }
 
+    fn shorten_loan(&self, _group: GroupId) {}
+
     fn compacted_upto(&self, _group: GroupId) -> Offset {
         self.compacted.get().unwrap_or(Offset(0))
     }

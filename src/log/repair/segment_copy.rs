@@ -162,6 +162,15 @@ impl<R: Runtime> Log<R> {
         });
     }
 
+    /// No replica is being rebuilt from this one, so compaction need not wait for its next question.
+    pub fn shorten_loan(&self, group: GroupId) {
+        self.with(|c| {
+            if let Some(state) = c.groups.get_mut(&group) {
+                state.segments.repair.loan.shorten();
+            }
+        });
+    }
+
     /// Makes room beside a group's log for segments of another replica's. What was copied before and not taken
     /// over is removed. The group's log goes on as it is until [`Log::install_snapshot`].
     ///

@@ -6,6 +6,8 @@ use corelog_base::Monotonic;
 
 /// A copy counts as under way for this long after its last question.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The same once no replica is rebuilt. Whoever asks then repairs a few blocks.
+const REPAIR_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// A small log doubles sooner than a few questions are answered.
 const WAIT_MIN: Duration = Duration::from_secs(10);
 
@@ -14,6 +16,7 @@ const WAIT_MIN: Duration = Duration::from_secs(10);
 /// has its copy by then, and a slower one would never catch up anyway.
 #[derive(Default)]
 pub(crate) struct Loan {
+    asked: Monotonic,
     until: Monotonic,
     /// Since when a pass waits, and the bytes of the log at that time.
     waiting: Option<(Monotonic, u64)>,
@@ -21,7 +24,11 @@ pub(crate) struct Loan {
 
 impl Loan {
     pub(crate) fn renew(&mut self, now: Monotonic) {
-        self.until = now + SILENCE_MAX;
+        (self.asked, self.until) = (now, now + SILENCE_MAX);
+    }
+
+    pub(crate) fn shorten(&mut self) {
+        self.until = self.until.min(self.asked + REPAIR_SILENCE_MAX);
     }
 
     /// Whether a pass that is due has to wait. Once it need not, no renewal makes it wait again.
@@ -63,6 +70,15 @@ mod tests {
         loan.note_pass();
         check(&mut loan, &[(903, 10, true), (912, 90, true)]);
         check(&mut loan, &[(913, 99, false)]);
+    }
+
+    #[test]
+    fn a_copy_that_is_over_holds_nothing() {
+        let mut loan = Loan::default();
+        check(&mut loan, &[(1, 100, true)]);
+        loan.shorten();
+        assert!(loan.holds_back_pass(at(2), 100));
+        assert!(!loan.holds_back_pass(at(3), 100));
     }
 
     #[test]
