@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
-use crate::run_test::{measure, measure_now, near, one_of_three, settings};
+use crate::run_test::{measure, near, one_of_three, settings};
 use crate::sink::{AnswerAt, Sink};
 use crate::{Acks, Driver, During, Error, Kind, Mode, Outcome, Rate, Settings, Stop, run};
 
 /// The broker answers nothing from 1 s to 1.5 s after the first request, which is 0.5 s of the measured time.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_pause_is_told_of_the_event_before_it() {
     one_of_three(&[Driver::Kafka, Driver::Client, Driver::Native], |driver| {
         let first = OnceLock::new();
@@ -22,7 +23,7 @@ fn a_pause_is_told_of_the_event_before_it() {
                 false => came,
             }
         });
-        let (outcome, dir) = measure_now(Some(answer_at), Rate::PerSecond(1000.0), |settings| {
+        let (outcome, dir) = measure(Some(answer_at), Rate::PerSecond(1000.0), |settings| {
             settings.target.driver = driver;
             settings.load.acks = Acks::Leader;
             let heard = settings.out.join("heard");
@@ -48,6 +49,7 @@ fn a_pause_is_told_of_the_event_before_it() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_command_that_fails_or_takes_too_long_spoils_the_run() {
     let reasons = |command: &str| {
         let (outcome, _dir) = measure(None, Rate::PerSecond(100.0), |settings| {

@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn every_line_is_measured() {
         // Not where temporary files are: memory has no direct I/O.
-        let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
         let floor = floor(dir.path(), &Stop::default()).unwrap();
         assert_eq!(floor.lines.len(), 7);
         for line in &floor.lines {

@@ -1,6 +1,6 @@
 //! The generator against brokers whose answers are known.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -46,23 +46,7 @@ pub(crate) fn settings(sink: &Sink, dir: &TempDir, rate: Rate) -> Settings {
     }
 }
 
-/// What is judged by its times has the machine to itself; what is counted shares it.
-static MACHINE: RwLock<()> = RwLock::new(());
-
-pub(crate) fn shared() -> RwLockReadGuard<'static, ()> {
-    MACHINE.read().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(crate) fn measure(
-    answer_at: Option<AnswerAt>,
-    rate: Rate,
-    change: impl FnOnce(&mut Settings),
-) -> (Outcome, TempDir) {
-    let _shared = shared();
-    measure_now(answer_at, rate, change)
-}
-
-pub(crate) fn measure_now(
     answer_at: Option<AnswerAt>,
     rate: Rate,
     change: impl FnOnce(&mut Settings),
@@ -92,7 +76,6 @@ pub(crate) fn one_of_three<T: Copy + Send + Sync>(
     cases: &[T],
     measurement: fn(T) -> Result<(), String>,
 ) {
-    let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
     let first: Vec<Result<(), String>> = thread::scope(|scope| {
         let started = cases.iter().map(|case| scope.spawn(|| measurement(*case)));
         let started: Vec<_> = started.collect();
@@ -109,6 +92,7 @@ pub(crate) fn one_of_three<T: Copy + Send + Sync>(
 
 /// The broker answers only every second, so latencies are even between 0 and 1 s.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn known_delays_are_reported() {
     let cases = [
         (Driver::Kafka, Arrivals::Uniform),
@@ -119,7 +103,7 @@ fn known_delays_are_reported() {
         const TICK: u64 = 1_000_000_000;
         let answer_at: AnswerAt = Arc::new(|came: Monotonic| Monotonic((came.0 / TICK + 1) * TICK));
         let rate = Rate::PerSecond(6000.0);
-        let (outcome, _dir) = measure_now(Some(answer_at), rate, |settings| {
+        let (outcome, _dir) = measure(Some(answer_at), rate, |settings| {
             settings.target.driver = driver;
             settings.load.arrivals = arrivals;
             settings.load.connections = 2;
@@ -144,6 +128,7 @@ fn known_delays_are_reported() {
 /// For half a second of two nothing is answered. A closed loop would see one slow request; here
 /// every request that was meant to start in that time is slow: a quarter of all, evenly up to 500 ms.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_stall_hits_every_request_that_fell_into_it() {
     one_of_three(&[Driver::Kafka, Driver::Native], |driver| {
         let first = OnceLock::new();
@@ -156,7 +141,7 @@ fn a_stall_hits_every_request_that_fell_into_it() {
             }
         });
         let rate = Rate::PerSecond(6000.0);
-        let (outcome, _dir) = measure_now(Some(answer_at), rate, |settings| {
+        let (outcome, _dir) = measure(Some(answer_at), rate, |settings| {
             settings.target.driver = driver;
         });
         let publish = outcome.publish_latency_us.unwrap();
@@ -201,6 +186,7 @@ fn a_run_leaves_its_folder() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn the_closed_loop_keeps_so_many_in_flight() {
     const WAIT: Duration = Duration::from_millis(20);
     let answer_at: AnswerAt = Arc::new(|came| came + WAIT);
@@ -221,8 +207,8 @@ fn the_closed_loop_keeps_so_many_in_flight() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn what_was_measured_before_a_stop_is_kept() {
-    let _shared = shared();
     let sink = Sink::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, Rate::PerSecond(1000.0));
@@ -284,7 +270,6 @@ fn the_native_driver_compresses_and_refuses_acks_0() {
 
 #[test]
 fn a_sweep_leaves_a_folder_a_rate() {
-    let _shared = shared();
     let sink = Sink::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, Rate::Max);

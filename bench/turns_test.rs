@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::run_test::{settings, shared};
+use crate::run_test::settings;
 use crate::sink::{AnswerAt, Sink};
 use crate::{Kind, Rate, Stop, against};
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn the_slower_of_two_clusters_is_told() {
     const WAIT: Duration = Duration::from_millis(50);
-    let _shared = shared();
     let slow: AnswerAt = Arc::new(|came| came + WAIT);
     let (quick, slow) = (Sink::start(None).unwrap(), Sink::start(Some(slow)).unwrap());
     let dir = tempfile::tempdir().unwrap();

@@ -10,9 +10,9 @@ use corelog_rt::Runtime;
 
 use crate::replica::{Outside, ReadRange};
 
-pub(crate) struct Site<R: Runtime> {
-    pub(crate) rt: R,
-    pub(crate) log: Log<R>,
+pub(crate) struct Site {
+    pub(crate) rt: Runtime,
+    pub(crate) log: Log,
     pub(crate) node: NodeId,
     /// How many cores this node has.
     pub(crate) cores: u16,
@@ -22,7 +22,7 @@ pub(crate) struct Site<R: Runtime> {
     pub(crate) disk_reserve_bytes: u64,
 }
 
-impl<R: Runtime> Site<R> {
+impl Site {
     pub(crate) fn core(&self) -> CoreId {
         self.rt.core()
     }
@@ -33,7 +33,7 @@ impl<R: Runtime> Site<R> {
     }
 }
 
-impl<R: Runtime> Outside for Site<R> {
+impl Outside for Site {
     fn now(&self) -> Monotonic {
         self.rt.now()
     }

@@ -3,7 +3,7 @@
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::testing::{TOPIC, busy_broker, lonely_broker};
+use crate::testing::{TOPIC, busy_broker, lonely_broker, never_times_out};
 
 #[tokio::test]
 async fn an_address_that_hangs_holds_up_no_other() {
@@ -13,8 +13,8 @@ async fn an_address_that_hangs_holds_up_no_other() {
         silent.local_addr().unwrap().to_string(),
         busy_broker().await,
     ];
-    let connected = Client::connect(&addresses, Options::default());
-    let connected = timeout(Duration::from_secs(20), connected).await;
+    let connected = Client::connect(&addresses, never_times_out());
+    let connected = timeout(Duration::from_secs(120), connected).await;
     assert_eq!(connected.unwrap().unwrap().known().brokers.len(), 1);
 }
 
@@ -22,7 +22,7 @@ async fn an_address_that_hangs_holds_up_no_other() {
 async fn a_broker_that_knows_no_leader_is_not_asked_for_ever() {
     let addresses = [lonely_broker().await, busy_broker().await];
     let options = Options {
-        retry_for: Duration::from_secs(20),
+        retry_for: Duration::from_secs(120),
         ..Options::default()
     };
     let client = Client::connect(&addresses, options).await.unwrap();

@@ -87,7 +87,7 @@ mod tests {
             ..Options::default()
         };
         let pool = Arc::new(Pool::default());
-        let (began, mut callers) = (Instant::now(), JoinSet::new());
+        let mut callers = JoinSet::new();
         for _ in 0..100 {
             let (pool, broker, options) = (Arc::clone(&pool), broker.clone(), options.clone());
             callers.spawn(async move {
@@ -100,6 +100,10 @@ mod tests {
             });
         }
         assert!(callers.join_all().await.into_iter().all(|failed| failed));
-        assert!(began.elapsed() < Duration::from_secs(25));
+        let (silent, mut tries) = (silent.into_std().unwrap(), 0);
+        while silent.accept().is_ok() {
+            tries += 1;
+        }
+        assert_eq!(tries, 1);
     }
 }

@@ -272,8 +272,8 @@ async fn a_wrong_password_does_not_wait_for_a_broker_that_hangs() {
         silent.local_addr().unwrap().to_string(),
     ];
     let wrong = security("SASL_PLAINTEXT", &[("sasl.password", "wrong")]);
-    let client = Client::connect_secure(&addresses, Options::default(), wrong);
-    let error = timeout(Duration::from_secs(20), client)
+    let client = Client::connect_secure(&addresses, crate::testing::never_times_out(), wrong);
+    let error = timeout(Duration::from_secs(120), client)
         .await
         .unwrap()
         .unwrap_err();

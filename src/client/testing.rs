@@ -183,3 +183,14 @@ fn listed(offset: i64) -> ListOffsetsResponse<'static> {
         ..Default::default()
     }
 }
+
+/// With these, a client that waits for a broker that hangs does so for longer than any test.
+pub(crate) fn never_times_out() -> crate::Options {
+    let hour = std::time::Duration::from_secs(3600);
+    crate::Options {
+        connect_timeout: hour,
+        request_timeout: hour,
+        retry_for: hour,
+        ..crate::Options::default()
+    }
+}

@@ -49,7 +49,7 @@ mod observation;
 #[cfg(test)]
 mod peers_test;
 mod piggyback;
-#[cfg(feature = "planted")]
+#[cfg(debug_assertions)]
 pub mod planted;
 mod proposals;
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! A bug on purpose, so that a test of the simulator can show that its checkers see it.
 //!
-//! It exists only with the feature `planted`, which nothing turns on but the simulator's tests,
-//! and sleeps until a thread wakes it.
+//! It exists only in builds with debug assertions, so never in a release. It sleeps until a thread wakes it.
 
 use std::cell::Cell;
 

@@ -154,7 +154,7 @@ impl Store {
 
     /// Takes what the engine wants appended; an overlap is cut off first.
     pub(crate) fn append(&mut self, raft: Vec<RaftEntry>) -> Result<Vec<Entry>, String> {
-        #[cfg(feature = "planted")]
+        #[cfg(debug_assertions)]
         let raft = self.without_conflicts(raft);
         let Some(first) = raft.first() else {
             return Ok(Vec::new());
@@ -199,7 +199,7 @@ impl Store {
     }
 
     /// The planted bug: what would cut off an entry is left out.
-    #[cfg(feature = "planted")]
+    #[cfg(debug_assertions)]
     fn without_conflicts(&self, mut raft: Vec<RaftEntry>) -> Vec<RaftEntry> {
         let last = self.last().0;
         raft.retain(|entry| !crate::planted::keeps_conflicts() || entry.index > last.0);

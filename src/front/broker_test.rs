@@ -16,7 +16,6 @@ use corelog_coordinator::groups::{
 };
 use corelog_coordinator::{Error as Refusal, Kind, Producer, Reply, Request as Asked};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
-use corelog_rt::Runtime;
 use futures_lite::future::zip;
 
 use crate::node::{Node, check};

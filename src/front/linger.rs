@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use corelog_broker::Broker;
-use corelog_rt::Runtime;
 
 use crate::Door;
 
@@ -17,7 +16,7 @@ const LINGER_MAX: Duration = Duration::from_millis(500);
 
 /// After [`Broker::hand_over`] on all cores, and before [`Door::drain`] on any. Returns at once if clients have no other
 /// node to go to.
-pub async fn linger<R: Runtime>(broker: &Broker<R>, doors: &[Door<R>]) {
+pub async fn linger(broker: &Broker, doors: &[Door]) {
     let nodes: Vec<_> = broker.image(|image| image.nodes().map(|node| node.id).collect());
     let is_other = |node| node != broker.node() && broker.can_reach(node);
     if !nodes.into_iter().any(is_other) {

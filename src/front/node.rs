@@ -14,7 +14,7 @@ use corelog_cluster::{Admission, ClusterId, Local, core_of};
 use corelog_log::{JournalId, JournalOptions, Share};
 use corelog_record::{BatchBuilder, Codec, records};
 use corelog_rt::{Notify, Runtime, Shared};
-use corelog_sim::{Host, Options as SimOptions, Sim, SimRuntime};
+use corelog_sim::{Host, Options as SimOptions, Sim};
 use corelog_wire::kafka::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
 };
@@ -29,15 +29,15 @@ const SECOND: Duration = Duration::from_secs(1);
 type Cores = Shared<Vec<Option<Core>>>;
 
 struct Core {
-    broker: Broker<SimRuntime>,
-    kafka: Door<SimRuntime>,
-    native: Door<SimRuntime>,
+    broker: Broker,
+    kafka: Door,
+    native: Door,
 }
 
 /// What a test may look at from the client's machine.
 #[derive(Clone)]
 pub(crate) struct Node {
-    rt: SimRuntime,
+    rt: Runtime,
     server: Host,
     cores: Cores,
     boot: Boot,
@@ -146,7 +146,7 @@ struct Boot {
 }
 
 impl Boot {
-    async fn run(self, rt: SimRuntime) {
+    async fn run(self, rt: Runtime) {
         let core = usize::from(rt.core().0);
         if core == 0 {
             self.scan(&rt).await;
@@ -205,7 +205,7 @@ impl Boot {
             .with(|cores| cores[usize::from(rt.core().0)] = Some(core));
     }
 
-    async fn scan(&self, rt: &SimRuntime) {
+    async fn scan(&self, rt: &Runtime) {
         let scan = corelog_log::scan(rt, Path::new("/data"), &self.named)
             .await
             .unwrap();
@@ -232,7 +232,7 @@ impl Peers for Silent {
     fn know(&self, _: &corelog_cluster::Node) {}
 }
 
-async fn register(broker: &Broker<SimRuntime>, id: NodeId) {
+async fn register(broker: &Broker, id: NodeId) {
     let node = corelog_cluster::Node {
         id,
         host: "broker.test".into(),
@@ -289,21 +289,21 @@ impl Node {
         self.start(&journals()).await;
     }
 
-    pub(crate) fn runtime(&self) -> &SimRuntime {
+    pub(crate) fn runtime(&self) -> &Runtime {
         &self.rt
     }
 
-    pub(crate) fn broker(&self, core: usize) -> Broker<SimRuntime> {
+    pub(crate) fn broker(&self, core: usize) -> Broker {
         self.cores
             .with(|cores| cores[core].as_ref().unwrap().broker.clone())
     }
 
-    pub(crate) fn door(&self, core: usize) -> Door<SimRuntime> {
+    pub(crate) fn door(&self, core: usize) -> Door {
         self.cores
             .with(|cores| cores[core].as_ref().unwrap().kafka.clone())
     }
 
-    pub(crate) fn native_door(&self, core: usize) -> Door<SimRuntime> {
+    pub(crate) fn native_door(&self, core: usize) -> Door {
         self.cores
             .with(|cores| cores[core].as_ref().unwrap().native.clone())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_rt::{Listener, Stream};
+use corelog_rt::Stream;
 use corelog_tls_stream::MaybeTls;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

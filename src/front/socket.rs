@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use corelog_rt::{Listener, Stream};
+use corelog_rt::Stream;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 const BACKLOG: u32 = 1024;
@@ -48,14 +48,12 @@ impl From<TcpListener> for SocketListener {
     }
 }
 
-impl Listener for SocketListener {
-    type Stream = Socket;
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
+impl SocketListener {
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
 
-    fn accept(&self) -> impl Future<Output = io::Result<Socket>> + 'static {
+    pub fn accept(&self) -> impl Future<Output = io::Result<Socket>> + 'static {
         let listener = Arc::clone(&self.0);
         async move {
             let (stream, peer) = listener.accept().await?;

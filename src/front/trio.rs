@@ -13,7 +13,7 @@ use corelog_broker::{AdminRequest, Broker, PartitionKey, Peers, Setup, Traffic, 
 use corelog_cluster::{ClusterId, Local, Node, TopicSpec};
 use corelog_log::JournalId;
 use corelog_rt::{Notify, Runtime, Shared};
-use corelog_sim::{Host, Options as SimOptions, Sim, SimRuntime};
+use corelog_sim::{Host, Options as SimOptions, Sim};
 
 use crate::node::{Client, log_options};
 use crate::{Budget, Door, Options, kafka};
@@ -29,7 +29,7 @@ type Inbox = Shared<VecDeque<(Monotonic, NodeId, Bytes)>>;
 
 #[derive(Clone)]
 pub(crate) struct Trio {
-    pub(crate) rt: SimRuntime,
+    pub(crate) rt: Runtime,
     machines: [Machine; 3],
     /// No frame arrives, and no node notices.
     is_jammed: Shared<bool>,
@@ -38,7 +38,7 @@ pub(crate) struct Trio {
 #[derive(Clone)]
 struct Machine {
     host: Host,
-    serving: Shared<Option<(Broker<SimRuntime>, Door<SimRuntime>)>>,
+    serving: Shared<Option<(Broker, Door)>>,
     inbox: Inbox,
     arrived: Notify,
 }
@@ -46,7 +46,7 @@ struct Machine {
 /// One node's way to the others.
 struct Wire {
     from: NodeId,
-    rt: SimRuntime,
+    rt: Runtime,
     inboxes: [(Inbox, Notify); 3],
     is_jammed: Shared<bool>,
 }
@@ -101,7 +101,7 @@ pub(crate) fn check(test: impl AsyncFnOnce(Trio) + 'static) {
 }
 
 impl Trio {
-    async fn boot(self, rt: SimRuntime, node: i32) {
+    async fn boot(self, rt: Runtime, node: i32) {
         let broker = self.open(&rt, NodeId(node)).await;
         let machine = self.machines[place(node)].clone();
         rt.spawn(machine.clone().deliver(broker.clone()));
@@ -135,7 +135,7 @@ impl Trio {
         machine.serving.with(|slot| *slot = serving);
     }
 
-    async fn open(&self, rt: &SimRuntime, node: NodeId) -> Broker<SimRuntime> {
+    async fn open(&self, rt: &Runtime, node: NodeId) -> Broker {
         let scan = corelog_log::scan(rt, Path::new("/data"), &[]).await;
         let mut shares = scan.unwrap().share_out(&[JournalId(1)], 1, |_| CoreId(0));
         let voter = |node: i32| Member {
@@ -168,7 +168,7 @@ impl Trio {
         opened.start().await.unwrap()
     }
 
-    pub(crate) fn broker(&self, node: i32) -> Broker<SimRuntime> {
+    pub(crate) fn broker(&self, node: i32) -> Broker {
         let serving = &self.machines[place(node)].serving;
         serving.with(|serving| serving.as_ref().unwrap().0.clone())
     }
@@ -254,7 +254,7 @@ impl Trio {
 }
 
 impl Machine {
-    async fn deliver(self, broker: Broker<SimRuntime>) {
+    async fn deliver(self, broker: Broker) {
         let rt = broker.runtime();
         loop {
             let Some((at, from, frame)) = self.inbox.with(VecDeque::pop_front) else {

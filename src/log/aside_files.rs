@@ -53,7 +53,7 @@ impl Group {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Everything below is in segments; 0 if the group is unknown.
     pub fn settled_upto(&self, group: GroupId) -> Offset {
         self.with(|c| {
@@ -244,7 +244,7 @@ pub(crate) fn aside_path(folder: &Path, name: Offset) -> PathBuf {
 ///
 /// # Errors
 /// `Io` for a failure that says nothing of the file.
-pub(crate) async fn load<R: Runtime>(rt: &R, path: &Path) -> Result<Result<Bytes, Flaw>, Error> {
+pub(crate) async fn load(rt: &Runtime, path: &Path) -> Result<Result<Bytes, Flaw>, Error> {
     let bytes = match rt.read_small(path).await {
         Ok(bytes) => Bytes::from(bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Flaw::Missing)),

@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Slot, Term, TopicId};
-use corelog_rt::Runtime;
 
 use crate::codec::count_u32;
 use crate::state::group::Group;
 use crate::{CorruptRange, Error, GroupConfig, GroupStats, Kind, Log, Position, TermStart};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Adds an empty group; synchronous, because nothing is promised before its first append is
     /// persisted: a group that is missing after a crash is created again from metadata. Its folder
     /// is made with its first segment, so that a partition that never settles costs no file.

@@ -1,7 +1,7 @@
 //! One core's log: the journal, the segments, and what is read from them.
 //!
 //! Owns every byte under `DIR/journal` and `DIR/topics` (see `docs/internals/formats.md`, *Disk*). Each core
-//! has one [`Log`], generic over the runtime; nothing in it crosses a thread but [`Share`], which
+//! has one [`Log`]; nothing in it crosses a thread but [`Share`], which
 //! a [`scan`] hands out at boot. `append` is synchronous and fills the pending journal frame; the
 //! log's own task writes frames, and [`Log::events`] says what became durable.
 //!
@@ -30,7 +30,7 @@ mod disk;
 mod error;
 mod journal;
 mod options;
-#[cfg(feature = "planted")]
+#[cfg(debug_assertions)]
 pub mod planted;
 mod read;
 mod recovery;

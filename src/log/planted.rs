@@ -1,8 +1,7 @@
 //! Bugs on purpose, so that a test can show that checkers see them.
 //!
-//! They exist only with the feature `planted`, which nothing turns on but the simulator's tests and
-//! the check of the fault harness. They sleep until a thread wakes one, or the environment does for
-//! the whole process: `PLANTED_BUG` with a bug's name.
+//! They exist only in builds with debug assertions, so never in a release. They sleep until a thread wakes one,
+//! or the environment does for the whole process: `PLANTED_BUG` with a bug's name.
 
 use std::cell::Cell;
 use std::sync::OnceLock;

@@ -33,7 +33,7 @@ pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cor
         .min(options.file_bytes)
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Why the journal cannot go on, if it cannot.
     fn waits_for(&self, free_bytes: u64) -> Option<String> {
         if !self.journal.is_blocked() {
@@ -50,7 +50,7 @@ impl<F: Clone> Core<F> {
 /// Watches the free space until the journal is closed: refuses appends before the disk is full,
 /// bounds the journal, and takes up work that stopped for lack of space. It runs from the first
 /// moment of a start, which may need room itself.
-pub(crate) async fn monitor_space<R: Runtime>(log: Log<R>) {
+pub(crate) async fn monitor_space(log: Log) {
     let mut waits: Option<Monotonic> = None;
     let mut tried = Monotonic::default();
     loop {
@@ -93,11 +93,7 @@ pub(crate) async fn monitor_space<R: Runtime>(log: Log<R>) {
 }
 
 /// Says what the journal waits for once that has lasted; returns since when.
-fn say_waits<R: Runtime>(
-    log: &Log<R>,
-    since: Option<Monotonic>,
-    space: Space,
-) -> Option<Monotonic> {
+fn say_waits(log: &Log, since: Option<Monotonic>, space: Space) -> Option<Monotonic> {
     let why = log.with(|c| c.waits_for(space.free_bytes))?;
     let now = log.rt.now();
     match since {
@@ -116,8 +112,8 @@ fn say_waits<R: Runtime>(
 /// # Errors
 /// The same, if it is no lack of space that may pass: much is free, and the file system takes nothing,
 /// as without an inode.
-pub(crate) async fn wait_for_space<R: Runtime>(
-    rt: &R,
+pub(crate) async fn wait_for_space(
+    rt: &Runtime,
     dir: &Path,
     bytes: u64,
     error: Error,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::NodeId;
-use corelog_rt::{Credits, Runtime, Shared, timeout};
+use corelog_rt::{Credits, Shared, timeout};
 
 use crate::age::{Age, Quorum, Stored, Unsaved};
 use crate::age_file::{NAME, decode, encode};
@@ -25,8 +25,8 @@ const LAST_WRITE_MAX: Duration = Duration::from_secs(2);
 const LAST_BEAT: Duration = Duration::from_millis(5);
 
 /// Lives on core 0. All cores of the node must [`Peers::share`] their directories. Clones are the same.
-pub struct AgeKeeper<R: Runtime> {
-    peers: Rc<Inner<R>>,
+pub struct AgeKeeper {
+    peers: Rc<Inner>,
     path: PathBuf,
     /// One write at a time, so that the file never goes back.
     turn: Credits,
@@ -35,7 +35,7 @@ pub struct AgeKeeper<R: Runtime> {
     was_outdated: bool,
 }
 
-impl<R: Runtime> Clone for AgeKeeper<R> {
+impl Clone for AgeKeeper {
     fn clone(&self) -> Self {
         Self {
             peers: Rc::clone(&self.peers),
@@ -47,13 +47,13 @@ impl<R: Runtime> Clone for AgeKeeper<R> {
     }
 }
 
-impl<R: Runtime> AgeKeeper<R> {
+impl AgeKeeper {
     /// Waits until this node and its peers, a quorum together, have compared. No core may send or
     /// [`Peers::attach`] before this returns.
     ///
     /// # Errors
     /// The file is there and can't be read; what to do about that.
-    pub async fn prove(peers: &Peers<R>, dir: &Path, quorum: Quorum) -> Result<Self, String> {
+    pub async fn prove(peers: &Peers, dir: &Path, quorum: Quorum) -> Result<Self, String> {
         let mut keeper = Self {
             peers: Rc::clone(&peers.0),
             path: dir.join(NAME),

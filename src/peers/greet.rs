@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
-use corelog_rt::{Runtime, Stream};
+use corelog_rt::{Stream, TcpStream};
 use corelog_tls::authority::Holder;
 use corelog_tls_stream::MaybeTls;
 
@@ -69,7 +69,7 @@ async fn refuse<S: Stream>(stream: &S, node: Option<NodeId>, why: Refusal) -> Fa
     Failed::Refused(node, why)
 }
 
-impl<R: Runtime> Inner<R> {
+impl Inner {
     /// Nobody without the secret can tell the next one from earlier ones.
     fn nonce(&self) -> [u8; 16] {
         let random = [
@@ -104,7 +104,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// Returns once an open connection would be refused: its node was removed, or this one has come to require TLS.
-    pub(crate) async fn until_refused(&self, stream: &MaybeTls<R::Stream>) {
+    pub(crate) async fn until_refused(&self, stream: &MaybeTls<TcpStream>) {
         if self.tls.get().is_none() {
             return std::future::pending().await;
         }
@@ -134,7 +134,7 @@ impl<R: Runtime> Inner<R> {
     /// The answer to a node that wants to become a member. What becomes of that, it is told when it calls again.
     async fn hear(
         &self,
-        stream: &MaybeTls<R::Stream>,
+        stream: &MaybeTls<TcpStream>,
         head: &[u8; HEAD_BYTES],
         mut about: Introduction,
     ) -> io::Result<Result<Vec<u8>, Refusal>> {
@@ -152,7 +152,7 @@ impl<R: Runtime> Inner<R> {
     /// This core has connected and expects a certain other one.
     pub(crate) async fn greet(
         &self,
-        stream: &MaybeTls<R::Stream>,
+        stream: &MaybeTls<TcpStream>,
         expected: (NodeId, CoreId),
         lane: Lane,
     ) -> Result<Hello, Failed> {
@@ -187,7 +187,7 @@ impl<R: Runtime> Inner<R> {
     /// none if it was only a question.
     pub(crate) async fn welcome(
         &self,
-        stream: &MaybeTls<R::Stream>,
+        stream: &MaybeTls<TcpStream>,
     ) -> Result<Option<(Hello, [u8; HEAD_BYTES])>, Failed> {
         let theirs = receive(stream).await?;
         let (tls, certified) = (self.tls.get(), Proven::by(stream));

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use corelog_rt::{Credits, Listener, Notify, Runtime, Stream, timeout};
+use corelog_rt::{Credits, Listener, Notify, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
@@ -47,9 +47,9 @@ impl From<Bad> for Ended {
     }
 }
 
-impl<R: Runtime> Inner<R> {
+impl Inner {
     /// Lets others in. Never returns.
-    pub(crate) async fn accept(self: &Rc<Self>, listener: &R::Listener) {
+    pub(crate) async fn accept(self: &Rc<Self>, listener: &Listener) {
         let strangers = Credits::new(STRANGERS_MAX);
         loop {
             let place = strangers.take(1).await;
@@ -76,8 +76,8 @@ impl<R: Runtime> Inner<R> {
     /// Greets whoever has connected, for as long as a stranger gets.
     async fn let_in(
         &self,
-        stream: &R::Stream,
-    ) -> Option<(MaybeTls<R::Stream>, Hello, [u8; HEAD_BYTES])> {
+        stream: &TcpStream,
+    ) -> Option<(MaybeTls<TcpStream>, Hello, [u8; HEAD_BYTES])> {
         let stop = Notify::new();
         let id = self.nodes.with(|nodes| {
             let id = nodes.next_id();
@@ -141,7 +141,7 @@ impl<R: Runtime> Inner<R> {
     /// Receives frames until the connection ends.
     async fn serve(
         self: &Rc<Self>,
-        stream: &MaybeTls<R::Stream>,
+        stream: &MaybeTls<TcpStream>,
         hello: &Hello,
         proof: [u8; HEAD_BYTES],
     ) {
@@ -182,7 +182,7 @@ impl<R: Runtime> Inner<R> {
 
     async fn receive(
         &self,
-        stream: &MaybeTls<R::Stream>,
+        stream: &MaybeTls<TcpStream>,
         hello: &Hello,
         pulse: &Pulse,
     ) -> Result<Infallible, Ended> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
-use corelog_rt::{Runtime, Shared, Stream, timeout};
+use corelog_rt::{Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
@@ -66,7 +66,7 @@ struct Dialed<S: Stream> {
     plain: Option<PlainLink>,
 }
 
-impl<R: Runtime> Inner<R> {
+impl Inner {
     /// Connects whenever somebody wants to send, until the link is closed.
     pub(crate) async fn drive(self: Rc<Self>, to: Target, link: Link) {
         // The log has a line for the present series of failed attempts.
@@ -114,7 +114,7 @@ impl<R: Runtime> Inner<R> {
         &self,
         to: Target,
         address: Option<SocketAddr>,
-    ) -> Result<Dialed<R::Stream>, Failed> {
+    ) -> Result<Dialed<TcpStream>, Failed> {
         let nowhere = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let address = address.ok_or(nowhere)?;
         let plain = self.tls.get().and_then(MutualTls::plain_link);
@@ -127,7 +127,7 @@ impl<R: Runtime> Inner<R> {
         &self,
         address: SocketAddr,
         tls: Option<&MutualTls>,
-    ) -> io::Result<MaybeTls<R::Stream>> {
+    ) -> io::Result<MaybeTls<TcpStream>> {
         let connecting = timeout(&self.rt, CONNECT_WAIT, self.rt.connect(address));
         let stream = connecting.await.map_err(late)??;
         let Some(tls) = tls else {
@@ -142,9 +142,9 @@ impl<R: Runtime> Inner<R> {
     async fn greeted(
         &self,
         to: Target,
-        stream: MaybeTls<R::Stream>,
+        stream: MaybeTls<TcpStream>,
         plain: Option<PlainLink>,
-    ) -> Result<Dialed<R::Stream>, Failed> {
+    ) -> Result<Dialed<TcpStream>, Failed> {
         let greeting = self.greet(&stream, (to.node, to.core), to.lane);
         let hello = timeout(&self.rt, GREET_WAIT, greeting)
             .await
@@ -183,7 +183,7 @@ impl<R: Runtime> Inner<R> {
         self: &Rc<Self>,
         to: Target,
         link: &Link,
-        mut dialed: Dialed<R::Stream>,
+        mut dialed: Dialed<TcpStream>,
     ) -> Duration {
         let began = self.rt.now();
         let mut risen = None;
@@ -221,9 +221,9 @@ impl<R: Runtime> Inner<R> {
         &self,
         to: Target,
         link: &Link,
-        dialed: &Dialed<R::Stream>,
+        dialed: &Dialed<TcpStream>,
         pulse: &Pulse,
-    ) -> Option<Dialed<R::Stream>> {
+    ) -> Option<Dialed<TcpStream>> {
         let (stream, next) = (&dialed.stream, Shared::new(None));
         let preparing = async {
             if let (Some(tls), Some(_)) = (self.tls.get(), &dialed.plain) {
@@ -251,7 +251,7 @@ impl<R: Runtime> Inner<R> {
         to: Target,
         address: SocketAddr,
         tls: &MutualTls,
-    ) -> MaybeTls<R::Stream> {
+    ) -> MaybeTls<TcpStream> {
         loop {
             self.rt.sleep(SWEEP).await;
             if tls.stage() >= Stage::Dial {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use corelog_base::{CoreId, Gathered, NodeId};
-use corelog_rt::{Gate, Listener, Notify, Runtime, Shared};
+use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
 use crate::age::Age;
@@ -27,16 +27,16 @@ use crate::refusal::Refusal;
 use crate::relay::Relays;
 
 /// Clones are the same end.
-pub struct Peers<R: Runtime>(pub(crate) Rc<Inner<R>>);
+pub struct Peers(pub(crate) Rc<Inner>);
 
-impl<R: Runtime> Clone for Peers<R> {
+impl Clone for Peers {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-pub(crate) struct Inner<R: Runtime> {
-    pub(crate) rt: R,
+pub(crate) struct Inner {
+    pub(crate) rt: Runtime,
     pub(crate) me: Me,
     pub(crate) options: Options,
     /// None before [`Peers::attach`]; then nobody is let in.
@@ -55,37 +55,44 @@ pub(crate) struct Inner<R: Runtime> {
     gate: Gate,
 }
 
-impl<R: Runtime> Peers<R> {
+impl Peers {
     /// Listens until [`Peers::close`]. This core can send and answer questions at once; other nodes are
     /// let in from [`Peers::attach`] on.
     ///
     /// # Errors
     /// If the address cannot be listened on.
-    pub async fn open(rt: R, me: Me, listen: SocketAddr, options: Options) -> io::Result<Self> {
-        let listener = rt.listen(listen).await?;
-        let inner = Rc::new(Inner {
-            rt,
-            me,
-            options,
-            receiver: Shared::new(None),
-            nodes: Shared::new(Nodes::new(options)),
-            listening: listener.local_addr()?,
-            no_accepts: Notify::new(),
-            no_sweeps: Notify::new(),
-            no_carrying: Notify::new(),
-            relays: OnceCell::new(),
-            tls: OnceCell::new(),
-            gate: Gate::new(),
-        });
-        let accepting = Rc::clone(&inner);
-        inner.spawn(async move {
-            or(accepting.no_accepts.notified(), accepting.accept(&listener)).await;
-        });
-        let sweeping = Rc::clone(&inner);
-        inner.spawn(async move {
-            or(sweeping.no_sweeps.notified(), sweeping.sweep()).await;
-        });
-        Ok(Self(inner))
+    pub fn open(
+        rt: Runtime,
+        me: Me,
+        listen: SocketAddr,
+        options: Options,
+    ) -> BoxFuture<'static, io::Result<Self>> {
+        Box::pin(async move {
+            let listener = rt.listen(listen).await?;
+            let inner = Rc::new(Inner {
+                rt,
+                me,
+                options,
+                receiver: Shared::new(None),
+                nodes: Shared::new(Nodes::new(options)),
+                listening: listener.local_addr()?,
+                no_accepts: Notify::new(),
+                no_sweeps: Notify::new(),
+                no_carrying: Notify::new(),
+                relays: OnceCell::new(),
+                tls: OnceCell::new(),
+                gate: Gate::new(),
+            });
+            let accepting = Rc::clone(&inner);
+            inner.spawn(async move {
+                or(accepting.no_accepts.notified(), accepting.accept(&listener)).await;
+            });
+            let sweeping = Rc::clone(&inner);
+            inner.spawn(async move {
+                or(sweeping.no_sweeps.notified(), sweeping.sweep()).await;
+            });
+            Ok(Self(inner))
+        })
     }
 
     /// Lets other nodes in. The receiver is told what they send, and first which nodes can be reached
@@ -214,7 +221,7 @@ impl<R: Runtime> Peers<R> {
     }
 }
 
-impl<R: Runtime> Inner<R> {
+impl Inner {
     /// Runs a task that [`Peers::close`] waits for; dropped if that was called.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         if let Some(pass) = self.gate.enter() {

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use corelog_base::{Gathered, NodeId};
-use corelog_rt::Runtime;
 
 use crate::link::Link;
 use crate::outgoing::Target;
@@ -11,7 +10,7 @@ use crate::peers::Inner;
 use crate::receiver::{Dropped, Sent};
 use crate::relay::{Parcel, Passed, Relays};
 
-impl<R: Runtime> Inner<R> {
+impl Inner {
     pub(crate) fn route(self: &Rc<Self>, to: Target, parts: Gathered) -> Sent {
         let bytes_max = self.nodes.with(|nodes| nodes.frame_bytes_max(to));
         let Some(bytes) = u32::try_from(parts.bytes())

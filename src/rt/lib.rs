@@ -1,8 +1,8 @@
 //! The runtime's seam, and what stands behind it.
 //!
 //! [`Runtime`] is what a core offers to the rooms above: tasks, timers, direct files, sockets.
-//! It has four implementations: [`ring`] and [`epoll`] (our executor on io_uring, and without it),
-//! [`mod@glommio`], and the simulator's; [`any`] is one of the first three, chosen at the start.
+//! It is one concrete type with four [backends](backend): `ring` and `epoll` (our executor on io_uring, and without
+//! it), `glommio`, and the simulator's. [`start`] runs cores on one of the first three.
 //! Beside it are primitives for one core ([`Shared`], [`oneshot`], [`Notify`],
 //! [`Gate`], [`Credits`]) and the [`mesh`] between cores; they use no runtime of their own.
 //!
@@ -10,19 +10,24 @@
 //! which state is shared by reference counting: above it, a core's state is reached through
 //! [`Shared::with`], which cannot be held across an await.
 
+// The conformance suite names this crate as the simulator does, which includes it too.
+#[cfg(test)]
+extern crate self as corelog_rt;
+
 mod allocator;
-pub mod any;
+pub mod backend;
 mod blocking;
 mod buffer;
 mod cold;
-#[cfg(any(test, feature = "conformance"))]
-pub mod conformance;
+#[cfg(test)]
+mod conformance;
 mod cores;
 mod cpus;
 mod crypto_thread;
-pub mod epoll;
+mod epoll;
 mod executor;
-pub mod glommio;
+mod glommio;
+mod handle;
 pub mod local;
 pub mod mesh;
 mod parts;
@@ -30,9 +35,10 @@ mod ports;
 mod probe;
 #[cfg(test)]
 mod real_host;
-pub mod ring;
+mod ring;
 mod seam;
 mod sys;
+mod timeout;
 
 pub use allocator::keep_freed_memory;
 pub use buffer::AlignedBuf;
@@ -40,12 +46,13 @@ pub use cold::{oversized_physical_block, space, unshare};
 pub use cores::{CommitMode, CorePlan, Cores, Heartbeats, Options};
 pub use cpus::{allowed_cpus, cpus_in_time};
 pub use crypto_thread::on_crypto_thread;
-pub use local::{
-    Credit, Credits, Elapsed, Gate, GatePass, Notify, Shared, WeakShared, oneshot, timeout,
-};
+pub use handle::{File, Listener, Runtime, TcpStream, start};
+pub use local::{Credit, Credits, Gate, GatePass, Notify, Shared, WeakShared, oneshot};
 pub use ports::HeldPort;
 pub use probe::{
     Choice, Missing, RuntimeKind, choose_runtime, is_memory, probe, probe_direct_io,
     raise_descriptor_limit,
 };
-pub use seam::{DirEntry, File, Listener, OpenMode, Runtime, Space, Stream};
+pub use ring::probe_commit;
+pub use seam::{BoxFuture, DirEntry, OpenMode, Space, Stream};
+pub use timeout::{Elapsed, timeout};

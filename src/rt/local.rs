@@ -4,12 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::mem::replace;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
-
-use crate::Runtime;
 
 /// A core's state, reached by one closure at a time. The closure is not async, so no borrow of
 /// the state lives across an await: take an owned plan, await, look up again, apply.
@@ -434,27 +431,6 @@ impl Drop for Credit {
             self.home.give(self.amount);
         }
     }
-}
-
-/// The time was up before the future was ready.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Elapsed;
-
-/// Waits for a future, at most for `limit`; drops it when the time is up.
-pub async fn timeout<R: Runtime, F: Future>(
-    rt: &R,
-    limit: Duration,
-    future: F,
-) -> Result<F::Output, Elapsed> {
-    let mut future = pin!(future);
-    let mut sleep = pin!(rt.sleep(limit));
-    poll_fn(|cx| {
-        if let Poll::Ready(out) = future.as_mut().poll(cx) {
-            return Poll::Ready(Ok(out));
-        }
-        sleep.as_mut().poll(cx).map(|()| Err(Elapsed))
-    })
-    .await
 }
 
 #[cfg(test)]

@@ -97,11 +97,7 @@ impl<M: Send + 'static> MeshEnd<M> {
 
     /// Starts the lanes' tasks. `on_parcel` is called for each parcel that arrives, in the order
     /// of its lane; it must not block.
-    pub fn attach<R: Runtime>(
-        self,
-        rt: &R,
-        on_parcel: impl FnMut(CoreId, Vec<M>) + 'static,
-    ) -> Mesh<M> {
+    pub fn attach(self, rt: &Runtime, on_parcel: impl FnMut(CoreId, Vec<M>) + 'static) -> Mesh<M> {
         let on_parcel = Shared::new(on_parcel);
         for (source, lane) in (0u16..).zip(self.lanes_in) {
             if source == self.core.0 {

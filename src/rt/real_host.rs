@@ -8,66 +8,86 @@ use std::os::unix::process::ExitStatusExt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc;
 
 use corelog_base::CoreId;
 use futures_lite::FutureExt;
 
 use crate::conformance::Harness;
-use crate::{AlignedBuf, CorePlan, File, OpenMode, Runtime, sys};
+use crate::{AlignedBuf, CorePlan, OpenMode, Options, Runtime, RuntimeKind, start, sys};
 
-/// The first panic of a main future, brought over to the thread of the test.
-#[derive(Clone, Default)]
-pub(crate) struct Panics(Arc<Mutex<Option<Box<dyn Any + Send>>>>);
+/// The harness of the three real runtimes.
+pub(crate) struct RealHost {
+    kind: RuntimeKind,
+    options: Options,
+    folder: tempfile::TempDir,
+}
 
-impl Panics {
-    pub(crate) async fn catch(self, main: impl Future<Output = ()>) {
-        if let Err(panic) = AssertUnwindSafe(main).catch_unwind().await {
-            self.0.lock().unwrap().get_or_insert(panic);
-        }
-    }
-
-    pub(crate) fn throw(self) {
-        let panic = self.0.lock().unwrap().take();
-        if let Some(panic) = panic {
-            resume_unwind(panic);
+impl RealHost {
+    pub(crate) fn new(kind: RuntimeKind, options: Options) -> Self {
+        let folder = scratch();
+        Self {
+            kind,
+            options,
+            folder,
         }
     }
 }
 
+impl Harness for RealHost {
+    fn run<F, Fut>(&self, cores: u16, main: F)
+    where
+        F: Fn(Runtime) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = ()> + 'static,
+    {
+        // The first panic of a main future is brought over to the thread of the test.
+        let (caught, panics) = mpsc::channel();
+        let main = move |rt| {
+            let (main, caught) = (main(rt), caught.clone());
+            async move {
+                if let Err(panic) = AssertUnwindSafe(main).catch_unwind().await {
+                    caught.send(panic).unwrap();
+                }
+            }
+        };
+        start(self.kind, plans(cores), self.options, main)
+            .unwrap()
+            .join();
+        if let Ok(panic) = panics.try_recv() {
+            resume_unwind(panic);
+        }
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.folder.path().join("files")
+    }
+
+    /// Needs a process of its own.
+    fn exhaust_descriptors(_: &Runtime) -> Box<dyn Any> {
+        sys::lower_descriptor_limit(256).unwrap();
+        let mut held = Vec::new();
+        while let Ok(file) = fs::File::open("/dev/null") {
+            held.push(file);
+        }
+        Box::new(held)
+    }
+}
+
 /// Pinned to the CPUs in turn.
-pub(crate) fn plans(cores: u16) -> Vec<CorePlan> {
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+fn plans(cores: u16) -> Vec<CorePlan> {
+    let cpus = crate::allowed_cpus();
     (0..cores)
         .map(|core| CorePlan {
             core: CoreId(core),
-            cpu: Some(usize::from(core) % cpus),
+            cpu: Some(cpus[usize::from(core) % cpus.len()]),
         })
         .collect()
 }
 
 /// An empty folder on the disk that holds the build: a temporary file system may be in memory.
 pub(crate) fn scratch() -> tempfile::TempDir {
-    let target = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target");
-    fs::create_dir_all(target).unwrap();
-    tempfile::tempdir_in(target).unwrap()
-}
-
-/// A folder, and the path of one in it that does not exist yet.
-pub(crate) fn folder() -> (tempfile::TempDir, PathBuf) {
-    let folder = scratch();
-    let path = folder.path().join("files");
-    (folder, path)
-}
-
-/// Opens files until there are no descriptors left. Needs a process of its own.
-pub(crate) fn exhaust_descriptors() -> Box<dyn Any> {
-    sys::lower_descriptor_limit(256).unwrap();
-    let mut held = Vec::new();
-    while let Ok(file) = fs::File::open("/dev/null") {
-        held.push(file);
-    }
-    Box::new(held)
+    let program = std::env::current_exe().unwrap();
+    tempfile::tempdir_in(program.parent().unwrap()).unwrap()
 }
 
 /// The kernel cuts a write at the limit of a file's size, and refuses the next one. The first part

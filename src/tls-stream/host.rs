@@ -19,7 +19,7 @@ pub trait Host {
     fn wall_clock(&self) -> TimestampMs;
 }
 
-impl<R: Runtime> Host for R {
+impl Host for Runtime {
     fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

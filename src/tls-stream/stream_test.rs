@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, Random, TimestampMs};
-use corelog_rt::{CorePlan, Listener, Runtime, RuntimeKind, Stream};
-use corelog_sim::{Sim, SimRuntime};
+use corelog_rt::{CorePlan, Runtime, RuntimeKind, Stream, TcpStream};
+use corelog_sim::Sim;
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{
     Acceptor, Certificate, ClientAuth, ClientOptions, Connector, HostNameCheck, ServerOptions,
@@ -21,10 +21,7 @@ const WAIT: Duration = Duration::from_secs(60);
 
 type Opened<S> = io::Result<MaybeTls<S>>;
 
-fn simulate<F: Future<Output = ()> + 'static>(
-    seed: u64,
-    main: impl FnOnce(SimRuntime) -> F,
-) -> u64 {
+fn simulate<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(Runtime) -> F) -> u64 {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let host = sim.add_host();
     sim.block_on(&host, main(host.runtime(CoreId(0))));
@@ -53,7 +50,7 @@ fn sides((client, server): &(ClientOptions, ServerOptions)) -> (Connector, Accep
     )
 }
 
-async fn sockets<R: Runtime>(rt: &R) -> (R::Stream, R::Stream) {
+async fn sockets(rt: &Runtime) -> (TcpStream, TcpStream) {
     let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let (near, far) = zip(
         rt.connect(listener.local_addr().unwrap()),
@@ -64,7 +61,7 @@ async fn sockets<R: Runtime>(rt: &R) -> (R::Stream, R::Stream) {
 }
 
 async fn shake<S: Stream>(
-    rt: &impl Runtime,
+    rt: &Runtime,
     (connector, acceptor): &(Connector, Acceptor),
     (near, far): (S, S),
 ) -> (Opened<S>, Opened<S>) {
@@ -115,7 +112,7 @@ async fn converse<S: Stream>((client, server): (Opened<S>, Opened<S>), seed: u64
 
 /// Delivers what is sent in pieces of any size, with pauses.
 #[derive(Clone)]
-struct Torn(<SimRuntime as Runtime>::Stream, SimRuntime);
+struct Torn(TcpStream, Runtime);
 
 impl Stream for Torn {
     fn peer_addr(&self) -> std::net::SocketAddr {
@@ -144,7 +141,7 @@ impl Stream for Torn {
     }
 }
 
-async fn torn_conversation(rt: SimRuntime, seed: u64) {
+async fn torn_conversation(rt: Runtime, seed: u64) {
     let mut options = options(&TestAuthority::new("root"));
     options.0.versions = [Versions::Tls12, Versions::Tls13][seed as usize % 2];
     let (connector, acceptor) = sides(&options);
@@ -186,7 +183,7 @@ fn bytes_arrive_in_order_on_the_real_runtimes() {
             converse(shake(&rt, &sides, sockets(&rt).await).await, 1, 8 << 20).await;
         };
         let plans = vec![CorePlan { core, cpu }];
-        let cores = corelog_rt::any::start(kind, plans, corelog_rt::Options::default(), main);
+        let cores = corelog_rt::start(kind, plans, corelog_rt::Options::default(), main);
         cores.unwrap().join();
     }
 }

@@ -23,6 +23,7 @@ pub(super) fn only_late(result: &Value) {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_run_writes_and_reads_every_batch() {
     let broker = Broker::start();
     let dir = tempfile::tempdir().unwrap();
@@ -151,6 +152,7 @@ fn a_sweep_leaves_what_compare_reads() {
 
 /// What the topic held before is read while more is written, and a tail reads what another writes.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn modes_read_what_they_say() {
     let broker = Broker::start();
     let measure = |mode: &str, rate: &str, more: &[&str]| {
@@ -163,7 +165,8 @@ fn modes_read_what_they_say() {
         only_late(&result);
         (result, text + &error)
     };
-    let (first, _) = measure("produce", "1000", &["--key-bytes", "8", "--pin", "0"]);
+    let cpu = corelog_rt::allowed_cpus()[0].to_string();
+    let (first, _) = measure("produce", "1000", &["--key-bytes", "8", "--pin", &cpu]);
     assert_eq!(first["end_to_end_latency_us"], Value::Null);
     assert_eq!(first["publish_latency_us"]["samples"], 1000);
     let (caught, text) = measure("catch-up", "400", &["--acks", "1"]);
@@ -181,6 +184,7 @@ fn modes_read_what_they_say() {
 
 /// Its client finds the new leaders, and the run says how long that took.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_run_outlives_a_node() {
     let (mut nodes, _, brokers) = cluster(3);
     let dir = tempfile::tempdir().unwrap();
@@ -205,6 +209,7 @@ fn a_run_outlives_a_node() {
 
 /// First by sockets of its own, then by the client library. The node that is killed is the only one that it was given.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn the_native_driver_writes_to_all_leaders_and_outlives_one() {
     let (mut nodes, join) = nodes(3);
     let joining = nodes.iter_mut().map(|node| node.join_with_native(&join));

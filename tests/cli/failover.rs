@@ -87,7 +87,10 @@ fn until_it_may_stop(brokers: &str, node: &str) {
         let (code, out, error) = run(brokers, &["cluster", "may-stop", node], "");
         match code {
             0 => return assert_eq!(out, format!("yes: node {node} may be stopped\n")),
-            1 => assert!(Instant::now() < until, "{out}{error}"),
+            1 => {
+                assert!(Instant::now() < until, "{out}{error}");
+                poll_pause();
+            }
             _ => panic!("{code}: {error}"),
         }
     }
@@ -226,6 +229,7 @@ fn a_list_of_groups_says_when_some_may_be_missing() {
 
 /// A majority holds the records, so consumers get them. Their producer has asked for three disks.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_producer_that_asks_for_three_copies_waits_for_the_third() {
     let (mut nodes, ..) = cluster(3);
     let first = nodes[0].kafka();

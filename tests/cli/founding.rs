@@ -100,6 +100,7 @@ impl Node {
         let until = Instant::now() + WAIT_MAX;
         let mut ready = self.ready();
         while ready.1.starts_with("repairing") && Instant::now() < until {
+            corelog_faults::poll_pause();
             ready = self.ready();
         }
         assert_eq!(ready, (200, "ready\n".to_owned()));
@@ -247,6 +248,7 @@ fn three_nodes_found_one_cluster_and_go_back_to_it() {
 
 /// Partitions of dead nodes keep no other node from serving.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_node_serves_although_some_partitions_have_no_majority() {
     let (mut nodes, join) = nodes(3);
     for node in &mut nodes {
@@ -324,6 +326,7 @@ fn a_first_start_that_is_killed_goes_on_where_it_was() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_signal_ends_a_node_that_waits_for_others() {
     let (mut nodes, join) = nodes(2);
     nodes[0].join(&join);

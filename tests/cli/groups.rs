@@ -32,6 +32,7 @@ fn join(broker: &Broker, group: &str, topic: &str) {
                 return;
             }
             assert!(joined.error_code.is_retriable(), "{}", joined.error_code);
+            corelog_faults::poll_pause();
         }
     });
 }

@@ -15,6 +15,7 @@ fn until_found(node: &str, list: &str, kind: &str) -> (i32, Value, Value) {
             return (code, found.clone(), said);
         }
         assert!(Instant::now() < until, "no {kind}: {out}{error}");
+        poll_pause();
     }
 }
 
@@ -42,19 +43,28 @@ fn two_replicas_are_a_warning_and_a_lost_quorum_names_its_command() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let refused = runtime.unwrap().block_on(async {
-        let client = corelog_client::Client::connect(&[left], options).await;
+    let create = async || {
+        let client =
+            corelog_client::Client::connect(std::slice::from_ref(&left), options.clone()).await?;
         let topic = corelog_client::NewTopic {
             name: "late".into(),
             partitions: None,
             replicas: None,
             configs: Vec::new(),
         };
-        let created = client.unwrap().create_topics(&[topic], false).await;
-        let created = created.and_then(|mut outcomes| outcomes.remove(0).1);
-        created.unwrap_err().to_string()
-    });
-    assert!(refused.contains(message), "{refused}");
+        let created = client.create_topics(&[topic], false).await;
+        created.and_then(|mut outcomes| outcomes.remove(0).1)
+    };
+    // On a busy machine the client's own timeout may come before the broker's answer.
+    let (runtime, deadline) = (runtime.unwrap(), Instant::now() + super::until::WAIT_MAX);
+    loop {
+        let refused = runtime.block_on(create()).unwrap_err().to_string();
+        if refused.contains(message) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{refused}");
+        poll_pause();
+    }
 }
 
 #[test]
@@ -108,7 +118,7 @@ fn corrupt(count: usize) -> (Vec<Node>, String) {
     let until = Instant::now() + Duration::from_secs(60);
     while nodes.iter().any(|node| segments(node).len() < 3) {
         assert!(Instant::now() < until, "the first segment is closed");
-        run(&brokers, &["cluster", "health"], "");
+        poll_pause();
     }
     nodes.iter_mut().for_each(Node::kill);
     for node in &mut nodes {

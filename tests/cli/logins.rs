@@ -236,6 +236,7 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
     let began = Instant::now();
     while !passes(&new) {
         assert!(began.elapsed() < PATIENCE, "the key set is not read again");
+        corelog_faults::poll_pause();
     }
     assert!(!passes(&old));
     assert_kept_nowhere(node, dir.path(), &[&old, &new]);

@@ -171,7 +171,7 @@ fn a_partition_without_any_replica_starts_empty_and_the_old_one_is_kept() {
     let until = Instant::now() + Duration::from_secs(60);
     while !kept_logs(&nodes[at]).is_empty() {
         assert!(Instant::now() < until);
-        ok(&brokers, &["cluster", "info"], "");
+        poll_pause();
     }
 }
 
@@ -265,7 +265,7 @@ fn a_replica_that_has_moved_leaves_nothing_behind() {
     let until = Instant::now() + Duration::from_secs(60);
     while folders() > 0 {
         assert!(Instant::now() < until, "{:?}", kept_logs(&nodes[at]));
-        ok(&brokers, &["cluster", "info"], "");
+        poll_pause();
     }
     assert_eq!(
         ok(&brokers, &["consume", "orders", "-e"], ""),

@@ -55,7 +55,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use corelog_faults::{Process, Serve};
+use corelog_faults::{Process, Serve, poll_pause};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -340,13 +340,8 @@ fn errors_have_a_code_and_a_next_step() {
     );
     check(&["produce"], "x\n", 2, "name a topic");
     check(&["topic", "alter", "there"], "", 2, "--set KEY=VALUE");
-    let asked = Instant::now();
     let alter = ["topic", "alter", "nowhere", "--set", "retention.ms=1"];
-    check(&alter, "", 1, "corelog topic list");
-    assert!(
-        asked.elapsed() < Duration::from_secs(10),
-        "nothing is tried again"
-    );
+    until::without_retries(|| check(&alter, "", 1, "corelog topic list"));
     let nobody = free_address();
     let (code, _, error) = run(&nobody, &["cluster", "info"], "");
     assert_eq!(code, 3);
@@ -445,6 +440,7 @@ fn a_compacted_topic_keeps_the_last_of_each_key() {
             return;
         }
         assert!(Instant::now() < deadline, "nothing is compacted");
+        poll_pause();
     }
 }
 

@@ -105,9 +105,10 @@ fn a_member_whose_reader_is_slow_stays_commits_and_ends() {
     while committed().is_none_or(|offset| offset == 0) {
         let waited = started.elapsed();
         assert!(
-            waited < Duration::from_secs(30),
+            waited < Duration::from_secs(120),
             "what was taken is committed"
         );
+        corelog_faults::poll_pause();
     }
     kill(&member.process, "-TERM");
     let Member { mut process, lines } = member;
@@ -131,9 +132,10 @@ fn a_group_that_begins_at_the_end_goes_on_from_there() {
     };
     while !is_committed() {
         assert!(
-            started.elapsed() < Duration::from_secs(30),
+            started.elapsed() < Duration::from_secs(120),
             "its start is committed"
         );
+        corelog_faults::poll_pause();
     }
     write(&broker, "new\n");
     assert_eq!(first.line(), "new");

@@ -37,7 +37,7 @@ fn scrape_until(address: &str, holds: impl Fn(&str) -> bool) -> String {
             return text;
         }
         assert!(Instant::now() < deadline, "{text}");
-        std::thread::park_timeout(Duration::from_millis(100));
+        poll_pause();
     }
 }
 

@@ -23,7 +23,7 @@ async fn fetch(client: &Client, node: NodeId, rack: &str) -> (ErrorCode, bool, i
         ..Default::default()
     };
     let request = FetchRequest {
-        max_wait_ms: 5_000,
+        max_wait_ms: 20_000,
         min_bytes: 1,
         topics: vec![topic].into(),
         rack_id: rack,

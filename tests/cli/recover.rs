@@ -127,14 +127,10 @@ fn the_last_node_of_three_goes_on_and_new_ones_join_it() {
         assert!(node.identity().0 == now.0 && node.identity().1 > 3);
     }
     let alter = ["topic", "alter", "orders", "--replicas", "3"];
-    let until = Instant::now() + Duration::from_secs(60);
-    while let (1.., _, why) = run(&alone, &alter, "") {
-        // The controller looks once a second who is there.
-        assert!(
-            why.contains("can be reached") && Instant::now() < until,
-            "{why}"
-        );
-    }
+    // The controller looks once a second who is there.
+    let is_final = |(code, _, why): &Ended| *code == 0 || !why.contains("can be reached");
+    let (code, _, why) = super::until::until_it(&alone, &alter, is_final);
+    assert_eq!(code, 0, "{why}");
     until_healthy(&alone);
     has(&nodes[2].kafka(), 250);
 
@@ -227,6 +223,7 @@ fn a_copy_of_the_directory_is_recovered_while_the_node_runs() {
 
 /// The node doesn't start before the rest is done.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_recovery_that_is_killed_is_repeated() {
     let (mut nodes, join, written) = three_with_records();
     nodes.iter_mut().for_each(Node::kill);

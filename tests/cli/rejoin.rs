@@ -21,6 +21,7 @@ fn until<T: Debug>(ask: impl Fn() -> T, is_right: impl Fn(&T) -> bool) {
             return;
         }
         assert!(Instant::now() < end, "{answer:?}");
+        corelog_faults::poll_pause();
     }
 }
 
@@ -375,6 +376,7 @@ fn a_member_without_its_data_is_ready_once_it_has_its_records_again() {
     let end = Instant::now() + Duration::from_secs(4);
     while Instant::now() < end {
         waits(&nodes[2]);
+        corelog_faults::poll_pause();
     }
     nodes[2].kill();
     nodes.iter_mut().for_each(|node| node.join(&join));

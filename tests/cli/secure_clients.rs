@@ -67,6 +67,7 @@ fn found_credentials_go_only_where_the_authority_vouches() {
 
 /// Each connection outlives two sessions.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn the_benchmark_logs_in_again_with_each_driver() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=8000"]);
     let password = node.create_user("ann");
@@ -95,6 +96,7 @@ fn the_benchmark_logs_in_again_with_each_driver() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=3000"]);
     node.create_user("ann");

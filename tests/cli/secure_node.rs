@@ -80,6 +80,7 @@ impl SecureNode {
                 return ended;
             }
             assert!(Instant::now() < deadline, "{line}: {ended:?}");
+            poll_pause();
         }
     }
 
@@ -99,11 +100,9 @@ impl SecureNode {
     /// The command ends with this code and says all these words, before the 30 s for which a client would try again.
     #[track_caller]
     pub(super) fn fails(&self, line: &str, expected: i32, words: &[&str]) {
-        let began = Instant::now();
-        let (code, out, error) = self.run(line);
+        let (code, out, error) = super::until::without_retries(|| self.run(line));
         let says_all = words.iter().all(|word| error.contains(word));
         assert!(code == expected && says_all, "{line}: {code}: {out}{error}");
-        assert!(began.elapsed() < Duration::from_secs(25), "{line}");
     }
 
     /// Creates a user, and keeps its settings in `NAME.java` and `NAME.librdkafka`. Gives its password.

@@ -33,7 +33,10 @@ fn until_done(command: impl Fn() -> Ended) -> String {
     loop {
         match command() {
             (0, out, _) => return out,
-            ended => assert!(Instant::now() < deadline, "{ended:?}"),
+            ended => {
+                assert!(Instant::now() < deadline, "{ended:?}");
+                poll_pause();
+            }
         }
     }
 }
@@ -183,6 +186,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn certificates_renew_themselves() {
     let (keys, (mut nodes, join)) = (scratch(), nodes(2));
     let secured = Secured::init(BINARY, keys.path());

@@ -135,7 +135,7 @@ fn records_of_every_partition_are_shared_once() {
             if index == 0 {
                 begin_early(&client, leader, "g").await;
             }
-            let (soon, now) = (Duration::from_secs(20), Duration::ZERO);
+            let (soon, now) = (Duration::from_secs(30), Duration::ZERO);
             let (given, _) = fetch(&client, leader, place, ("g", "m", 0), soon).await;
             assert_eq!(given, [(0, 0)], "partition {index}");
             let (given, accepted) = fetch(&client, leader, place, ("g", "m", 1), now).await;
@@ -197,7 +197,10 @@ async fn reject_first(client: &Client, index: i32, gone: Option<NodeId>) {
         let orders = &metadata.unwrap().topics["orders"];
         match orders.partitions[&PartitionIndex(index)].leader {
             Some(leader) if Some(leader) != gone => break (leader, (orders.id, index)),
-            _ => assert!(Instant::now() < deadline, "orders-{index} is offline"),
+            _ => {
+                assert!(Instant::now() < deadline, "orders-{index} is offline");
+                poll_pause();
+            }
         }
     };
     let (soon, now) = (Duration::from_secs(30), Duration::ZERO);

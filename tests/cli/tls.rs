@@ -246,6 +246,7 @@ fn a_node_s_own_certificate_needs_no_setting_and_follows_its_renewal() {
             "{} certificates were served",
             seen.len()
         );
+        poll_pause();
         if !seen.is_empty() {
             node.says("reloaded the certificate listener=\"SSL\"");
         }

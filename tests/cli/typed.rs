@@ -188,6 +188,7 @@ fn a_deleted_topic_leaves_no_folder() {
     let deadline = Instant::now() + super::until::WAIT_MAX;
     while folders() > 0 {
         assert!(Instant::now() < deadline, "the folder stays");
+        poll_pause();
         broker.check("topic describe t", 1, "UNKNOWN_TOPIC");
     }
 }

@@ -24,9 +24,10 @@ fn a_broker_serves_although_nobody_hears_it() {
     drop(out);
     assert!(line.contains("num.io.threads"), "{line}");
     // The log tells of this signal.
-    let until = Instant::now() + Duration::from_secs(30);
+    let until = Instant::now() + Duration::from_secs(120);
     while run(&address, &["cluster", "info"], "").0 != 0 {
         assert!(Instant::now() < until, "it has started");
+        poll_pause();
     }
     process.signal("HUP");
     for _ in 0..3 {

@@ -22,6 +22,7 @@ fn nodes_and_lag_are_shown_as_they_are() {
             break;
         }
         assert!(Instant::now() < deadline, "{told:?}");
+        poll_pause();
     }
     until(&brokers, &["cluster", "drain", "1"]);
     until_json(&brokers, &INFO, |info| {

@@ -22,6 +22,7 @@ pub(super) fn until_it(address: &str, command: &[&str], holds: impl Fn(&Ended) -
         }
         let (code, out, why) = ended;
         assert!(Instant::now() < deadline, "{command:?}: {code}: {out}{why}");
+        poll_pause();
     }
 }
 
@@ -38,4 +39,18 @@ pub(super) fn until_json(address: &str, command: &[&str], holds: impl Fn(&Value)
     let parse = |out: &str| serde_json::from_str(out).unwrap();
     let is_wanted = |(code, out, _): &Ended| *code == 0 && holds(&parse(out));
     parse(&until_it(address, &command, is_wanted).1)
+}
+
+/// Runs a command that fails without the 30 s for which a client tries again. One that does try again takes that long
+/// each time, so a slow run is repeated.
+#[track_caller]
+pub(super) fn without_retries<T>(command: impl Fn() -> T) -> T {
+    for _ in 0..3 {
+        let start = Instant::now();
+        let ended = command();
+        if start.elapsed() < Duration::from_secs(25) {
+            return ended;
+        }
+    }
+    panic!("the command tries again");
 }

@@ -1,12 +1,14 @@
 //! What is read from front to back is read ahead, whatever the sizes of reads and batches.
 
+use corelog_rt::Runtime;
+
 use super::bulk::{batch_entry, write_ahead};
 use super::*;
 
 const MIB: usize = 1 << 20;
 
 /// Entries that were settled before this start.
-async fn settled(rt: &RingRuntime, dir: &Path, count: u64, size: usize) -> Log<RingRuntime> {
+async fn settled(rt: &Runtime, dir: &Path, count: u64, size: usize) -> Log {
     let mut options = options(dir);
     options.journal.file_bytes = 12 << 20;
     let log = create(rt, options.clone(), 64 << 20).await;
@@ -27,7 +29,7 @@ fn end(count: u64) -> i64 {
 }
 
 /// Reads all in steps of at most `bytes_max`; the tail, which is in memory, comes with the last.
-async fn read_through(log: &Log<RingRuntime>, upto: i64, bytes_max: usize) -> (Vec<u8>, usize) {
+async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize) {
     let (mut next, mut bytes, mut steps) = (Offset(0), Vec::new(), 0);
     while next < Offset(upto) {
         let read = log.read(GROUP, next, Offset(upto), bytes_max as u32, true);

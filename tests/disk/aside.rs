@@ -11,7 +11,6 @@ use corelog_log::{
     ScrubOptions, scan, verify_with,
 };
 use corelog_rt::Runtime;
-use corelog_rt::ring::RingRuntime;
 
 use crate::common::{GROUP, in_folder};
 use crate::compact::{ask_to_compact, compact, config, open, options, write_from};
@@ -46,7 +45,7 @@ impl Checkpoints for Owner {
     }
 }
 
-async fn reopen(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<RingRuntime> {
+async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second,
         every: Duration::from_millis(1),
@@ -65,7 +64,7 @@ async fn reopen(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<Rin
 }
 
 /// Leaves a closed log of several segments with the file, and gives the file's path.
-async fn write(rt: &RingRuntime, path: &Path) -> PathBuf {
+async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     open(rt, path, true).await.close().await.unwrap();
     let log = reopen(rt, path, 0).await;
     let (topic, partition) = (crate::TOPIC, crate::PARTITION);
@@ -78,12 +77,12 @@ async fn write(rt: &RingRuntime, path: &Path) -> PathBuf {
     first.with_file_name(format!("{:020}.aside", FILE.last.0))
 }
 
-async fn findings(rt: &RingRuntime, path: &Path) -> Vec<(PathBuf, String)> {
+async fn findings(rt: &Runtime, path: &Path) -> Vec<(PathBuf, String)> {
     let found = verify_with(rt, path, &|_| vec![FILE]).await.unwrap();
     found.into_iter().map(|f| (f.path, f.what)).collect()
 }
 
-async fn is_named(log: &Log<RingRuntime>) {
+async fn is_named(log: &Log) {
     let range = FILE.first..FILE.last.plus(1);
     let group = GROUP;
     let told = Event::Corrupt { group, range };

@@ -10,11 +10,7 @@ pub(super) fn batch_entry(index: u64, size: usize) -> Entry {
 }
 
 /// Appends all, and commits each that is durable.
-pub(super) async fn write_ahead(
-    log: &Log<RingRuntime>,
-    indexes: std::ops::RangeInclusive<u64>,
-    size: usize,
-) {
+pub(super) async fn write_ahead(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
     let last = LogIndex(*indexes.end());
     for index in indexes {
         log.append(GROUP, vec![batch_entry(index, size)], None)

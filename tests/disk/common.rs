@@ -9,8 +9,7 @@ use corelog_base::{
     CoreId, Entry, EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId,
 };
 use corelog_log::{JournalOptions, Options};
-use corelog_rt::CorePlan;
-use corelog_rt::ring::{self, RingRuntime};
+use corelog_rt::{CorePlan, Runtime};
 
 pub(crate) const GROUP: GroupId = GroupId(7);
 pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
@@ -18,24 +17,44 @@ pub(crate) const PARTITION: PartitionIndex = PartitionIndex(2);
 
 /// Runs the body on one core of the ring, with a folder of its own.
 pub(crate) fn in_folder<F: Future<Output = ()> + 'static>(
-    body: impl Fn(RingRuntime, PathBuf) -> F + Send + Sync + 'static,
+    body: impl Fn(Runtime, PathBuf) -> F + Send + Sync + 'static,
 ) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = folder.path().to_path_buf();
     let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
         core: CoreId(0),
         cpu: None,
     };
-    let cores = ring::start(vec![plan], Default::default(), move |rt| {
-        let (body, sender) = (body(rt, path.clone()), sender.clone());
-        async move {
-            body.await;
-            sender.send(()).unwrap();
-        }
-    });
+    let cores = corelog_rt::start(
+        corelog_rt::RuntimeKind::Ring,
+        vec![plan],
+        Default::default(),
+        move |rt| {
+            let (body, sender) = (body(rt, path.clone()), sender.clone());
+            async move {
+                body.await;
+                sender.send(()).unwrap();
+            }
+        },
+    );
     cores.expect("io_uring is allowed here").join();
     receiver.recv().expect("the body came to its end");
+}
+
+/// Runs the body in simulated time, on a simulated disk: for verdicts on time or on free space.
+pub(crate) fn in_simulation<F: Future<Output = ()> + 'static>(
+    body: impl FnOnce(Runtime, PathBuf) -> F,
+) {
+    let sim = corelog_sim::Sim::new(1, corelog_sim::Options::default());
+    let host = sim.add_host();
+    sim.block_on(&host, body(host.runtime(CoreId(0)), "/data".into()));
+    sim.shut_down();
+}
+
+/// A pause between two looks at what a test waits for.
+pub(crate) async fn poll_pause(rt: &Runtime) {
+    rt.sleep(std::time::Duration::from_millis(1)).await;
 }
 
 /// Small journals, and cycles of so many bytes.

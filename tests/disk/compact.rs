@@ -14,7 +14,6 @@ use corelog_log::{
 };
 use corelog_record::{BatchBuilder, Codec, batches, records};
 use corelog_rt::Runtime;
-use corelog_rt::ring::RingRuntime;
 
 use crate::common::{self, GROUP, PARTITION, TOPIC, in_folder};
 
@@ -64,15 +63,11 @@ pub(crate) fn entry(index: u64) -> Entry {
     })
 }
 
-pub(crate) async fn open(rt: &RingRuntime, dir: &Path, is_first: bool) -> Log<RingRuntime> {
+pub(crate) async fn open(rt: &Runtime, dir: &Path, is_first: bool) -> Log {
     open_with(rt, options(dir), is_first).await
 }
 
-pub(crate) async fn open_with(
-    rt: &RingRuntime,
-    options: Options,
-    is_first: bool,
-) -> Log<RingRuntime> {
+pub(crate) async fn open_with(rt: &Runtime, options: Options, is_first: bool) -> Log {
     let dir = &options.dir.clone();
     let ids = [JournalId(1)];
     let found = scan(rt, dir, if is_first { &[] } else { &ids })
@@ -90,12 +85,12 @@ pub(crate) async fn open_with(
     log
 }
 
-pub(crate) async fn write(log: &Log<RingRuntime>) {
+pub(crate) async fn write(log: &Log) {
     write_from(log, 1, ENTRIES).await;
 }
 
 /// So many entries from this index on.
-pub(crate) async fn write_from(log: &Log<RingRuntime>, first: u64, count: u64) {
+pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
     for index in first..first + count {
         let state = (index == 1).then_some(HardState {
             term: Term(1),
@@ -115,7 +110,7 @@ pub(crate) async fn write_from(log: &Log<RingRuntime>, first: u64, count: u64) {
 }
 
 /// A log with all entries, in which nothing is settled any more: so one pass is all that is due.
-pub(crate) async fn written(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
+pub(crate) async fn written(rt: &Runtime, dir: &Path) -> Log {
     let log = open(rt, dir, true).await;
     write(&log).await;
     log.close().await.unwrap();
@@ -124,14 +119,14 @@ pub(crate) async fn written(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
 }
 
 /// Asks for compaction until a pass has ended.
-pub(crate) async fn compact(rt: &RingRuntime, log: &Log<RingRuntime>) {
+pub(crate) async fn compact(rt: &Runtime, log: &Log) {
     while log.core_stats().compaction.passes == 0 {
         ask_to_compact(rt, log).await;
     }
 }
 
 /// Asks once, and lets the log work.
-pub(crate) async fn ask_to_compact(rt: &RingRuntime, log: &Log<RingRuntime>) {
+pub(crate) async fn ask_to_compact(rt: &Runtime, log: &Log) {
     let end = Offset(ENTRIES as i64 * RECORDS);
     if let Some(start) = log.compact(GROUP, TimestampMs(i64::MAX / 2), end) {
         assert_eq!(start.offset, Offset(0), "only the index moves");
@@ -140,7 +135,7 @@ pub(crate) async fn ask_to_compact(rt: &RingRuntime, log: &Log<RingRuntime>) {
     rt.yield_now().await;
 }
 
-async fn read(log: &Log<RingRuntime>, from: Offset, upto: Offset) -> Vec<Bytes> {
+async fn read(log: &Log, from: Offset, upto: Offset) -> Vec<Bytes> {
     match log.read(GROUP, from, upto, 10 << 20, true).unwrap() {
         Read::Ready(parts) => parts,
         Read::Disk(plan) => plan.run(log).await.unwrap(),
@@ -148,7 +143,7 @@ async fn read(log: &Log<RingRuntime>, from: Offset, upto: Offset) -> Vec<Bytes> 
 }
 
 /// Every record, by its offset.
-pub(crate) async fn read_all(log: &Log<RingRuntime>) -> BTreeMap<i64, Vec<u8>> {
+pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
     let (mut from, end) = (Offset(0), Offset(ENTRIES as i64 * RECORDS));
     let mut found = BTreeMap::new();
     while from < end {
@@ -330,11 +325,11 @@ fn a_map_that_is_missing_is_made_anew() {
 /// A producer closes another segment between any two requests for compaction.
 #[test]
 fn a_pass_runs_although_segments_keep_closing() {
-    in_folder(|rt, path| async move {
+    crate::common::in_simulation(|rt, path| async move {
         let log = open(&rt, &path, true).await;
         let mut next = 1;
         for _ in 0..20 {
-            let segments = |log: &Log<RingRuntime>| log.stats(GROUP).unwrap().segments;
+            let segments = |log: &Log| log.stats(GROUP).unwrap().segments;
             let before = segments(&log).max(1);
             while segments(&log) <= before && log.core_stats().compaction.passes == 0 {
                 write_from(&log, next, 10).await;

@@ -6,15 +6,15 @@ use std::time::Duration;
 use corelog_base::{Entry, HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
 use corelog_log::{Kind, Log, SegmentFile, verify};
 use corelog_rt::Runtime;
-use corelog_rt::ring::RingRuntime;
+use corelog_sim::Simulated;
 
-use crate::common::{GROUP, PARTITION, TOPIC, in_folder};
+use crate::common::{GROUP, PARTITION, TOPIC, in_folder, in_simulation, poll_pause};
 use crate::compact::{ENTRIES, RECORDS, compact, entry, larger, open, read_all, write, written};
 
 const PIECE_BYTES: u32 = 10 << 10;
 
 /// A log that begins with an index behind most of its records, which are compacted or not yet.
-async fn source(rt: &RingRuntime, path: &Path, compacts: bool) -> Log<RingRuntime> {
+async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
     if compacts {
         let log = written(rt, path).await;
         compact(rt, &log).await;
@@ -32,11 +32,11 @@ async fn source(rt: &RingRuntime, path: &Path, compacts: bool) -> Log<RingRuntim
             log.set_start(GROUP, start);
             return log;
         }
-        rt.yield_now().await;
+        poll_pause(rt).await;
     }
 }
 
-async fn copy(from: &Log<RingRuntime>, to: &Log<RingRuntime>, file: SegmentFile) {
+async fn copy(from: &Log, to: &Log, file: SegmentFile) {
     let map = from.segment_to_copy(GROUP, file).await.unwrap();
     let mut copy = to.copy_segment(GROUP, &map).await.unwrap();
     loop {
@@ -54,7 +54,7 @@ async fn copy(from: &Log<RingRuntime>, to: &Log<RingRuntime>, file: SegmentFile)
 }
 
 /// Copies what lies below the start, and begins there, or so many offsets behind it.
-async fn begin(from: &Log<RingRuntime>, to: &Log<RingRuntime>, gap: i64) -> Result<LogStart, Kind> {
+async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, Kind> {
     let (start, next_offset) = from.offset_at_start(GROUP).await.unwrap();
     let files = from.segments_below_start(GROUP).await.unwrap();
     assert!(!files.is_empty());
@@ -122,34 +122,50 @@ fn segments_that_are_to_be_compacted_are_copied() {
     check(false);
 }
 
+/// Starts a copy of a log that is due for compaction, and asks for compaction for 300 ms. Gives the files to copy.
+async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
+    let end = Offset(ENTRIES as i64 * RECORDS);
+    let compact = || log.compact(GROUP, TimestampMs(i64::MAX / 2), end);
+    let start = loop {
+        match compact() {
+            Some(start) => break start,
+            None => poll_pause(rt).await,
+        }
+    };
+    log.set_start(GROUP, start);
+    let files = log.segments_below_start(GROUP).await.unwrap();
+    assert!(files.len() > 2);
+    let until = rt.now() + Duration::from_millis(300);
+    while rt.now() < until {
+        assert!(compact().is_none() || log.is_short());
+        poll_pause(rt).await;
+    }
+    files
+}
+
 /// Otherwise each segment that it replaces would begin the copy anew.
 #[test]
 fn compaction_waits_for_a_copy() {
-    in_folder(|rt, path| async move {
+    in_simulation(|rt, path| async move {
         let log = written(&rt, &path).await;
-        let end = Offset(ENTRIES as i64 * RECORDS);
-        let compact = || log.compact(GROUP, TimestampMs(i64::MAX / 2), end);
-        let start = loop {
-            match compact() {
-                Some(start) => break start,
-                None => rt.yield_now().await,
-            }
-        };
-        log.set_start(GROUP, start);
-        let files = log.segments_below_start(GROUP).await.unwrap();
-        assert!(files.len() > 2);
-        let until = rt.now() + Duration::from_millis(300);
-        // The test's disk decides which half of the rule it sees: where room is short, nothing waits.
-        while rt.now() < until || log.is_short() && log.core_stats().compaction.passes == 0 {
-            assert!(compact().is_none() || log.is_short());
-            rt.yield_now().await;
+        for file in compact_during_a_copy(&rt, &log).await {
+            log.segment_to_copy(GROUP, file).await.unwrap();
         }
-        if !log.is_short() {
-            for file in files {
-                log.segment_to_copy(GROUP, file).await.unwrap();
-            }
-            assert_eq!(log.core_stats().compaction.passes, 0);
-        }
+        assert!(!log.is_short());
+        assert_eq!(log.core_stats().compaction.passes, 0);
+        log.close().await.unwrap();
+    });
+}
+
+#[test]
+fn compaction_waits_for_no_copy_where_room_is_short() {
+    in_simulation(|rt, path| async move {
+        rt.host().disk(|disk| disk.faults.foreign_bytes = 1 << 50);
+        let log = written(&rt, &path).await;
+        compact_during_a_copy(&rt, &log).await;
+        assert!(log.is_short());
+        let is_compacted = corelog_rt::timeout(&rt, Duration::from_secs(2), compact(&rt, &log));
+        is_compacted.await.unwrap();
         log.close().await.unwrap();
     });
 }

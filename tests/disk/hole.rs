@@ -5,6 +5,7 @@ use std::path::Path;
 
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_log::CorruptRange;
+use corelog_rt::Runtime;
 
 use super::*;
 
@@ -21,7 +22,7 @@ fn frames(journal: &[u8]) -> Vec<(usize, usize, u64)> {
 }
 
 /// One entry of each group in turns, each in a frame of its own; and a few of the second one at last. Nothing is settled.
-async fn write_by_turns(log: &Log<RingRuntime>) {
+async fn write_by_turns(log: &Log) {
     let config = GroupConfig::default();
     let created = log.create_group(OTHER, TOPIC, PartitionIndex(5), config);
     created.unwrap();
@@ -139,7 +140,7 @@ fn a_lost_block_of_128_kib_is_missed() {
 }
 
 /// The groups and indexes that a start misses. Each must be an entry with its offsets.
-async fn lost_by(rt: &RingRuntime, path: &Path) -> Vec<(GroupId, u64)> {
+async fn lost_by(rt: &Runtime, path: &Path) -> Vec<(GroupId, u64)> {
     let found = scan(rt, path, &[JournalId(1)]).await.unwrap();
     let mut lost = Vec::new();
     for group in found.groups() {

@@ -14,7 +14,6 @@ use corelog_log::{
     scan, verify,
 };
 use corelog_record::{BatchBuilder, Codec};
-use corelog_rt::ring::RingRuntime;
 use corelog_rt::{Runtime, oneshot};
 
 mod ahead;
@@ -81,7 +80,7 @@ fn hard_state(commit: u64) -> HardState {
 }
 
 /// Appends one by one, and waits for each to be durable.
-async fn write(log: &Log<RingRuntime>, indexes: std::ops::RangeInclusive<u64>, size: usize) {
+async fn write(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
     for index in indexes {
         let state = (index == 1 || index.is_multiple_of(100)).then(|| hard_state(index));
         log.append(GROUP, vec![entry(index, size)], state).unwrap();
@@ -98,16 +97,11 @@ async fn write(log: &Log<RingRuntime>, indexes: std::ops::RangeInclusive<u64>, s
     }
 }
 
-async fn open(rt: &RingRuntime, dir: PathBuf, found: Scan, ids: &[JournalId]) -> Log<RingRuntime> {
+async fn open(rt: &Runtime, dir: PathBuf, found: Scan, ids: &[JournalId]) -> Log {
     open_with(rt, options(&dir), found, ids).await
 }
 
-async fn open_with(
-    rt: &RingRuntime,
-    options: Options,
-    found: Scan,
-    ids: &[JournalId],
-) -> Log<RingRuntime> {
+async fn open_with(rt: &Runtime, options: Options, found: Scan, ids: &[JournalId]) -> Log {
     let mut shares = found.share_out(ids, 1, |_| CoreId(0));
     let share = shares.remove(0);
     let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints));
@@ -115,7 +109,7 @@ async fn open_with(
 }
 
 /// Commits what is durable, until that is durable.
-async fn commit_through(log: &Log<RingRuntime>, last: LogIndex) {
+async fn commit_through(log: &Log, last: LogIndex) {
     let mut durable = LogIndex(0);
     while durable < last {
         for event in log.events().await {
@@ -128,7 +122,7 @@ async fn commit_through(log: &Log<RingRuntime>, last: LogIndex) {
 }
 
 /// A new log, and the group in it.
-async fn create(rt: &RingRuntime, options: Options, segment_bytes_max: u64) -> Log<RingRuntime> {
+async fn create(rt: &Runtime, options: Options, segment_bytes_max: u64) -> Log {
     let found = scan(rt, &options.dir, &[]).await.unwrap();
     let log = open_with(rt, options, found, &[JournalId(1)]).await;
     let config = GroupConfig {
@@ -139,18 +133,18 @@ async fn create(rt: &RingRuntime, options: Options, segment_bytes_max: u64) -> L
     log
 }
 
-async fn first(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
+async fn first(rt: &Runtime, dir: &Path) -> Log {
     create(rt, options(dir), 300 << 10).await
 }
 
-async fn again(rt: &RingRuntime, dir: &Path) -> Log<RingRuntime> {
+async fn again(rt: &Runtime, dir: &Path) -> Log {
     let found = scan(rt, dir, &[JournalId(1)]).await.unwrap();
     assert!(!found.is_incomplete());
     assert_eq!(found.groups()[0].corruption, vec![]);
     open(rt, dir.to_path_buf(), found, &[JournalId(1)]).await
 }
 
-async fn read_all(log: &Log<RingRuntime>, from: i64, upto: i64) -> Vec<u8> {
+async fn read_all(log: &Log, from: i64, upto: i64) -> Vec<u8> {
     let mut next = Offset(from);
     let mut bytes = Vec::new();
     while next < Offset(upto) {
@@ -170,7 +164,7 @@ async fn read_all(log: &Log<RingRuntime>, from: i64, upto: i64) -> Vec<u8> {
     bytes
 }
 
-async fn entries_all(log: &Log<RingRuntime>, from: u64, to: u64) -> Vec<Entry> {
+async fn entries_all(log: &Log, from: u64, to: u64) -> Vec<Entry> {
     let mut all: Vec<Entry> = Vec::new();
     while all.last().map_or(from, |e| e.index.0 + 1) < to {
         let next = LogIndex(all.last().map_or(from, |e| e.index.0 + 1));

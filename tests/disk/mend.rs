@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use corelog_base::{HardState, LogIndex, LogStart, Offset, Term};
 use corelog_log::{Event, Hole, Kind, Log, Read, salvage, verify};
 use corelog_rt::Runtime;
-use corelog_rt::ring::RingRuntime;
 
 use crate::common::{GROUP, PARTITION, TOPIC, in_folder};
 use crate::compact::{ENTRIES, RECORDS, larger, open, read_all, write, write_from};
@@ -14,7 +13,7 @@ use crate::compact::{ENTRIES, RECORDS, larger, open, read_all, write, write_from
 const END: Offset = Offset(ENTRIES as i64 * RECORDS);
 
 /// A log of segments with several chunks each.
-pub(crate) async fn log(rt: &RingRuntime, path: &Path) -> Log<RingRuntime> {
+pub(crate) async fn log(rt: &Runtime, path: &Path) -> Log {
     fs::create_dir_all(path).unwrap();
     let log = open(rt, path, true).await;
     log.configure(GROUP, larger());
@@ -42,7 +41,7 @@ pub(crate) fn segments(path: &Path) -> Vec<(Offset, PathBuf)> {
     segments
 }
 
-async fn holes(log: &Log<RingRuntime>, path: &Path) -> Vec<Hole> {
+async fn holes(log: &Log, path: &Path) -> Vec<Hole> {
     let mut found = Vec::new();
     for (base, _) in segments(path) {
         found.extend(log.holes(GROUP, base..END).await.unwrap());
@@ -186,7 +185,7 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
         }
         other.set_lost_state(GROUP, false);
         while old.exists() {
-            rt.yield_now().await;
+            crate::common::poll_pause(&rt).await;
         }
         other.close().await.unwrap();
         damaged.close().await.unwrap();
@@ -243,7 +242,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             }
             log.set_lost_state(GROUP, false);
             while old.exists() {
-                rt.yield_now().await;
+                crate::common::poll_pause(&rt).await;
             }
             let found = log.kept_logs(Some(TOPIC)).await.unwrap().remove(0);
             // Without its map, a segment may end within a batch's header.
@@ -268,7 +267,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             fs::rename(&kept, &old).unwrap();
             let log = open(&rt, &path, false).await;
             while old.exists() {
-                rt.yield_now().await;
+                crate::common::poll_pause(&rt).await;
             }
             // It moves to another node.
             log.remove_group(GROUP, TOPIC, PARTITION).await.unwrap();
@@ -348,7 +347,7 @@ fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
         };
         log.set_start(GROUP, last);
         while segments(&path)[0].0 == Offset(0) {
-            rt.yield_now().await;
+            crate::common::poll_pause(&rt).await;
         }
         let gone = log.read_for_repair(GROUP, Offset(0), 0, 100).await;
         assert!(gone.unwrap().is_empty());

@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_log::{Event, Kind, Log, Options, Read, ScrubOptions, salvage, verify};
-use corelog_rt::ring::RingRuntime;
+use corelog_rt::Runtime;
 
 use crate::common::{GROUP, in_folder};
 use crate::compact::{RECORDS, compact, entry, open, open_with, options, write_from, written};
 use crate::mend::segments;
 
 /// Appends and commits entries until the log has taken them, and has said what is lost if something is.
-async fn write_on(log: &Log<RingRuntime>, first: u64, count: u64, is_lost: bool) -> Offset {
+async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
     let mut sound_from = Offset(0);
     let mut next = first;
     let mut durable = LogIndex(first - 1);
@@ -88,7 +88,7 @@ fn a_segment_without_a_map_stays_for_salvage() {
 }
 
 /// What a read from there on ends with.
-async fn refused(log: &Log<RingRuntime>, from: Offset) -> Option<Kind> {
+async fn refused(log: &Log, from: Offset) -> Option<Kind> {
     let Ok(Read::Disk(plan)) = log.read(GROUP, from, from.plus(1), 1, true) else {
         panic!("it is in no memory");
     };
@@ -96,7 +96,7 @@ async fn refused(log: &Log<RingRuntime>, from: Offset) -> Option<Kind> {
 }
 
 /// What the log has missed, until there is something from an offset on.
-async fn missed(log: &Log<RingRuntime>, upto: Offset) -> Vec<Range<Offset>> {
+async fn missed(log: &Log, upto: Offset) -> Vec<Range<Offset>> {
     let mut found: Vec<Range<Offset>> = Vec::new();
     while found.iter().all(|range| range.start < upto) {
         for event in log.events().await {
@@ -156,7 +156,7 @@ fn a_start_names_what_is_gone_of_segments() {
 }
 
 /// A log whose scrubber is off: whatever is named, the start has found.
-async fn start(rt: &RingRuntime, path: &std::path::Path) -> Log<RingRuntime> {
+async fn start(rt: &Runtime, path: &std::path::Path) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second: 0,
         ..ScrubOptions::default()

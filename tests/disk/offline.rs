@@ -2,13 +2,14 @@
 
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_log::RestoredGroup;
+use corelog_rt::Runtime;
 
 use super::*;
 
 const SIZE: usize = 500;
 const DAMAGED: GroupId = GroupId(8);
 
-async fn peek(rt: &RingRuntime, dir: &Path) -> (Vec<RestoredGroup>, Log<RingRuntime>) {
+async fn peek(rt: &Runtime, dir: &Path) -> (Vec<RestoredGroup>, Log) {
     let peeked = Log::peek(rt.clone(), options(dir), &[JournalId(1)]);
     let (groups, log, is_incomplete) = peeked.await.unwrap();
     assert!(!is_incomplete);

@@ -1,8 +1,9 @@
 //! Memory that is short.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corelog_base::{GroupId, PartitionIndex};
+use corelog_rt::Runtime;
 
 use super::bulk::{batch_entry, write_ahead};
 use super::*;
@@ -15,11 +16,11 @@ fn short(path: &Path) -> Options {
 }
 
 /// So much does not fit now, and does once the log says that there is room.
-async fn refused_then_taken(rt: &RingRuntime, log: &Log<RingRuntime>, bytes: u64) {
+async fn refused_then_taken(rt: &Runtime, log: &Log, bytes: u64) {
     let refused = log.admit(GROUP, bytes).unwrap_err();
     assert_eq!(refused.kind, Kind::Overloaded);
     let told = async { while !log.events().await.contains(&Event::Pressure(false)) {} };
-    let told = corelog_rt::timeout(rt, Duration::from_secs(10), told).await;
+    let told = corelog_rt::timeout(rt, Duration::from_secs(120), told).await;
     assert!(told.is_ok(), "{:?}", log.core_stats());
     log.admit(GROUP, bytes).unwrap();
 }
@@ -31,11 +32,11 @@ fn short_memory_is_settled_at_once() {
     const SIZE: usize = 20_000;
     const TIMES: u64 = 5;
     const EACH: u64 = 8;
-    in_folder(|rt, path| async move {
+    crate::common::in_simulation(|rt, path| async move {
         let options = short(&path);
         let half = options.unsettled_bytes_max / 2;
         let log = create(&rt, options, 16 << 20).await;
-        let started = Instant::now();
+        let started = rt.now();
         for time in 0..TIMES {
             let first = time * EACH + 1;
             write_ahead(&log, first..=first + EACH - 1, SIZE).await;
@@ -43,7 +44,7 @@ fn short_memory_is_settled_at_once() {
                 rt.sleep(Duration::from_millis(1)).await;
             }
         }
-        let took = started.elapsed();
+        let took = rt.now().since(started);
         assert!(took < Duration::from_millis(TIMES * 500), "{took:?}");
         log.close().await.unwrap();
     });

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use corelog_base::{LogIndex, Offset};
 use corelog_log::{Event, Log, Options, ScrubOptions, verify};
-use corelog_rt::ring::RingRuntime;
 use corelog_rt::{Runtime, timeout};
 
 use crate::common::{GROUP, in_folder};
@@ -15,11 +14,11 @@ use crate::compact::{open_with, options};
 use crate::mend::{log, segments};
 
 /// A log that was written before, and looks at all of it again and again.
-async fn open(rt: &RingRuntime, path: &Path) -> Log<RingRuntime> {
+async fn open(rt: &Runtime, path: &Path) -> Log {
     open_at(rt, path, 1 << 30).await
 }
 
-async fn open_at(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<RingRuntime> {
+async fn open_at(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second,
         every: Duration::from_millis(1),
@@ -34,7 +33,7 @@ async fn open_at(rt: &RingRuntime, path: &Path, bytes_per_second: u64) -> Log<Ri
 }
 
 /// Waits until all was looked at that is there now.
-async fn pass(rt: &RingRuntime, log: &Log<RingRuntime>) {
+async fn pass(rt: &Runtime, log: &Log) {
     let passes = || log.core_stats().scrub.passes;
     let before = passes();
     while passes() < before + 2 {
@@ -82,7 +81,7 @@ fn damage_is_told_before_anybody_reads() {
 /// Otherwise nobody would look at the partitions behind it.
 #[test]
 fn a_pass_ends_although_a_partition_grows_faster() {
-    in_folder(|rt, path| async move {
+    crate::common::in_simulation(|rt, path| async move {
         let mut log = crate::create(&rt, crate::options(&path), 300 << 10).await;
         crate::write(&log, 1..=16, 30_000).await;
         log.close().await.unwrap();

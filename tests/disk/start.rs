@@ -19,7 +19,7 @@ fn a_start_finds_the_log_start_that_is_settled() {
         log.append(GROUP, vec![start], None).unwrap();
         write(&log, 31..=200, SIZE).await;
         while log.settled_upto(GROUP) < entry(31, SIZE).next_offset {
-            rt.yield_now().await;
+            crate::common::poll_pause(&rt).await;
         }
         log.close().await.unwrap();
         drop(log);
@@ -44,7 +44,7 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
         log.append(GROUP, vec![bound], None).unwrap();
         write(&log, 31..=200, SIZE).await;
         while log.settled_upto(GROUP) < entry(31, SIZE).next_offset {
-            rt.yield_now().await;
+            crate::common::poll_pause(&rt).await;
         }
         log.close().await.unwrap();
         drop(log);

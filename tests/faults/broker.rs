@@ -199,7 +199,7 @@ impl Broker {
             if since.elapsed() > PATIENCE {
                 return Err("the broker does not die".to_owned());
             }
-            std::thread::yield_now();
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
         Ok(())
     }

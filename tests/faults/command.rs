@@ -73,7 +73,7 @@ enum Name {
     NodesFlips,
     /// 500 flips in each round, all on one node.
     NodesRot,
-    /// The harness itself, with a build of all packages: these have the planted bugs.
+    /// The harness itself, with a debug build: only that has the planted bugs.
     Planted,
 }
 
@@ -154,7 +154,10 @@ async fn run(arguments: Arguments) -> Result<Outcome, String> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    match run(Arguments::parse()).await {
+    let arguments = Arguments::parse();
+    // First, so that it is known however the run ends.
+    eprintln!("corelog-faults: --seed {}", arguments.seed);
+    match run(arguments).await {
         Ok(outcome) => {
             println!("{outcome}");
             ExitCode::from(u8::from(!outcome.is_clean()))

@@ -43,7 +43,7 @@ pub use history::History;
 pub use host::{binary, free_ports, is_started, say_skipped};
 pub use load::{Bench, Load, STYLES, Style};
 pub use network::enter;
-pub use pause::pause;
+pub use pause::{pause, poll_pause};
 pub use process::{Process, Serve};
 pub use run::{Outcome, Plan, Run, remove};
 pub use secured::Secured;

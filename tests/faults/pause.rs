@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
-
 /// Lets time pass: how long a load lasts before a fault, or a fault before it is healed. Nothing is
 /// ever taken to have happened because time has passed.
 pub async fn pause(time: Duration) {
-    sleep_until(Instant::now() + time).await;
+    tokio::time::sleep(time).await;
+}
+
+/// Blocks between two looks at what a test waits for, so that the waiting leaves the CPU to the brokers.
+pub fn poll_pause() {
+    std::thread::sleep(Duration::from_millis(40));
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::host::{free_ports, is_started};
 use crate::secured::Secured;
@@ -35,7 +36,7 @@ impl Serve {
             kafka: None,
             http: None,
             native: "off".to_owned(),
-            cores: Some("1".to_owned()),
+            cores: Some(next_cpu()),
         }
     }
 
@@ -112,6 +113,19 @@ impl Serve {
         let mut process = self.spawn().expect("the binary is there");
         assert!(process.is_started(), "the broker starts: {line}");
         process
+    }
+}
+
+/// A value of `--cores` for one core. `1` would pin the brokers of all tests to the same CPU.
+fn next_cpu() -> String {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let allowed = core_affinity::get_core_ids().unwrap_or_default();
+    match NEXT
+        .fetch_add(1, Ordering::Relaxed)
+        .checked_rem(allowed.len())
+    {
+        Some(at) => format!("{0}-{0}", allowed[at].id),
+        None => "1".to_owned(),
     }
 }
 

@@ -13,7 +13,7 @@ struct Arguments {
     name: Name,
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// As in `cargo test`: seconds instead of minutes.
+    /// As in `just test-timed`: seconds instead of minutes.
     #[arg(long)]
     short: bool,
     /// Run it within TLS.
@@ -84,7 +84,10 @@ async fn run(arguments: Arguments) -> Result<Report, String> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    match run(Arguments::parse()).await {
+    let arguments = Arguments::parse();
+    // First, so that it is known however the run ends.
+    eprintln!("corelog-hostile: --seed {}", arguments.seed);
+    match run(arguments).await {
         Ok(report) => {
             println!("{report}");
             ExitCode::from(u8::from(!report.is_clean()))

@@ -9,7 +9,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How much of a scenario is run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Size {
-    /// A few seconds, in `cargo test`.
+    /// A few seconds, in `just test-timed`.
     Short,
     /// What is published: `just hostile NAME`.
     Long,

@@ -35,6 +35,7 @@ fn measure(broker: &Broker, mode: &str, rate: &str, more: &[&str]) -> (Value, St
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn every_mode_counts_what_was_written() {
     let broker = Broker::start();
     let load = ["--connections", "2", "--consumers", "2", "--batch", "2"];

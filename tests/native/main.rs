@@ -32,7 +32,7 @@ fn free_address() -> String {
 impl Broker {
     fn start() -> Self {
         let (kafka, native) = (free_address(), free_address());
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         Self {
             process: serve(&dir, &kafka, &native, "2"),
             kafka,

@@ -35,7 +35,7 @@ impl Nodes {
         let node = |_| Node {
             process: None,
             port: corelog_faults::free_ports(),
-            dir: tempfile::tempdir().unwrap(),
+            dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
         };
         let nodes = (0..3).map(node).collect();
         let mut all = Self { nodes, secured };

@@ -1,7 +1,5 @@
 //! Reading while it is written, from elsewhere, and in another version.
 
-use std::time::Duration;
-
 use corelog_native::{
     Api, ApiRange, Bytes, ConfigSource, ErrorCode, Kind, NewTopic, OutOfRange, PartitionIndex,
     Position, Record, TimestampMs,
@@ -169,8 +167,7 @@ async fn a_sender_waits_for_room() {
         acks.push(ack);
     }
     assert_eq!(acks.len(), 3);
-    let time = Duration::from_secs(20);
-    let more = tokio::time::timeout(time, producer.send(record)).await;
+    let more = tokio::time::timeout(crate::nodes::WAIT_MAX, producer.send(record)).await;
     acks.push(more.unwrap().unwrap());
     for (n, ack) in (0..).zip(acks) {
         assert_eq!(ack.await.unwrap().offset.0, n);

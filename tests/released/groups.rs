@@ -114,7 +114,9 @@ pub(crate) async fn check_share(name: &str, node: &Node, expected: &Value) {
     let id = node.client.known().topics[topic].id;
     let mut epoch = 0;
     // The first answer may come before the coordinator has given out the partitions.
-    while !join(node, group, member, topic, &mut epoch).await {}
+    while !join(node, group, member, topic, &mut epoch).await {
+        corelog_faults::poll_pause();
+    }
     let left: Vec<i64> = share["left"]
         .as_array()
         .unwrap()

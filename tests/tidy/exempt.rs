@@ -9,28 +9,13 @@ const EXEMPT: &[(&str, &str, &str)] = &[
     ),
     (
         "no unsafe code but in marked files",
-        "src/record/tests/fuzz.rs",
-        "a counting allocator: what a decoder allocates is the test",
-    ),
-    (
-        "no unsafe code but in marked files",
-        "src/fuzz/allocator.rs",
+        "tests/fuzz/allocator.rs",
         "a counting allocator: what a decoder allocates is the test",
     ),
     (
         "no sleeping threads",
         "src/rt/cold.rs",
         "the thread for blocking calls waits for a file that a killed process still writes",
-    ),
-    (
-        "no sleeping threads",
-        "tests/faults/fuse.rs",
-        "a slow disk is slow because its thread sleeps",
-    ),
-    (
-        "no dead code",
-        "src/record/tests/common/mod.rs",
-        "several test binaries share it, and none uses all of it",
     ),
 ];
 

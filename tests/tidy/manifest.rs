@@ -6,6 +6,8 @@ use crate::{Finding, check};
 /// Which rooms a room may use. A room may use any of these, never another.
 const FLOORS: &[(&str, &[&str])] = &[
     ("base", &[]),
+    ("features", &[]),
+    ("tidy", &[]),
     ("fuzz", &["base"]),
     ("logging", &[]),
     ("tune", &["base"]),
@@ -126,11 +128,13 @@ const FLOORS: &[(&str, &[&str])] = &[
     ),
     // Speaks through sockets, files and the command line.
     (
-        "tests/faults",
-        &["tls", "auth", "base", "client", "history", "record", "wire"],
+        "faults",
+        &[
+            "tls", "auth", "base", "client", "features", "history", "record", "wire",
+        ],
     ),
     (
-        "tests/hostile",
+        "hostile",
         &["tls", "auth", "base", "faults", "fuzz", "record", "wire"],
     ),
     (
@@ -162,7 +166,7 @@ fn manifests() -> Vec<Manifest> {
     let files = source::files(&["Cargo.toml"]).into_iter();
     let rooms = files.map(|(path, text)| {
         let room = path.strip_suffix("/Cargo.toml").unwrap_or_default();
-        let room = room.strip_prefix("src/").unwrap_or(room).to_owned();
+        let room = room.rsplit('/').next().unwrap_or(room).to_owned();
         let dependencies = section(
             &text,
             &["dependencies", "dev-dependencies", "build-dependencies"],
@@ -240,7 +244,8 @@ fn versions_and_reasons_stand_in_one_place() {
             let what = format!("{} has no reason beside it", dependency.name);
             findings.push(Finding::new(path, dependency.line, what));
         }
-        let mut all = manifests.iter().flat_map(|m| &m.dependencies);
+        let users = manifests.iter().filter(|m| m.room != "features");
+        let mut all = users.flat_map(|m| &m.dependencies);
         if !all.any(|used| used.name == dependency.name) {
             let what = format!("{} is used by no room", dependency.name);
             findings.push(Finding::new(path, dependency.line, what));
@@ -260,16 +265,22 @@ fn versions_and_reasons_stand_in_one_place() {
 fn every_dependency_is_used() {
     let sources = source::rust();
     let mut findings = Vec::new();
-    for manifest in manifests() {
-        for dependency in &manifest.dependencies {
+    // `features` is there for its manifest alone.
+    for manifest in manifests().iter().filter(|m| m.room != "features") {
+        for dependency in manifest
+            .dependencies
+            .iter()
+            .filter(|d| d.name != "corelog-features")
+        {
             let name = dependency.name.replace('-', "_");
             let used = |source: &Source| {
                 let mine = match manifest.room.as_str() {
                     "" => is_binary(&source.path),
-                    room if room.starts_with("tests/") => {
-                        source.path.starts_with(&format!("{room}/"))
-                    }
-                    room => source.room() == Some(room),
+                    // It includes the conformance suite.
+                    "sim" if source.path.starts_with("src/rt/conformance/") => true,
+                    _ => source
+                        .path
+                        .starts_with(manifest.path.trim_end_matches("Cargo.toml")),
                 };
                 mine && source.lines().any(|(_, line)| has_word(line, &name))
             };
@@ -282,31 +293,79 @@ fn every_dependency_is_used() {
     check("every dependency is used", findings);
 }
 
-/// The bugs on purpose are no part of what is built for use: tests of the simulator turn them on,
-/// and no other manifest and no default does.
+/// Otherwise `cargo test -p` compiles a second copy of what `cargo test --workspace` has built.
 #[test]
-fn planted_bugs_stay_in_the_tests_of_the_simulator() {
+fn all_test_builds_have_the_same_features() {
     let mut findings = Vec::new();
-    for (path, text) in source::files(&["Cargo.toml"]) {
-        let mut part = "";
-        for (line, text) in (1..).zip(text.lines()) {
-            if text.starts_with('[') {
-                part = text;
-            }
-            let named = text.contains("planted");
-            let declared = part == "[features]" && text == "planted = []";
-            let tested = path == "src/workload/Cargo.toml" && part == "[dev-dependencies]";
-            if named && !declared && !tested {
-                findings.push(Finding::new(&path, line, "turns on a planted bug"));
+    let manifests = manifests();
+    let features = manifests.iter().find(|m| m.room == "features").unwrap();
+    let names =
+        |manifest: &Manifest, name: &str| manifest.dependencies.iter().any(|d| d.name == name);
+    for manifest in manifests.iter().filter(|m| m.room != "features") {
+        let is_covered = ["corelog-features", "corelog-faults"]
+            .iter()
+            .any(|name| names(manifest, name));
+        if !is_covered && !manifest.dependencies.is_empty() {
+            findings.push(Finding::new(
+                &manifest.path,
+                0,
+                "its tests need corelog-features",
+            ));
+        }
+        for dependency in &manifest.dependencies {
+            if !dependency.name.starts_with("corelog-") && !names(features, &dependency.name) {
+                let what = format!("add {} to {}", dependency.name, features.path);
+                findings.push(Finding::new(&manifest.path, dependency.line, what));
             }
         }
     }
-    check("planted bugs stay in the tests of the simulator", findings);
+    let files = source::files(&["Cargo.toml"]);
+    let (_, unified) = files
+        .iter()
+        .find(|(path, _)| *path == features.path)
+        .unwrap();
+    for (path, text) in files.iter().filter(|(path, _)| path != "Cargo.toml") {
+        for (line, text) in (1..).zip(text.lines()) {
+            if text.contains("features = ") && !unified.contains(text) || text == "[features]" {
+                findings.push(Finding::new(
+                    path,
+                    line,
+                    format!("{} lacks these features", features.path),
+                ));
+            }
+        }
+    }
+    check("all test builds have the same features", findings);
 }
 
+/// Planted bugs are compiled only with debug assertions, and the shipped profile has none.
+#[test]
+fn planted_bugs_are_never_shipped() {
+    let mut findings = Vec::new();
+    for source in source::rust().iter().filter(|source| !source.is_test()) {
+        let lines: Vec<&str> = source.code.lines().collect();
+        for (at, line) in lines.iter().enumerate() {
+            if line.contains("mod planted") && lines[at - 1] != "#[cfg(debug_assertions)]" {
+                findings.push(Finding::new(&source.path, at + 1, "is in every build"));
+            }
+        }
+    }
+    for (path, text) in source::files(&[".toml"]) {
+        if text.contains("debug-assertions") {
+            findings.push(Finding::new(&path, 0, "sets debug-assertions"));
+        }
+    }
+    check("planted bugs are never shipped", findings);
+}
+
+/// The root's manifest is that of the binary and of these tests.
 fn is_binary(path: &str) -> bool {
-    ["src/main.rs", "src/serve.rs", "src/tuning.rs"].contains(&path)
-        || path.starts_with("tests/")
-            && !path.starts_with("tests/faults/")
-            && !path.starts_with("tests/hostile/")
+    let folders = [
+        "src/corelog/",
+        "tests/cli/",
+        "tests/disk/",
+        "tests/native/",
+        "tests/released/",
+    ];
+    folders.iter().any(|folder| path.starts_with(folder))
 }

@@ -146,7 +146,7 @@ fn unsafe_code_is_marked_and_explained() {
 #[test]
 fn shared_state_stays_in_the_runtime() {
     let mut sources = source::rust();
-    sources.retain(|source| source.path.starts_with("src/") && source.room() != Some("rt"));
+    sources.retain(|source| !source.path.starts_with("bench/") && source.room() != Some("rt"));
     let because = "a borrow that lives across an await; use rt's Shared";
     let findings = code_with(&sources, &["Rc<RefCell"], because);
     check("no Rc<RefCell> outside rt", findings);
@@ -196,11 +196,12 @@ fn error_codes_stay_at_the_doors() {
             "src/client/",
             "src/native/",
             "src/cli/",
-            "src/simkafka/",
-            "src/workload/cluster/client/",
-            "src/workload/cluster/degraded/",
+            "bench/",
+            "tests/simkafka/",
+            "tests/workload/cluster/client/",
+            "tests/workload/cluster/degraded/",
         ];
-        source.path.starts_with("src/") && !doors.iter().any(|door| source.path.starts_with(door))
+        !doors.iter().any(|door| source.path.starts_with(door))
     });
     let findings = code_with(
         &sources,

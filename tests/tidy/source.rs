@@ -2,8 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// One Rust file.
+#[derive(Clone)]
 pub(crate) struct Source {
     /// From the root of the repository.
     pub(crate) path: String,
@@ -21,9 +23,17 @@ impl Source {
     /// Only tests, benches and examples use it.
     pub(crate) fn is_test(&self) -> bool {
         let parts = ["/tests/", "/benches/", "/examples/", "/conformance/"];
-        self.path.starts_with("tests/")
+        self.path.starts_with("tests/") && !self.is_simulation()
             || self.path.ends_with("_test.rs")
             || parts.iter().any(|part| self.path.contains(part))
+    }
+
+    /// The simulator and its checkers are held to the product's rules.
+    pub(crate) fn is_simulation(&self) -> bool {
+        let crates = ["fuzz", "history", "sim", "simkafka", "workload"];
+        crates
+            .iter()
+            .any(|name| self.path.starts_with(&format!("tests/{name}/")))
     }
 
     pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
@@ -57,7 +67,7 @@ impl Source {
 }
 
 pub(crate) fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Every file of the repository with one of these endings, as (path, text).
@@ -77,8 +87,11 @@ pub(crate) fn files(endings: &[&str]) -> Vec<(String, String)> {
 }
 
 pub(crate) fn rust() -> Vec<Source> {
-    let files = files(&[".rs"]).into_iter();
-    files.map(|(path, text)| Source::new(path, text)).collect()
+    static ALL: LazyLock<Vec<Source>> = LazyLock::new(|| {
+        let files = files(&[".rs"]).into_iter();
+        files.map(|(path, text)| Source::new(path, text)).collect()
+    });
+    ALL.clone()
 }
 
 /// The files that are built for use: no tests, and no module that is declared under `#[cfg(test)]`.

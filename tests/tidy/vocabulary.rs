@@ -8,7 +8,7 @@ use crate::source::{self, Source};
 use crate::{Finding, check};
 
 /// Crates that only developers run.
-const NOT_FOR_USERS: [&str; 3] = ["src/sim/", "src/workload/", "src/fuzz/"];
+const NOT_FOR_USERS: [&str; 3] = ["tests/sim/", "tests/workload/", "tests/fuzz/"];
 
 /// (what is refused, what to say instead). In a pattern, `|` separates the choices for one word, `.` is
 /// the end of a clause, and `#` is a number or a placeholder.

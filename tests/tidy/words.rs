@@ -36,12 +36,33 @@ fn nothing_is_left_undone() {
 }
 
 #[test]
-fn no_test_is_ignored_or_waits_by_sleeping() {
-    let sources = source::rust();
-    everywhere("no ignored tests", &sources, &["#[ignore"]);
-    everywhere("no sleeping threads", &sources, &["thread::sleep"]);
-    let tests: Vec<Source> = sources.into_iter().filter(Source::is_test).collect();
-    everywhere("no sleeping tests", &tests, &["time::sleep"]);
+fn an_ignored_test_names_the_recipe_that_runs_it() {
+    let mut findings = Vec::new();
+    for source in source::rust() {
+        let expected = match source.path.as_str() {
+            "tests/faults/tests/faults.rs" => "a long fault run: `just test-faults` runs it",
+            _ => "needs an idle machine: `just test-timed` runs it",
+        };
+        let expected = format!("#[ignore = \"{expected}\"]");
+        for ((number, code), text) in source.lines().zip(source.text.lines()) {
+            if has_word(code, "ignore") && code.contains("#[") && text.trim() != expected {
+                findings.push(Finding::new(
+                    &source.path,
+                    number,
+                    format!("not {expected}"),
+                ));
+            }
+        }
+    }
+    check("no test is just ignored", findings);
+}
+
+/// A test may pause between two polls.
+#[test]
+fn no_thread_of_the_product_sleeps() {
+    let because = "it holds up whatever else this thread serves";
+    let findings = crate::code_with(&source::rust(), &["thread::sleep"], because);
+    check("no sleeping threads", findings);
 }
 
 #[test]

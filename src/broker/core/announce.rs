@@ -3,7 +3,6 @@
 //! Announcements are not acknowledged. A node that may have missed one is told everything again.
 
 use corelog_base::{GroupId, NodeId};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::transport::Traffic;
@@ -15,7 +14,7 @@ use crate::status::IsrNews;
 use crate::view::View;
 
 /// Announces the changes of the ISR of the groups that this core leads. Called once per second.
-pub(super) fn tell_isr<R: Runtime>(here: &Core<R>) {
+pub(super) fn tell_isr(here: &Core) {
     let found = here.view(isr::out_of_sync);
     let news = here.shard.with(|shard| shard.hear_isr(here.node, found));
     if !news.is_empty() {
@@ -26,7 +25,7 @@ pub(super) fn tell_isr<R: Runtime>(here: &Core<R>) {
 
 /// Partitions have new leaders. Each leader tells all nodes of itself, because a node without a
 /// replica of the partition cannot know.
-pub(super) fn tell_nodes<R: Runtime>(here: &Core<R>, leaders: &[(GroupId, Leadership)]) {
+pub(super) fn tell_nodes(here: &Core, leaders: &[(GroupId, Leadership)]) {
     let others = here.other_nodes();
     if others.is_empty() {
         return;
@@ -46,7 +45,7 @@ pub(super) fn tell_nodes<R: Runtime>(here: &Core<R>, leaders: &[(GroupId, Leader
 }
 
 /// What this node led has no leader. Nodes without a replica would send clients here until there is one.
-pub(super) fn tell_resigned<R: Runtime>(here: &Core<R>, groups: &[GroupId], nodes: &[NodeId]) {
+pub(super) fn tell_resigned(here: &Core, groups: &[GroupId], nodes: &[NodeId]) {
     let news = here.view(|view| {
         let groups = groups.iter().map(|group| LeaderNews {
             group: *group,
@@ -64,7 +63,7 @@ pub(super) fn tell_resigned<R: Runtime>(here: &Core<R>, groups: &[GroupId], node
 ///
 /// The full list is large, so an empty frame goes first and finds out whether the node can be reached. A core that
 /// leads nothing sends that frame too, and so learns which nodes are there.
-pub(super) fn tell_missed<R: Runtime>(here: &Core<R>) {
+pub(super) fn tell_missed(here: &Core) {
     let mut others = here.other_nodes();
     here.told
         .with(|told| others.retain(|node| !told.contains(node)));
@@ -79,7 +78,7 @@ pub(super) fn tell_missed<R: Runtime>(here: &Core<R>) {
 
 /// Announces leaders together with their ISR. A full ISR is announced too, because the nodes may have heard otherwise
 /// from this leader or the one before.
-fn tell_led<R: Runtime>(here: &Core<R>, news: Vec<LeaderNews>, nodes: &[NodeId]) {
+fn tell_led(here: &Core, news: Vec<LeaderNews>, nodes: &[NodeId]) {
     let isr: IsrNews = here.view(|view| {
         let metadata = view.leads_metadata().then_some(GroupId::METADATA);
         let groups = news.iter().map(|news| news.group).chain(metadata);
@@ -93,7 +92,7 @@ fn tell_led<R: Runtime>(here: &Core<R>, news: Vec<LeaderNews>, nodes: &[NodeId])
 }
 
 /// A node to which this was surely not sent is told everything again.
-fn tell<R: Runtime>(here: &Core<R>, news: &Frame, nodes: &[NodeId]) {
+fn tell(here: &Core, news: &Frame, nodes: &[NodeId]) {
     for node in nodes {
         if !send_news(here, *node, news) {
             here.told.with(|told| told.remove(node));
@@ -102,7 +101,7 @@ fn tell<R: Runtime>(here: &Core<R>, news: &Frame, nodes: &[NodeId]) {
 }
 
 /// False if it was surely not sent.
-fn send_news<R: Runtime>(here: &Core<R>, node: NodeId, news: &Frame) -> bool {
+fn send_news(here: &Core, node: NodeId, news: &Frame) -> bool {
     here.peers
         .send(node, METADATA_CORE, Traffic::Urgent, news.encode())
 }

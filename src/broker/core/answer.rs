@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use corelog_coordinator::Reply as Coordinated;
-use corelog_rt::Runtime;
 
 use super::transport::Traffic;
 use crate::api::Fetched;
@@ -13,7 +12,7 @@ use crate::shard::Shard;
 use crate::{Error, Result};
 
 /// None if the answer is still to come.
-pub(super) fn answer<R: Runtime>(shard: &Shard<R>, reply: Reply) -> Option<(Answer, Traffic)> {
+pub(super) fn answer(shard: &Shard, reply: Reply) -> Option<(Answer, Traffic)> {
     let answer = match reply {
         Reply::Admin(reply) => Answer::Admin {
             applied: shard.metadata_applied(),

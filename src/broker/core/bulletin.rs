@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::NodeId;
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::health::ask_all;
@@ -18,7 +17,7 @@ use crate::remote::{Bulletin, Frame};
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Those of all other nodes that answer in time. None do below feature level 5.
-pub(crate) async fn of_others<R: Runtime>(here: &Core<R>) -> Vec<(NodeId, Bytes)> {
+pub(crate) async fn of_others(here: &Core) -> Vec<(NodeId, Bytes)> {
     if here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
         return Vec::new();
     }
@@ -35,7 +34,7 @@ pub(crate) async fn of_others<R: Runtime>(here: &Core<R>) -> Vec<(NodeId, Bytes)
     told.collect()
 }
 
-pub(super) fn hear<R: Runtime>(here: &Core<R>, from: NodeId, bulletin: Bulletin) {
+pub(super) fn hear(here: &Core, from: NodeId, bulletin: Bulletin) {
     match bulletin {
         Bulletin::Ask(slot, core) => {
             let own = here.bulletin.with(|own| own.clone());

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
 use corelog_cluster::Kind;
-use corelog_rt::Runtime;
 
 use super::peers::Unanswered;
 use super::{Core, peers};
@@ -37,8 +36,8 @@ fn is_harmless(request: &AdminRequest) -> bool {
 
 /// Asks the controller for a change, and waits at most `limit` until the change is committed and
 /// served by every core of this node. After `TimedOut` it may still happen.
-pub(crate) async fn admin<R: Runtime>(
-    here: &Rc<Core<R>>,
+pub(crate) async fn admin(
+    here: &Rc<Core>,
     request: AdminRequest,
     limit: Duration,
 ) -> Result<AdminReply> {
@@ -84,13 +83,13 @@ pub(crate) async fn admin<R: Runtime>(
 }
 
 /// The controller, if it is on another node as far as this core has heard.
-fn controller_elsewhere<R: Runtime>(here: &Core<R>) -> Option<NodeId> {
+fn controller_elsewhere(here: &Core) -> Option<NodeId> {
     let leadership = here.view(|view| view.leadership(GroupId::METADATA));
     leadership.leader.filter(|leader| *leader != here.node)
 }
 
-async fn admin_at<R: Runtime>(
-    here: &Rc<Core<R>>,
+async fn admin_at(
+    here: &Rc<Core>,
     node: NodeId,
     request: AdminRequest,
     limit: Duration,
@@ -120,7 +119,7 @@ async fn admin_at<R: Runtime>(
 }
 
 /// The metadata's replicas, asked of their leader.
-pub(crate) async fn quorum<R: Runtime>(here: &Rc<Core<R>>) -> Result<Quorum> {
+pub(crate) async fn quorum(here: &Rc<Core>) -> Result<Quorum> {
     let Some(node) = controller_elsewhere(here) else {
         let asked = here.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
         return match asked.await? {
@@ -137,20 +136,20 @@ pub(crate) async fn quorum<R: Runtime>(here: &Rc<Core<R>>) -> Result<Quorum> {
 
 /// Waits at most `limit` until every core of this node has applied the metadata up to `index`.
 /// False if it has not.
-async fn follow<R: Runtime>(here: &Rc<Core<R>>, index: LogIndex, limit: Duration) -> bool {
+async fn follow(here: &Rc<Core>, index: LogIndex, limit: Duration) -> bool {
     let asked = Request::Follow(index, here.rt.now() + limit);
     let followed = here.ask_within(METADATA_CORE, asked, limit);
     matches!(followed.await, Ok(Reply::Followed(true)))
 }
 
 /// What this node doesn't know as a topic has been deleted. False if that can't be said.
-pub(crate) async fn knows_all_topics<R: Runtime>(here: &Rc<Core<R>>) -> bool {
+pub(crate) async fn knows_all_topics(here: &Rc<Core>) -> bool {
     !here.view(|view| view.has_peers()) || catch_up_metadata(here).await
 }
 
 /// Waits until this node has applied all metadata that was committed when it was called. False
 /// if there is no controller that could say so, or this node doesn't get there in time.
-pub(crate) async fn catch_up_metadata<R: Runtime>(here: &Rc<Core<R>>) -> bool {
+pub(crate) async fn catch_up_metadata(here: &Rc<Core>) -> bool {
     let Ok(quorum) = quorum(here).await else {
         return false;
     };
@@ -158,17 +157,17 @@ pub(crate) async fn catch_up_metadata<R: Runtime>(here: &Rc<Core<R>>) -> bool {
 }
 
 /// Waits until this node has applied what the controller had committed. False if it doesn't get there in time.
-pub(super) async fn follow_quorum<R: Runtime>(here: &Rc<Core<R>>, quorum: &Quorum) -> bool {
+pub(super) async fn follow_quorum(here: &Rc<Core>, quorum: &Quorum) -> bool {
     let last = u64::try_from(quorum.high_watermark - 1).unwrap_or(0);
     follow(here, LogIndex(last), ANSWER_MAX).await
 }
 
 /// A node that follows at its start knows all metadata once it has what its leader had. Where
 /// this node leads, its first committed entry says so.
-pub(super) async fn catch_up<R: Runtime>(here: &Rc<Core<R>>) {
+pub(super) async fn catch_up(here: &Rc<Core>) {
     while !here.view(|view| view.boot.is_complete()) && !here.stopping() {
         if controller_elsewhere(here).is_some() && catch_up_metadata(here).await {
-            here.run(|shard, fx| caught_up(shard, fx));
+            here.run(caught_up);
         } else {
             here.rt.sleep(LOOK_EVERY).await;
         }

@@ -30,13 +30,13 @@ use crate::{Error, Result};
 pub(crate) const LANE_CREDITS: u64 = 1024;
 
 /// One core: its shard, its log, and the ways to all others.
-pub(crate) struct Core<R: Runtime> {
-    pub(crate) rt: R,
+pub(crate) struct Core {
+    pub(crate) rt: Runtime,
     pub(crate) node: NodeId,
     pub(crate) local: Arc<Local>,
     pub(crate) cores: u16,
-    pub(crate) log: Log<R>,
-    pub(crate) shard: Shared<Shard<R>>,
+    pub(crate) log: Log,
+    pub(crate) shard: Shared<Shard>,
     pub(super) mesh: Shared<Option<Mesh<Message>>>,
     pub(crate) pending: Shared<Pending>,
     /// By destination core.
@@ -60,18 +60,18 @@ pub(crate) struct Core<R: Runtime> {
 }
 
 /// See [`Core::closing`].
-pub(crate) struct Closing<'a, R: Runtime> {
-    core: &'a Core<R>,
+pub(crate) struct Closing<'a> {
+    core: &'a Core,
     slot: u64,
 }
 
-impl<R: Runtime> Drop for Closing<'_, R> {
+impl Drop for Closing<'_> {
     fn drop(&mut self) {
         self.core.close_slot(self.slot);
     }
 }
 
-impl<R: Runtime> Core<R> {
+impl Core {
     /// The core that owns a group on this node.
     pub(crate) fn owner(&self, group: GroupId) -> CoreId {
         corelog_cluster::core_of(group, self.cores)
@@ -152,15 +152,12 @@ impl<R: Runtime> Core<R> {
     }
 
     /// Closes a slot when this is dropped: nobody waits for the answer any more.
-    pub(crate) fn closing(&self, slot: u64) -> Closing<'_, R> {
+    pub(crate) fn closing(&self, slot: u64) -> Closing<'_> {
         Closing { core: self, slot }
     }
 
     /// One step of the shard, then its effects.
-    pub(crate) fn run<O>(
-        self: &Rc<Self>,
-        step: impl FnOnce(&mut Shard<R>, &mut Effects) -> O,
-    ) -> O {
+    pub(crate) fn run<O>(self: &Rc<Self>, step: impl FnOnce(&mut Shard, &mut Effects) -> O) -> O {
         let mut effects = Effects::default();
         let out = self.shard.with(|shard| shard.run(&mut effects, step));
         (self.carry_out)(self, effects);

@@ -15,8 +15,6 @@ use corelog_coordinator::transactions::{Mark, Partitions, Protocol};
 use corelog_coordinator::{Error as Refusal, Kind, Request as Asked, groups, shares};
 use corelog_partition::{Producers, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
-use corelog_rt::Runtime;
-use corelog_sim::SimRuntime;
 
 use super::core::LANE_CREDITS;
 use super::jobs::{markers, rescue};
@@ -351,8 +349,7 @@ async fn write_in_sync(bench: &Bench, key: PartitionKey) {
 
 /// How many members the group has, by its log.
 fn copies(bench: &Bench, group: GroupId) -> usize {
-    let configuration =
-        |shard: &mut Shard<SimRuntime>| shard.view().consensus.configuration(group).cloned();
+    let configuration = |shard: &mut Shard| shard.view().consensus.configuration(group).cloned();
     let configuration = bench.here.shard.with(configuration);
     configuration.map_or(0, |configuration| configuration.members().len())
 }
@@ -420,7 +417,7 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
 }
 
 /// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
-fn install_snapshot(here: &Rc<Core<SimRuntime>>, group: GroupId, offset: i64, forgot: StateLoss) {
+fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateLoss) {
     let job = InstallSnapshotJob {
         group,
         number: 1,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ReplicaSize};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::transport::Traffic;
@@ -24,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REPLICAS_MAX: usize = 20_000;
 
 /// Runs on the metadata's core.
-pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
+pub(super) async fn run(here: Rc<Core>) {
     let mut last: Option<(NodeId, Monotonic)> = None;
     loop {
         here.rt.sleep(LOOK_EVERY).await;
@@ -60,7 +59,7 @@ fn receiver(view: &View<'_>) -> Option<NodeId> {
 }
 
 /// None if the disk or a core doesn't answer. The planner then puts nothing here, or goes by the report before.
-async fn measure<R: Runtime>(here: &Rc<Core<R>>) -> Option<DiskReport> {
+async fn measure(here: &Rc<Core>) -> Option<DiskReport> {
     let mut sizes: Vec<PartitionSize> = Vec::new();
     for core in (0..here.cores).map(CoreId) {
         match here.ask_within(core, Request::Sizes, REPORT_EVERY).await {

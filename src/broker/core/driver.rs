@@ -17,14 +17,12 @@ use crate::replica::{self, Replica};
 use crate::turns::Turns;
 use crate::{repair, replication, shard};
 
-impl<R: Runtime> replication::Driver for Rc<Core<R>> {
-    type Rt = R;
-
-    fn rt(&self) -> &R {
+impl replication::Driver for Rc<Core> {
+    fn rt(&self) -> &Runtime {
         &self.rt
     }
 
-    fn log(&self) -> &Log<R> {
+    fn log(&self) -> &Log {
         &self.log
     }
 
@@ -49,8 +47,8 @@ impl<R: Runtime> replication::Driver for Rc<Core<R>> {
     }
 }
 
-impl<R: Runtime> repair::Driver for Rc<Core<R>> {
-    fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_, R>) -> O) -> O {
+impl repair::Driver for Rc<Core> {
+    fn repair<O>(&self, step: impl FnOnce(&mut repair::Cx<'_>) -> O) -> O {
         self.run(|shard, fx| shard::repair(shard, fx, step))
     }
 

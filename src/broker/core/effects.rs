@@ -2,15 +2,13 @@
 
 use std::rc::Rc;
 
-use corelog_rt::Runtime;
-
 use super::core::Core;
 use super::{announce, jobs, peers};
 use crate::effects::Effects;
 use crate::message::Message;
 use crate::shard::lifecycle::applied;
 
-pub(super) fn carry_out<R: Runtime>(here: &Rc<Core<R>>, effects: Effects) {
+pub(super) fn carry_out(here: &Rc<Core>, effects: Effects) {
     let me = here.rt.core();
     if let Some(why) = effects.fatal
         && !here.stopping()

@@ -5,7 +5,6 @@ use std::time::Duration;
 use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term};
 use corelog_cluster::{MoveReason, Moving, Record};
 use corelog_log::{CorruptRange, Event};
-use corelog_rt::Runtime;
 
 use super::testing::{Bench, TOPIC, check, grows, lone_topic, member};
 use crate::admin::AdminRequest;

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use corelog_base::GroupId;
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::scatter::{led_elsewhere, route};
@@ -14,8 +13,8 @@ use crate::remote::{Answer, Forwarded, Question};
 use crate::{Error, Result};
 
 /// Asks the leader of a partition, on whichever node it is.
-pub(crate) async fn ask_leader<R: Runtime>(
-    here: &Rc<Core<R>>,
+pub(crate) async fn ask_leader(
+    here: &Rc<Core>,
     partition: PartitionKey,
     forwarded: impl FnOnce(GroupId) -> Forwarded,
 ) -> Result<Answer> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use corelog_base::{CoreId, Monotonic, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::local::Receiver;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::Core;
 use super::transport::Traffic;
@@ -41,7 +41,7 @@ struct Gathered {
     silent: Vec<Summary>,
 }
 
-pub(crate) async fn of_cluster<R: Runtime>(here: &Rc<Core<R>>) -> HealthVerdict {
+pub(crate) async fn of_cluster(here: &Rc<Core>) -> HealthVerdict {
     let Gathered { reports, silent } = gather_settled(here).await;
     here.view(|view| {
         let answers = Answers::new(view.image, view.status, &reports);
@@ -54,14 +54,14 @@ pub(crate) async fn of_cluster<R: Runtime>(here: &Rc<Core<R>>) -> HealthVerdict 
     })
 }
 
-pub(crate) async fn may_stop<R: Runtime>(here: &Rc<Core<R>>, node: NodeId) -> StopVerdict {
+pub(crate) async fn may_stop(here: &Rc<Core>, node: NodeId) -> StopVerdict {
     let Gathered { reports, .. } = gather_settled(here).await;
     here.view(|view| judge_stop(&Answers::new(view.image, view.status, &reports), node))
 }
 
 /// Nodes don't answer at one instant. If the next leader answers just before a transfer and the old one just after it,
 /// nobody claims the partition, although it was never offline.
-async fn gather_settled<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
+async fn gather_settled(here: &Rc<Core>) -> Gathered {
     // A topic that was just created through another node counts too.
     controller::knows_all_topics(here).await;
     let started = here.rt.now();
@@ -79,7 +79,7 @@ async fn gather_settled<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
 }
 
 /// Nodes that can't be reached are not asked: health names them anyway. Nor are those of a version without reports.
-async fn gather<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
+async fn gather(here: &Rc<Core>) -> Gathered {
     let others = here.other_nodes().into_iter();
     let others = others.filter(|node| peers::knows(here, *node, LEVEL_OF_SAFETY_RULES));
     let others = others.map(|node| (node, METADATA_CORE)).collect();
@@ -104,7 +104,7 @@ async fn gather<R: Runtime>(here: &Rc<Core<R>>) -> Gathered {
 }
 
 /// Answers another node. This task waits for the cores as a listener's would, so no handler waits for another core.
-pub(super) fn answer<R: Runtime>(here: &Rc<Core<R>>, node: NodeId, core: CoreId, slot: u64) {
+pub(super) fn answer(here: &Rc<Core>, node: NodeId, core: CoreId, slot: u64) {
     let asked = Rc::clone(here);
     here.rt.spawn(async move {
         let report = Box::new(of_node(&asked, ask_cores(&asked).await).await);
@@ -120,7 +120,7 @@ struct AskedCores {
     answers: Vec<Option<Receiver<Reply>>>,
 }
 
-async fn ask_cores<R: Runtime>(here: &Rc<Core<R>>) -> AskedCores {
+async fn ask_cores(here: &Rc<Core>) -> AskedCores {
     let (until, mut answers) = (here.rt.now() + CORES_MAX, Vec::new());
     for core in (0..here.cores).map(CoreId) {
         let left = until.since(here.rt.now());
@@ -130,7 +130,7 @@ async fn ask_cores<R: Runtime>(here: &Rc<Core<R>>) -> AskedCores {
     AskedCores { until, answers }
 }
 
-async fn of_node<R: Runtime>(here: &Core<R>, asked: AskedCores) -> Report {
+async fn of_node(here: &Core, asked: AskedCores) -> Report {
     let left = || asked.until.since(here.rt.now());
     let mut all = Report::default();
     for (core, answer) in asked.answers.into_iter().enumerate() {
@@ -153,7 +153,7 @@ async fn of_node<R: Runtime>(here: &Core<R>, asked: AskedCores) -> Report {
 
 /// Probes this core's links, and reports. An idle link shows no failure by itself, and followers never talk to each
 /// other until they need an election.
-pub(super) async fn report<R: Runtime>(here: &Core<R>, to: ReplyTo) {
+pub(super) async fn report(here: &Core, to: ReplyTo) {
     // Each core of each version answers this question at once, if only with a refusal.
     let probe = |core, slot| Frame::Question {
         core,
@@ -181,8 +181,8 @@ pub(super) fn stopping() -> Reply {
 
 /// Asks cores of other nodes side by side, until each has answered or its node can't be reached, at most for `limit`.
 /// `question` gets this core and the slot for the answer.
-pub(super) async fn ask_all<R: Runtime>(
-    here: &Core<R>,
+pub(super) async fn ask_all(
+    here: &Core,
     targets: BTreeSet<(NodeId, CoreId)>,
     limit: Duration,
     question: impl Fn(CoreId, u64) -> Frame,
@@ -213,7 +213,7 @@ pub(super) async fn ask_all<R: Runtime>(
     replies
 }
 
-fn unanswered<R: Runtime>(here: &Core<R>, node: NodeId, why: String) -> Vec<Summary> {
+fn unanswered(here: &Core, node: NodeId, why: String) -> Vec<Summary> {
     let mut found = Findings::default();
     found.set(UNANSWERED, Subject::Node, Finding::new(why));
     let reported = here.view(|view| found.report(node, view.image));

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_consensus::{In, PeerMessage};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::{bulletin, health, witness};
@@ -17,7 +16,7 @@ use crate::shard::requests::handle;
 use crate::status::Reached;
 
 /// A parcel from another core.
-pub(super) fn receive<R: Runtime>(here: &Rc<Core<R>>, from: CoreId, parcel: Vec<Message>) {
+pub(super) fn receive(here: &Rc<Core>, from: CoreId, parcel: Vec<Message>) {
     for message in parcel {
         match message {
             Message::Request { slot, request } => {
@@ -51,7 +50,7 @@ pub(super) fn receive<R: Runtime>(here: &Rc<Core<R>>, from: CoreId, parcel: Vec<
 }
 
 /// A Raft message from another node, for a group of any core.
-pub(super) fn raft_message<R: Runtime>(here: &Rc<Core<R>>, message: PeerMessage) {
+pub(super) fn raft_message(here: &Rc<Core>, message: PeerMessage) {
     let owner = here.owner(message.group());
     if owner == here.rt.core() {
         step_raft(here, message);
@@ -60,21 +59,21 @@ pub(super) fn raft_message<R: Runtime>(here: &Rc<Core<R>>, message: PeerMessage)
     }
 }
 
-fn step_raft<R: Runtime>(here: &Rc<Core<R>>, message: PeerMessage) {
+fn step_raft(here: &Rc<Core>, message: PeerMessage) {
     here.run(|shard, fx| {
         let admitted = shard.replicate(fx, |cx| follower::admit(message, cx, &here.log));
         fx.inputs.extend(admitted);
     });
 }
 
-fn hear_resigned<R: Runtime>(here: &Core<R>, from: NodeId, groups: &[GroupId]) {
+fn hear_resigned(here: &Core, from: NodeId, groups: &[GroupId]) {
     here.shard
         .with(|shard| shard.leaders_mut().hear_resigned(from, groups));
 }
 
 /// A frame from another node. Both nodes have agreed on a version, so a frame that cannot be decoded is corrupt or a
 /// bug. It is logged and dropped.
-pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: Bytes) {
+pub(crate) fn peer_frame(here: &Rc<Core>, from: NodeId, bytes: Bytes) {
     match Frame::decode(bytes) {
         Ok(Frame::Raft(message)) => raft_message(here, message.from_node(from)),
         Ok(Frame::Question {
@@ -112,7 +111,7 @@ pub(crate) fn peer_frame<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, bytes: By
     }
 }
 
-fn hear_leaders<R: Runtime>(here: &Core<R>, from: NodeId, news: &[LeaderNews]) {
+fn hear_leaders(here: &Core, from: NodeId, news: &[LeaderNews]) {
     let heard = here.shard.with(|shard| shard.leaders_mut().hear_node(news));
     if !heard.is_empty() {
         here.post_to_others(|| Message::Leaders(heard.clone()));
@@ -126,7 +125,7 @@ fn hear_leaders<R: Runtime>(here: &Core<R>, from: NodeId, news: &[LeaderNews]) {
 }
 
 /// A connection of this core to a broker came up, or the last one went down.
-pub(crate) fn peer_changed<R: Runtime>(here: &Rc<Core<R>>, node: NodeId, is_reachable: bool) {
+pub(crate) fn peer_changed(here: &Rc<Core>, node: NodeId, is_reachable: bool) {
     here.run(|_, fx| {
         fx.inputs.push(match is_reachable {
             true => In::Reachable { node },
@@ -149,7 +148,7 @@ pub(crate) fn peer_changed<R: Runtime>(here: &Rc<Core<R>>, node: NodeId, is_reac
 }
 
 /// Frames to a broker may have got lost while it could be reached. So it may have missed news.
-pub(crate) fn peer_lost<R: Runtime>(here: &Rc<Core<R>>, node: NodeId) {
+pub(crate) fn peer_lost(here: &Rc<Core>, node: NodeId) {
     here.run(|_, fx| fx.inputs.push(In::Doubted { node }));
     here.told.with(|told| told.remove(&node));
     // A question may have waited for a connection that could not be made: nothing else ends it before its time.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId};
 use corelog_cluster::core_of;
-use corelog_rt::Runtime;
 
 use super::{Core, peers};
 use crate::api::{Inspected, Inspection};
@@ -17,8 +16,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Asks the replica on a node, which may be this one. None if the node doesn't answer, starts, or runs a version that
 /// can't be asked.
-pub(crate) async fn ask<R: Runtime>(
-    here: &Rc<Core<R>>,
+pub(crate) async fn ask(
+    here: &Rc<Core>,
     node: NodeId,
     group: GroupId,
     inspection: Inspection,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, LogIndex};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::LANE_CREDITS;
 use super::testing::check;

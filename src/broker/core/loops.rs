@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::Core;
 use super::{announce, controller, disk_report, permit, witness};
@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// How often retention, expiry and the like are looked after.
 const UPKEEP: Duration = Duration::from_secs(1);
 
-pub(super) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
+pub(super) fn spawn(here: &Rc<Core>) {
     let (rt, core) = (&here.rt, || Rc::clone(here));
     if rt.core() == METADATA_CORE {
         if here.view(|view| view.boot.has_peers()) {
@@ -38,7 +38,7 @@ pub(super) fn spawn<R: Runtime>(here: &Rc<Core<R>>) {
     rt.spawn(upkeep(core()));
 }
 
-async fn log_events<R: Runtime>(here: Rc<Core<R>>) {
+async fn log_events(here: Rc<Core>) {
     loop {
         let events = here.log.events().await;
         here.run(|shard, fx| shard::log_events(shard, events, fx));
@@ -46,7 +46,7 @@ async fn log_events<R: Runtime>(here: Rc<Core<R>>) {
 }
 
 /// Takes the outputs of consensus after every other task that was ready has had its turn.
-async fn flushes<R: Runtime>(here: Rc<Core<R>>) {
+async fn flushes(here: Rc<Core>) {
     loop {
         let notified = here.proposals.notified();
         match here.shard.with(|shard| shard.flush_due()) {
@@ -59,7 +59,7 @@ async fn flushes<R: Runtime>(here: Rc<Core<R>>) {
     }
 }
 
-async fn ticks<R: Runtime>(here: Rc<Core<R>>) {
+async fn ticks(here: Rc<Core>) {
     loop {
         here.rt.sleep(TICK).await;
         here.run(timers::tick);
@@ -74,7 +74,7 @@ async fn ticks<R: Runtime>(here: Rc<Core<R>>) {
     }
 }
 
-async fn upkeep<R: Runtime>(here: Rc<Core<R>>) {
+async fn upkeep(here: Rc<Core>) {
     let mut outages = Outages::default();
     loop {
         here.rt.sleep(UPKEEP).await;
@@ -89,7 +89,7 @@ async fn upkeep<R: Runtime>(here: Rc<Core<R>>) {
     }
 }
 
-fn elect_preferred<R: Runtime>(here: &Rc<Core<R>>) {
+fn elect_preferred(here: &Rc<Core>) {
     let Some(pass) = here.gate.enter() else {
         return;
     };
@@ -103,7 +103,7 @@ fn elect_preferred<R: Runtime>(here: &Rc<Core<R>>) {
     }
 }
 
-async fn scrub_and_sweep<R: Runtime>(here: Rc<Core<R>>) {
+async fn scrub_and_sweep(here: Rc<Core>) {
     // A group can't be repaired before its replica has started.
     while !here.view(|view| view.boot.is_complete()) {
         here.rt.sleep(UPKEEP).await;
@@ -113,7 +113,7 @@ async fn scrub_and_sweep<R: Runtime>(here: Rc<Core<R>>) {
 }
 
 /// Logs once that the feature level is not finalized: at the start, or when a single node gets a second one.
-async fn warn_of_level<R: Runtime>(here: Rc<Core<R>>) {
+async fn warn_of_level(here: Rc<Core>) {
     while here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
         if let Some(warning) = here.view(level_warning) {
             return tracing::warn!("{warning}");

@@ -8,7 +8,7 @@ use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::{LEVELS, core_of};
 use corelog_consensus::PeerMessage;
 use corelog_rt::local::Receiver;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::{Closing, Core};
 use super::transport::Traffic;
@@ -24,7 +24,7 @@ pub(crate) enum Unanswered {
     Lost,
 }
 
-pub(crate) fn send_raft<R: Runtime>(here: &Core<R>, to: NodeId, message: PeerMessage) {
+pub(crate) fn send_raft(here: &Core, to: NodeId, message: PeerMessage) {
     let core = core_there(here, to, message.group());
     let traffic = match message.is_of_log() {
         true => Traffic::Bulk,
@@ -37,13 +37,13 @@ pub(crate) fn send_raft<R: Runtime>(here: &Core<R>, to: NodeId, message: PeerMes
 
 /// The core that owns a group on another node. A node that is not registered has only the
 /// metadata's. A wrong answer costs a hop there, and no more.
-pub(crate) fn core_there<R: Runtime>(here: &Core<R>, node: NodeId, group: GroupId) -> CoreId {
+pub(crate) fn core_there(here: &Core, node: NodeId, group: GroupId) -> CoreId {
     let cores = here.view(|view| view.image.node(node).map(|n| n.cores));
     core_of(group, cores.unwrap_or(1))
 }
 
 /// Whether a node runs a version that knows a level. One that has not registered may know the lowest only.
-pub(crate) fn knows<R: Runtime>(here: &Core<R>, node: NodeId, level: u16) -> bool {
+pub(crate) fn knows(here: &Core, node: NodeId, level: u16) -> bool {
     let known = here.view(|view| {
         let node = view.image.node(node);
         node.map(|node| *node.versions.end())
@@ -52,8 +52,8 @@ pub(crate) fn knows<R: Runtime>(here: &Core<R>, node: NodeId, level: u16) -> boo
 }
 
 /// Asks a core of another broker, and waits for its answer at most for `limit`.
-pub(crate) async fn ask_node<R: Runtime>(
-    here: &Core<R>,
+pub(crate) async fn ask_node(
+    here: &Core,
     node: NodeId,
     core: CoreId,
     question: Question,
@@ -69,12 +69,12 @@ pub(crate) async fn ask_node<R: Runtime>(
 
 /// Sends a question to a core of another broker. Gives where the answer comes, which may get lost, and what
 /// closes that place when it is dropped. None if the question was surely not sent.
-pub(super) fn question_to<R: Runtime>(
-    here: &Core<R>,
+pub(super) fn question_to(
+    here: &Core,
     node: NodeId,
     core: CoreId,
     question: Question,
-) -> Option<(Closing<'_, R>, Receiver<Reply>)> {
+) -> Option<(Closing<'_>, Receiver<Reply>)> {
     if !knows(here, node, question.level()) {
         return None;
     }

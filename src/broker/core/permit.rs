@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::GroupId;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::Core;
 use super::{controller, peers};
@@ -36,7 +36,7 @@ const CLOCK: FindingKind = FindingKind::warning("clock");
 
 /// Gets a permit in the background, and lets these replicas delete. Called by the clock. A replica that gets no permit
 /// asks again in its next round.
-pub(super) fn renew<R: Runtime>(here: &Rc<Core<R>>, due: Vec<(GroupId, Deletion)>) {
+pub(super) fn renew(here: &Rc<Core>, due: Vec<(GroupId, Deletion)>) {
     if !here.shard.with(|shard| start_quorum_read(shard, due.len())) {
         return;
     }
@@ -51,7 +51,7 @@ pub(super) fn renew<R: Runtime>(here: &Rc<Core<R>>, due: Vec<(GroupId, Deletion)
 ///
 /// # Errors
 /// `TimedOut` if there is no controller quorum, or this node is cut off from it.
-pub(crate) async fn wait_for_permit<R: Runtime>(here: &Rc<Core<R>>) -> Result<()> {
+pub(crate) async fn wait_for_permit(here: &Rc<Core>) -> Result<()> {
     let until = here.rt.now() + QUORUM_WAIT_MAX;
     while here.view(|view| view.has_peers()) && read(here).await.is_none() {
         if here.stopping() {
@@ -65,7 +65,7 @@ pub(crate) async fn wait_for_permit<R: Runtime>(here: &Rc<Core<R>>) -> Result<()
     Ok(())
 }
 
-async fn read<R: Runtime>(here: &Rc<Core<R>>) -> Option<Permit> {
+async fn read(here: &Rc<Core>) -> Option<Permit> {
     let before = here.rt.wall();
     let witnesses = ask_all(here).await;
     let after = here.rt.wall();
@@ -87,7 +87,7 @@ async fn read<R: Runtime>(here: &Rc<Core<R>>) -> Option<Permit> {
 }
 
 /// This node is one of the witnesses.
-async fn ask_all<R: Runtime>(here: &Rc<Core<R>>) -> Vec<Witness> {
+async fn ask_all(here: &Rc<Core>) -> Vec<Witness> {
     let until = here.rt.now() + ANSWER_MAX;
     let mut others = here.other_nodes();
     here.view(|view| {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
 use corelog_consensus::{Consensus, In, Restored};
-use corelog_rt::{Runtime, Shared};
-use corelog_sim::SimRuntime;
+use corelog_rt::Shared;
 
 use super::testing::{NODE, check};
 use crate::api::{
@@ -15,11 +14,7 @@ use crate::{Broker, Error, Result};
 
 const STEP: Duration = Duration::from_millis(1);
 
-async fn high_watermark(
-    broker: &Broker<SimRuntime>,
-    key: PartitionKey,
-    wait_max: Duration,
-) -> Result<Offset> {
+async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) -> Result<Offset> {
     let request = FetchRequest {
         source: Source::Leader,
         wait_max,

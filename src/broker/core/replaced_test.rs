@@ -7,7 +7,7 @@ use corelog_consensus::{Consensus, In, Restored};
 use corelog_coordinator::groups::{self, Abilities, Join};
 use corelog_coordinator::transactions::{End, Init, Protocol, Reply, Request};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
-use corelog_rt::{Runtime, oneshot};
+use corelog_rt::oneshot;
 
 use super::testing::check;
 use crate::Broker;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId};
 use corelog_coordinator::{Bookmark, PAGE_STEPS};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::peers::question_to;
@@ -21,7 +20,7 @@ const QUESTIONS_MAX: usize = 32;
 /// A node that takes longer is asked no more for this sample.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) async fn core<R: Runtime>(here: &Core<R>) -> CoreSample {
+pub(crate) async fn core(here: &Core) -> CoreSample {
     let (mut sample, groups) = here.shard.with(|shard| shard.begin_sample());
     sample.flushes = here.log.take_flush_times();
     sample.replicas.reserve(groups.len());
@@ -36,7 +35,7 @@ pub(crate) async fn core<R: Runtime>(here: &Core<R>) -> CoreSample {
     sample
 }
 
-async fn cluster<R: Runtime>(here: &Core<R>, slices: &mut Slices) -> ClusterSample {
+async fn cluster(here: &Core, slices: &mut Slices) -> ClusterSample {
     let image = here.shard.with(|shard| Arc::clone(shard.image()));
     let mut sample = here.view(|view| survey::nodes(view, Arc::clone(&image)));
     for topic in image.topics() {
@@ -48,7 +47,7 @@ async fn cluster<R: Runtime>(here: &Core<R>, slices: &mut Slices) -> ClusterSamp
     sample
 }
 
-pub(crate) async fn groups<R: Runtime>(here: &Core<R>) -> GroupsSample {
+pub(crate) async fn groups(here: &Core) -> GroupsSample {
     let (mut sample, mut slices) = (GroupsSample::default(), Slices::default());
     let mut elsewhere = BTreeSet::new();
     let hosts: Vec<GroupId> = here.shard.with(|shard| shard.coordinators_mut().hosts());
@@ -75,8 +74,8 @@ pub(crate) async fn groups<R: Runtime>(here: &Core<R>) -> GroupsSample {
     sample
 }
 
-async fn ask_ends<R: Runtime>(
-    here: &Core<R>,
+async fn ask_ends(
+    here: &Core,
     keys: Vec<PartitionKey>,
     silent: &mut BTreeSet<NodeId>,
     sample: &mut GroupsSample,

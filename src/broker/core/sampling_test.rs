@@ -8,7 +8,6 @@ use corelog_base::{GroupId, NodeId, PartitionIndex, TimestampMs};
 use corelog_cluster::{Node, Partition, Record, TopicCreated};
 use corelog_consensus::{Consensus, ElectionReason, In, Restored};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
-use corelog_rt::Runtime;
 
 use super::testing::{Bench, NODE, TOPIC, check, member};
 use crate::Broker;

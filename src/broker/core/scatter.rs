@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_rt::local::Receiver;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::core::Closing;
 use super::{Core, peers};
@@ -29,7 +29,7 @@ struct Place {
 }
 
 /// The group of a partition and the core that owns it.
-pub(crate) fn route<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Result<(GroupId, CoreId)> {
+pub(crate) fn route(here: &Core, key: PartitionKey) -> Result<(GroupId, CoreId)> {
     if here.stopping() {
         return Err(Error::Stopping);
     }
@@ -38,10 +38,7 @@ pub(crate) fn route<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Result<(Gr
 }
 
 /// Ends transactions; see [`crate::Broker::write_markers`].
-pub(crate) async fn write_markers<R: Runtime>(
-    here: &Rc<Core<R>>,
-    parts: Vec<MarkerPart>,
-) -> Outcomes<()> {
+pub(crate) async fn write_markers(here: &Rc<Core>, parts: Vec<MarkerPart>) -> Outcomes<()> {
     let keyed = parts.into_iter().map(|part| {
         (part.key, move |group| MarkerItem {
             group,
@@ -77,7 +74,7 @@ pub(crate) struct Elsewhere {
 }
 
 /// None if this node leads the partition, or has not heard who does.
-pub(crate) fn led_elsewhere<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Option<Elsewhere> {
+pub(crate) fn led_elsewhere(here: &Core, key: PartitionKey) -> Option<Elsewhere> {
     let (group, leadership) = here.view(|view| {
         let group = view.group_of(key).ok()?;
         Some((group, view.leadership(group)))
@@ -88,8 +85,8 @@ pub(crate) fn led_elsewhere<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Op
 }
 
 /// Asks each owning core once for its parts. `make` turns a part's group into the item asked.
-pub(crate) async fn scatter<R: Runtime, I, T>(
-    here: &Rc<Core<R>>,
+pub(crate) async fn scatter<I, T>(
+    here: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
     request: impl Fn(Vec<I>) -> Request,
     replied: impl Fn(Reply) -> Outcomes<T>,
@@ -98,14 +95,14 @@ pub(crate) async fn scatter<R: Runtime, I, T>(
     ask_all(here, parts, place, (ANSWER_MAX, request), replied).await
 }
 
-fn near<R: Runtime>(here: &Core<R>, key: PartitionKey) -> Result<(GroupId, Place)> {
+fn near(here: &Core, key: PartitionKey) -> Result<(GroupId, Place)> {
     let (group, core) = route(here, key)?;
     Ok((group, Place { node: None, core }))
 }
 
 /// Asks each place once for its parts, all of them before the first answer is awaited.
-async fn ask_all<R: Runtime, I, T>(
-    here: &Rc<Core<R>>,
+async fn ask_all<I, T>(
+    here: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
     place: impl Fn(PartitionKey) -> Result<(GroupId, Place)>,
     (limit, request): (Duration, impl Fn(Vec<I>) -> Request),
@@ -149,11 +146,11 @@ async fn ask_all<R: Runtime, I, T>(
 
 /// Where the answer comes, and the slot that is to be closed if another node's answer gets lost. None
 /// if that node was surely not asked.
-async fn ask<R: Runtime>(
-    here: &Rc<Core<R>>,
+async fn ask(
+    here: &Rc<Core>,
     place: Place,
     request: Request,
-) -> Option<(Option<Closing<'_, R>>, Receiver<Reply>)> {
+) -> Option<(Option<Closing<'_>>, Receiver<Reply>)> {
     let Some(node) = place.node else {
         return Some((None, here.ask(place.core, request).await));
     };

@@ -71,17 +71,17 @@ pub struct Setup {
 }
 
 /// A core whose log is open and that does not serve yet.
-pub struct Opened<R: Runtime> {
-    here: Rc<Core<R>>,
+pub struct Opened {
+    here: Rc<Core>,
     mesh: MeshEnd<Message>,
     /// What the log has of the metadata's group.
     metadata: Option<Box<RestoredGroup>>,
     metadata_expected: bool,
 }
 
-impl<R: Runtime> Opened<R> {
+impl Opened {
     /// See [`crate::Broker::open`].
-    pub(crate) async fn open(rt: R, setup: Setup) -> Result<Self, corelog_log::Error> {
+    pub(crate) async fn open(rt: Runtime, setup: Setup) -> Result<Self, corelog_log::Error> {
         let restored = setup.share.groups().to_vec();
         let metadata = setup.share.group(GroupId::METADATA);
         let metadata = metadata.map(|found| Box::new(found.clone()));
@@ -148,7 +148,7 @@ impl<R: Runtime> Opened<R> {
     }
 
     /// See [`Opened::start`].
-    pub(crate) async fn serve(self) -> Result<Rc<Core<R>>, String> {
+    pub(crate) async fn serve(self) -> Result<Rc<Core>, String> {
         let Opened {
             here,
             mesh,
@@ -215,10 +215,7 @@ fn all_corrupt(found: &RestoredGroup) -> RestoredGroup {
 }
 
 /// Reads the settled part of the metadata's log; what follows comes again as committed entries.
-async fn replay<R: Runtime>(
-    here: &Rc<Core<R>>,
-    restored: Option<&RestoredGroup>,
-) -> Result<Replay, Unread> {
+async fn replay(here: &Rc<Core>, restored: Option<&RestoredGroup>) -> Result<Replay, Unread> {
     let mut image = Image::new(here.local.clone());
     let mut deleted = Deleted::default();
     let Some(group) = restored else {
@@ -262,10 +259,7 @@ async fn replay<R: Runtime>(
     })
 }
 
-async fn run<R: Runtime>(
-    plan: EntriesPlan,
-    log: &Log<R>,
-) -> Result<Vec<corelog_base::Entry>, Unread> {
+async fn run(plan: EntriesPlan, log: &Log) -> Result<Vec<corelog_base::Entry>, Unread> {
     let read = plan.run(log).await;
     read.map_err(|error| Unread::Corrupt(error.to_string()))
 }

@@ -12,7 +12,7 @@ use corelog_cluster::{Local, MoveReason, Moving, Node, Partition, Record, TopicC
 use corelog_consensus::{Consensus, In, Out, PeerMessage, Spec};
 use corelog_log::{JournalId, Options, scan};
 use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_sim::{Options as SimOptions, Sim, SimRuntime};
+use corelog_sim::{Options as SimOptions, Sim, Simulated};
 
 use super::{Core, Opened, Peers, Setup, Traffic, inbox, lanes};
 use crate::api::{Leadership, PartitionKey};
@@ -28,7 +28,7 @@ pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 type Sent = Shared<Vec<(NodeId, Frame)>>;
 
 pub(crate) struct Bench {
-    pub(crate) here: Rc<Core<SimRuntime>>,
+    pub(crate) here: Rc<Core>,
     sent: Sent,
     /// Of the second core, until it is started.
     second: Shared<Option<Setup>>,
@@ -58,7 +58,7 @@ where
     sim.shut_down();
 }
 
-async fn open(rt: SimRuntime, nodes: i32) -> Bench {
+async fn open(rt: Runtime, nodes: i32) -> Bench {
     let dir = Path::new("/data");
     rt.create_dir_all(dir).await.unwrap();
     let found = scan(&rt, dir, &[]).await.unwrap();
@@ -153,7 +153,7 @@ impl Bench {
     /// Starts the second core, and runs a task there.
     pub(crate) async fn on_second_core<T: 'static>(
         &self,
-        task: impl AsyncFnOnce(Rc<Core<SimRuntime>>) -> T + 'static,
+        task: impl AsyncFnOnce(Rc<Core>) -> T + 'static,
     ) -> T {
         let setup = self.second.with(Option::take).expect("it starts once");
         let rt = self.here.rt.host().runtime(CoreId(1));

@@ -7,7 +7,6 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::In;
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::transport::Traffic;
@@ -24,7 +23,7 @@ const ROUND_EVERY: Duration = Duration::from_millis(500);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Runs on the metadata's core. It sends nothing while all nodes can be reached.
-pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
+pub(super) async fn run(here: Rc<Core>) {
     let mut controller = ControllerMove::default();
     loop {
         here.rt.sleep(ROUND_EVERY).await;
@@ -52,8 +51,8 @@ pub(super) async fn run<R: Runtime>(here: Rc<Core<R>>) {
 }
 
 /// Consensus transfers only to a voter that is close behind. So a wrong answer costs an election at most.
-fn move_controller<R: Runtime>(
-    here: &Rc<Core<R>>,
+fn move_controller(
+    here: &Rc<Core>,
     controller: &mut ControllerMove,
     answers: &[(NodeId, Testimony)],
 ) {
@@ -79,15 +78,12 @@ fn move_controller<R: Runtime>(
 }
 
 /// Whether all nodes know the question.
-pub(crate) fn can_ask<R: Runtime>(here: &Core<R>) -> bool {
+pub(crate) fn can_ask(here: &Core) -> bool {
     here.view(|view| view.image.level()) >= LEVEL_OF_SAFETY_RULES
 }
 
 /// The answers of all other nodes that answer in time. None do below feature level 5.
-pub(crate) async fn ask_all<R: Runtime>(
-    here: &Core<R>,
-    lost: &[NodeId],
-) -> Vec<(NodeId, Testimony)> {
+pub(crate) async fn ask_all(here: &Core, lost: &[NodeId]) -> Vec<(NodeId, Testimony)> {
     if !can_ask(here) {
         return Vec::new();
     }
@@ -112,20 +108,20 @@ pub(crate) async fn ask_all<R: Runtime>(
 }
 
 /// A core of another node has asked this one.
-pub(super) fn answer<R: Runtime>(here: &Core<R>, to: (NodeId, CoreId), slot: u64, lost: &[NodeId]) {
+pub(super) fn answer(here: &Core, to: (NodeId, CoreId), slot: u64, lost: &[NodeId]) {
     let frame = Frame::Testimony(slot, here.view(|view| testify(view, lost)));
     here.peers.send(to.0, to.1, Traffic::Urgent, frame.encode());
 }
 
 /// An answer to a question of an earlier start is dropped.
-pub(super) fn hear<R: Runtime>(here: &Rc<Core<R>>, from: NodeId, slot: u64, told: Testimony) {
+pub(super) fn hear(here: &Rc<Core>, from: NodeId, slot: u64, told: Testimony) {
     if here.pending.with(|pending| pending.is_asked(from, slot)) {
         here.deliver(ReplyTo::here(here.rt.core(), slot), Reply::Testimony(told));
     }
 }
 
 /// This node's own answer, from the metadata's core.
-pub(crate) async fn ask_self<R: Runtime>(here: &Rc<Core<R>>) -> Option<Testimony> {
+pub(crate) async fn ask_self(here: &Rc<Core>) -> Option<Testimony> {
     let request = Request::Witness(Vec::new());
     match here.ask_within(METADATA_CORE, request, ANSWER_MAX).await {
         Ok(Reply::Testimony(testimony)) => Some(testimony),

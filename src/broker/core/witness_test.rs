@@ -12,7 +12,7 @@ const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
 /// Nodes 1, 2 and 3 are the controller quorum. Node 2 leads the partition, and node 1 has no replica of it.
-fn cluster(bench: &Bench, level: u16) -> (Broker<corelog_sim::SimRuntime>, PartitionKey) {
+fn cluster(bench: &Bench, level: u16) -> (Broker, PartitionKey) {
     let node = |id| Node {
         id: NodeId(id),
         cores: 1,

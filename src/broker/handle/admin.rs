@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_cluster::{PolicyRequest, check_policy_level};
-use corelog_rt::Runtime;
 
 use super::file;
 use crate::admin::{AdminReply, AdminRequest};
@@ -15,7 +14,7 @@ use crate::{Broker, Error, Outcomes, Result};
 /// How long a block of producer ids may take to commit.
 const IDS_WAIT_MAX: Duration = Duration::from_secs(10);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Asks the metadata's leader, whichever node has it, and waits at most `limit` until the change
     /// is committed and served by every core of this node. After a timeout it may still happen.
     ///

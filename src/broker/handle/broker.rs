@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{CoreId, Monotonic, NodeId};
 use corelog_cluster::Image;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::{BoxFuture, Runtime, timeout};
 
 use crate::api::{Leadership, PartitionKey};
 use crate::core::{Core, Opened, Setup, inbox};
@@ -20,32 +20,35 @@ const READY_LOOK: Duration = Duration::from_millis(20);
 const LEADER_LOOK: Duration = Duration::from_millis(50);
 
 /// A core's broker. Clones share it.
-pub struct Broker<R: Runtime>(pub(crate) Rc<Core<R>>);
+pub struct Broker(pub(crate) Rc<Core>);
 
-impl<R: Runtime> Clone for Broker<R> {
+impl Clone for Broker {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-impl<R: Runtime> Opened<R> {
+impl Opened {
     /// Starts the core's tasks and brings up its groups. Core 0 replays the metadata first and
     /// tells the others; [`Broker::ready`] says when all is up.
     ///
     /// # Errors
     /// Corrupt or lost metadata, on core 0: the boot must stop.
-    pub async fn start(self) -> Result<Broker<R>, String> {
-        self.serve().await.map(Broker)
+    pub fn start(self) -> BoxFuture<'static, Result<Broker, String>> {
+        Box::pin(async move { self.serve().await.map(Broker) })
     }
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Opens the core's log. Nothing new is promised before [`Opened::start`].
     ///
     /// # Errors
     /// What the log says.
-    pub async fn open(rt: R, setup: Setup) -> Result<Opened<R>, corelog_log::Error> {
-        Opened::open(rt, setup).await
+    pub fn open(
+        rt: Runtime,
+        setup: Setup,
+    ) -> BoxFuture<'static, Result<Opened, corelog_log::Error>> {
+        Box::pin(async move { Opened::open(rt, setup).await })
     }
 
     pub fn core(&self) -> CoreId {
@@ -60,7 +63,7 @@ impl<R: Runtime> Broker<R> {
         self.0.node
     }
 
-    pub fn runtime(&self) -> &R {
+    pub fn runtime(&self) -> &Runtime {
         &self.0.rt
     }
 

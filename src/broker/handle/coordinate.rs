@@ -6,7 +6,6 @@ use corelog_base::{GroupId, PartitionIndex};
 use corelog_cluster::TopicSpec;
 use corelog_coordinator::groups::{self, TransactionalCommit};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
-use corelog_rt::Runtime;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, PartitionKey, Verified};
@@ -21,7 +20,7 @@ const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// answer got lost. Much shorter than a share group's locks: others wait for the same answer.
 const READ_WAIT_MAX: Duration = Duration::from_secs(3);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Asks the coordinator of `key`, and waits at most `limit`. It lives on this node, but for what leaders of
     /// partitions ask. Makes the internal topic if it is not there. Dropping the future abandons the answer, not the request.
     ///

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::NodeId;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use crate::api::PartitionKey;
 use crate::core::witness;
@@ -15,7 +15,7 @@ pub const LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Between two checks whether a node that has not answered is lost.
 const LOST_LOOK: Duration = Duration::from_millis(1);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// For a partition that has no leader, or one that is not ready: whether that is likely to pass in a moment. It is if
     /// a quorum of several replicas can be reached, for [`LEADER_WAIT_MAX`] from the first call after each change.
     pub fn expects_leader(&self, key: PartitionKey) -> bool {

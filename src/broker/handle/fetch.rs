@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use corelog_base::{CoreId, Offset};
-use corelog_rt::Runtime;
 use corelog_rt::local::Receiver;
 
 use crate::api::{FetchRequest, Fetched};
@@ -15,7 +14,7 @@ use crate::items::FetchItem;
 use crate::message::{Arm, FetchVisit, Message, Reply, ReplyTo, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Reads what is there; if that is less than `bytes_min`, waits for more, for an error, or
     /// for `wait_max`, and reads what is there then. Cancel-safe: a drop disarms what waits.
     pub async fn fetch(&self, request: FetchRequest) -> Outcomes<Fetched> {
@@ -47,8 +46,8 @@ struct Visit {
     is_let_go: bool,
 }
 
-struct Fetch<R: Runtime> {
-    here: Rc<Core<R>>,
+struct Fetch {
+    here: Rc<Core>,
     request: FetchRequest,
     outcomes: Vec<Option<Result<Fetched>>>,
     visits: Vec<Visit>,
@@ -64,8 +63,8 @@ fn share(missing: u64, cores: usize) -> u64 {
     }
 }
 
-impl<R: Runtime> Fetch<R> {
-    fn plan(here: Rc<Core<R>>, request: FetchRequest) -> Self {
+impl Fetch {
+    fn plan(here: Rc<Core>, request: FetchRequest) -> Self {
         let mut outcomes = Vec::new();
         let mut visits: Vec<Visit> = (0..here.cores)
             .map(|core| Visit::new(CoreId(core)))
@@ -296,7 +295,7 @@ impl Visit {
     }
 }
 
-impl<R: Runtime> Drop for Fetch<R> {
+impl Drop for Fetch {
     fn drop(&mut self) {
         for index in 0..self.visits.len() {
             self.disarm(index);

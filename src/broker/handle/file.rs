@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::{FileReport, plan_file};
-use corelog_rt::Runtime;
 
 use crate::admin::AdminRequest;
 use crate::core::{Core, controller};
@@ -16,7 +15,7 @@ const REPORT_MAX: Duration = Duration::from_secs(5);
 
 /// Reports at once if the cluster's level permits it, so that an edit holds when the node is ready. Otherwise a task
 /// reports once that level is finalized.
-pub(super) async fn report<R: Runtime>(here: &Rc<Core<R>>, incarnation: u64) {
+pub(super) async fn report(here: &Rc<Core>, incarnation: u64) {
     let report = FileReport {
         node: here.node,
         incarnation,
@@ -37,7 +36,7 @@ pub(super) async fn report<R: Runtime>(here: &Rc<Core<R>>, incarnation: u64) {
 }
 
 /// Reports if that changes anything. True once the cluster has its settings, and nothing more follows from this file.
-async fn is_settled<R: Runtime>(here: &Rc<Core<R>>, report: &FileReport) -> bool {
+async fn is_settled(here: &Rc<Core>, report: &FileReport) -> bool {
     let image = || here.shard.with(|shard| shard.image().clone());
     if !plan_file(&image(), report).is_empty() {
         let request = AdminRequest::ReportFile(report.clone());

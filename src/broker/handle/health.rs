@@ -1,14 +1,13 @@
 //! What nodes have found to be wrong.
 
 use corelog_base::NodeId;
-use corelog_rt::Runtime;
 
 use crate::Broker;
 use crate::core::health;
 use crate::findings::{Finding, FindingKind, Reported, Subject, Summary};
 use crate::health::{HealthVerdict, StopVerdict};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Sets a finding of this core, or clears it if there is none.
     pub fn put_finding(&self, kind: FindingKind, subject: Subject, finding: Option<Finding>) {
         self.0

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Member};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Survivor, core_of};
-use corelog_rt::Runtime;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Inspected, Inspection, PartitionKey, RemainingReplica};
@@ -17,7 +16,7 @@ use crate::{Broker, Error, Result};
 /// Each node answers from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Asks all nodes with a replica of a partition what they have of it.
     ///
     /// # Errors

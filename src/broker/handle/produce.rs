@@ -17,8 +17,8 @@ use crate::{Broker, Error, Outcomes, Result};
 const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 
 /// A produce request whose batches are on their way, in the order of submission.
-pub struct SubmittedProduce<R: Runtime> {
-    here: Rc<Core<R>>,
+pub struct SubmittedProduce {
+    here: Rc<Core>,
     deadline: Monotonic,
     /// One per part. None until the part's visit is answered.
     outcomes: Vec<Option<Result<Produced>>>,
@@ -31,7 +31,7 @@ struct Visit {
     receiver: Receiver<Reply>,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// From now on this core refuses all batches of its clients. They and the cluster's health are told why.
     pub fn refuse_writes(&self, why: &str) {
         self.put_finding(TAKES_NO_WRITES, Subject::Node, Some(Finding::new(why)));
@@ -41,7 +41,7 @@ impl<R: Runtime> Broker<R> {
     /// behind all that was submitted before and before all that is submitted after, so a
     /// connection awaits this in order and the outcomes side by side. Not cancel-safe: a drop
     /// before it returns may have sent some of the batches.
-    pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce<R> {
+    pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce {
         let here = Rc::clone(&self.0);
         let now = here.rt.now();
         let deadline = now + request.timeout;
@@ -97,7 +97,7 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-impl<R: Runtime> SubmittedProduce<R> {
+impl SubmittedProduce {
     /// Waits until every batch is committed or refused, at most for the request's timeout.
     /// Dropping it abandons the answers; the batches may still be committed.
     pub async fn outcomes(mut self) -> Outcomes<Produced> {
@@ -112,8 +112,8 @@ impl<R: Runtime> SubmittedProduce<R> {
     }
 }
 
-async fn wait<R: Runtime>(
-    rt: &R,
+async fn wait(
+    rt: &Runtime,
     left: Duration,
     receiver: Receiver<Reply>,
 ) -> Result<Outcomes<Produced>> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Member, NodeId};
 use corelog_consensus::{Configuration, StateLoss};
-use corelog_rt::Runtime;
 
 use crate::Broker;
 use crate::api::Inspection;
@@ -17,7 +16,7 @@ use crate::replica::condition::Condition;
 /// Each node answers from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Whether a replica on this core has lost its state, and another node is to repair it. A partition that waits for
     /// an operator doesn't count. That takes the word of the other nodes: one that is silent may be restarting.
     pub async fn awaits_repair(&self) -> bool {

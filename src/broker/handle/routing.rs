@@ -1,13 +1,12 @@
 //! What clients are told of leaders and nodes. It includes what other nodes know, where this one has lost a link.
 
 use corelog_base::{NodeId, TopicId};
-use corelog_rt::Runtime;
 
 use crate::api::{Leadership, PartitionKey, Route};
 use crate::core::witness;
 use crate::{Broker, RouteChanges, routing};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// A partition's leader and ISR. It has no leader if the partition doesn't exist.
     pub fn route(&self, key: PartitionKey) -> Route {
         self.0.view(|view| routing::route(view, key))

@@ -1,14 +1,13 @@
 //! What this core has measured.
 
 use bytes::Bytes;
-use corelog_rt::Runtime;
 
 use crate::Broker;
 use crate::api::PartitionKey;
 use crate::core::sampling;
 use crate::sample::{CoreSample, GroupsSample};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// What this core has counted since the last call, and its state. It asks nobody, and lets other tasks run meanwhile.
     pub async fn sample(&self) -> CoreSample {
         sampling::core(&self.0).await

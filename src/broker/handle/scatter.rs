@@ -1,7 +1,6 @@
 //! Operations that ask every owning core once and put the answers in the order of the parts.
 
 use corelog_base::{CoreId, Offset};
-use corelog_rt::Runtime;
 
 use crate::api::{
     EpochFound, EpochPart, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey,
@@ -13,7 +12,7 @@ use crate::message::{Reply, Request};
 use crate::remote::{Answer, Question};
 use crate::{Broker, Error, Outcomes, Result};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Offsets by position or time, from the partitions' leaders.
     pub async fn list_offsets(&self, parts: Vec<OffsetPart>) -> Outcomes<OffsetFound> {
         let keyed = parts.into_iter().map(|part| {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use corelog_base::{NodeId, Offset};
 use corelog_cluster::Image;
-use corelog_rt::Runtime;
 
 use crate::api::{OffsetQuery, PartitionKey};
 use crate::core::{ask_leader, bulletin};
 use crate::remote::{Answer, Forwarded};
 use crate::{Broker, Error, Result};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// This core's image, for another thread to read at its leisure.
     pub fn shared_image(&self) -> Arc<Image> {
         self.0.shard.with(|shard| Arc::clone(shard.image()))

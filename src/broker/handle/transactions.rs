@@ -1,14 +1,12 @@
 //! The ends of transactions, written into their partitions, and where they stand there.
 
-use corelog_rt::Runtime;
-
 use crate::api::{MarkerPart, Standing, StandingPart};
 use crate::core::{scatter, write_markers};
 use crate::items::StandingItem;
 use crate::message::{Reply, Request};
 use crate::{Broker, Outcomes};
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Writes markers. Each is answered once it is committed, or refused: `ProducerFenced` by a
     /// newer epoch of the producer, `CoordinatorFenced` by a newer leader of the coordinator. The
     /// same marker may be written again.

@@ -8,7 +8,6 @@ use corelog_consensus::{
     Configuration, In, Restored as RestoredMember, Spec, StateLoss, TargetConfiguration,
 };
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
-use corelog_rt::Runtime;
 
 use super::{Deleted, replica_count_in_log, voters_elsewhere};
 use crate::api::PartitionKey;
@@ -33,11 +32,7 @@ pub(crate) struct Placed {
 
 impl Placed {
     /// None if no replica of it is on this core.
-    pub(crate) fn new<R: Runtime>(
-        topic: TopicId,
-        partition: &Partition,
-        site: &Site<R>,
-    ) -> Option<Self> {
+    pub(crate) fn new(topic: TopicId, partition: &Partition, site: &Site) -> Option<Self> {
         let me = partition
             .members()
             .find(|member| member.node == site.node)?;
@@ -121,7 +116,7 @@ impl Placed {
 }
 
 /// The partitions of a topic that have a place on this core.
-pub(crate) fn placed<R: Runtime>(image: &Image, topic: TopicId, site: &Site<R>) -> Vec<Placed> {
+pub(crate) fn placed(image: &Image, topic: TopicId, site: &Site) -> Vec<Placed> {
     let partitions = image.topic(topic).into_iter().flat_map(|t| t.partitions());
     let here = partitions.filter_map(|partition| Placed::new(topic, partition, site));
     here.collect()
@@ -129,13 +124,13 @@ pub(crate) fn placed<R: Runtime>(image: &Image, topic: TopicId, site: &Site<R>) 
 
 /// Brings up a replica, with what its log has. It may have failed already: see
 /// [`Replica::check_health`].
-pub(crate) fn open_replica<R: Runtime>(
+pub(crate) fn open_replica(
     placed: &Placed,
     found: Option<&RestoredGroup>,
     forgot: StateLoss,
     image: &Image,
     deleted: &Deleted,
-    site: &Site<R>,
+    site: &Site,
 ) -> Replica {
     let Placed { group, key, me, .. } = placed;
     let assigned = Assignment {
@@ -278,7 +273,7 @@ fn member(found: &RestoredGroup) -> RestoredMember {
 }
 
 /// The log of the metadata, in a new data directory.
-pub(crate) fn create_metadata_log<R: Runtime>(site: &Site<R>) {
+pub(crate) fn create_metadata_log(site: &Site) {
     let config = GroupConfig {
         retention_age: None,
         ..GroupConfig::default()

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use corelog_base::{GroupId, Member, NodeId, Offset};
 use corelog_consensus::In;
 use corelog_log::{Hole, Kind};
-use corelog_rt::Runtime;
 
 use super::cx::{Cx, Driver};
 use crate::job::Job;
@@ -61,7 +60,7 @@ pub(crate) fn has_others(view: &View<'_>, group: GroupId) -> bool {
 }
 
 /// Corruption was found in a partition that others have too.
-pub(crate) fn start<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, range: Range<Offset>) {
+pub(crate) fn start(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
     let is_new = !cx.state.corrupt.contains_key(&group);
     let places = cx.state.corrupt.entry(group).or_default();
     let log = cx.log;
@@ -123,7 +122,7 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
 }
 
 /// The range to repair next. None ends the task: nothing is left, or no other replica has it.
-fn next<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId) -> Option<Range<Offset>> {
+fn next(cx: &mut Cx<'_>, group: GroupId) -> Option<Range<Offset>> {
     let has_others = has_others(&cx.view, group);
     let places = cx.state.corrupt.get_mut(&group);
     let range = places.and_then(|places| {
@@ -139,7 +138,7 @@ fn next<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId) -> Option<Range<Offset>>
     range
 }
 
-fn forget<R: Runtime>(cx: &mut Cx<'_, R>, group: GroupId, repaired: &Range<Offset>) {
+fn forget(cx: &mut Cx<'_>, group: GroupId, repaired: &Range<Offset>) {
     if let Some(places) = cx.state.corrupt.get_mut(&group) {
         places.retain(|known| !repaired.contains(&known.start));
     }

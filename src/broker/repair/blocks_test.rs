@@ -6,7 +6,8 @@ use corelog_base::{
 use corelog_log::{AsideFile, GroupConfig};
 use corelog_partition::Aside;
 use corelog_record::{BatchBuilder, Codec, EndMarker, ProducerState, stamp};
-use corelog_sim::SimRuntime;
+use corelog_rt::Runtime;
+use corelog_sim::Simulated;
 
 use super::*;
 use crate::Error;
@@ -150,7 +151,7 @@ fn a_place_that_keeps_nothing_does_not_stop_the_core() {
     check(3, |bench| async move {
         let (group, sound) = damaged(&bench).await;
         let log = &bench.here.log;
-        let set = |rt: &SimRuntime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
+        let set = |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
         let holes = log.holes(group, Offset(0)..Offset(ENTRIES as i64)).await;
         let [hole] = <[Hole; 1]>::try_from(holes.unwrap()).unwrap();
         set(&bench.here.rt, 1_000_000);

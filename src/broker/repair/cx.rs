@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{GroupId, HardState, NodeId, TopicId};
 use corelog_consensus::StateLoss;
 use corelog_log::{Log, RestoredGroup};
-use corelog_rt::{Gate, Runtime};
+use corelog_rt::Gate;
 
 use super::state::Repairs;
 use crate::api::{Inspected, Inspection, PartitionKey};
@@ -17,9 +17,9 @@ use crate::remote::{Answer, SegmentPart};
 use crate::replication;
 use crate::view::View;
 
-pub(crate) struct Cx<'a, R: Runtime> {
+pub(crate) struct Cx<'a> {
     pub(crate) view: View<'a>,
-    pub(crate) log: &'a Log<R>,
+    pub(crate) log: &'a Log,
     pub(crate) state: &'a mut Repairs,
     pub(crate) findings: &'a mut Findings,
 
@@ -46,7 +46,7 @@ pub(crate) enum News {
 /// The core that runs a task. None of these calls may be made inside a step.
 pub(crate) trait Driver: replication::Driver {
     /// Runs one step, and then its news and its effects.
-    fn repair<O>(&self, step: impl FnOnce(&mut Cx<'_, Self::Rt>) -> O) -> O;
+    fn repair<O>(&self, step: impl FnOnce(&mut Cx<'_>) -> O) -> O;
 
     /// A stop waits for the work that holds a pass of this gate.
     fn gate(&self) -> &Gate;

@@ -3,7 +3,6 @@
 use corelog_base::{GroupId, LeaderEpoch, Member, Term};
 use corelog_consensus::In;
 use corelog_log::Log;
-use corelog_rt::Runtime;
 
 use crate::api::RemainingReplica;
 use crate::metadata::{Placed, term_by_clock};
@@ -15,11 +14,11 @@ use crate::{Error, Result};
 /// Makes a replica the only voter of its group, under its new id, if the metadata says so. Doing that twice changes
 /// nothing. The log records the id before any entry that the new member writes. `known` is the last leader epoch that
 /// this core has heard of.
-pub(crate) fn reconfigure<R: Runtime>(
+pub(crate) fn reconfigure(
     replica: &mut Replica,
     placed: &Placed,
     known: LeaderEpoch,
-    site: &Site<R>,
+    site: &Site,
 ) -> Option<In> {
     if !placed.survives() {
         return None;
@@ -39,11 +38,7 @@ pub(crate) fn reconfigure<R: Runtime>(
 /// - This node still starts, so the replica may not be up yet.
 /// - The group is another core's. The asker may not know yet on how many cores this node runs.
 /// - The replica is corrupt and the only voter.
-pub(crate) fn remains<R: Runtime>(
-    view: &View<'_>,
-    log: &Log<R>,
-    id: GroupId,
-) -> Result<Option<RemainingReplica>> {
+pub(crate) fn remains(view: &View<'_>, log: &Log, id: GroupId) -> Result<Option<RemainingReplica>> {
     let is_read_only = view.replicas.get(&id).is_some_and(|replica| {
         let leads = replica.partition().leading().is_some();
         leads && replica.assigned.is_lone() && replica.check_health().is_err()
@@ -54,11 +49,7 @@ pub(crate) fn remains<R: Runtime>(
     }
 }
 
-fn replica_left<R: Runtime>(
-    view: &View<'_>,
-    log: &Log<R>,
-    id: GroupId,
-) -> Option<RemainingReplica> {
+fn replica_left(view: &View<'_>, log: &Log, id: GroupId) -> Option<RemainingReplica> {
     let replica = view.replicas.get(&id)?;
     replica.check_health().ok()?;
     let log = log.stats(id)?;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, TopicId};
 use corelog_log::{KeptLog, LogEnd};
-use corelog_rt::Runtime;
 
 use super::cx::{Driver, News};
 use crate::api::{Inspection, PartitionKey};

@@ -18,7 +18,7 @@ use corelog_log::{
     AbortedRange, Checkpoint, Checkpoints, Entries, GroupConfig, JournalId, LastOf, Log, Options,
     Position, RestoredGroup, Share,
 };
-use corelog_rt::Runtime;
+use corelog_rt::{BoxFuture, Runtime};
 
 use crate::metadata::{Deleted, apply_entry, term_by_clock};
 use crate::replica::{Kept, Restored};
@@ -59,30 +59,32 @@ impl Remains {
     ///
     /// # Errors
     /// What is missing or could not be read, in words.
-    pub async fn look<R: Runtime>(
-        rt: &R,
+    pub fn look<'a>(
+        rt: &'a Runtime,
         node: NodeId,
         options: Options,
-        journals: &[JournalId],
-    ) -> Result<Self, String> {
-        let peeked = Log::peek(rt.clone(), options, journals).await;
-        let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
-        let metadata = groups.iter().find(|g| g.group == GroupId::METADATA);
-        let image = image(&log, metadata).await?;
-        let entries = groups.iter().flat_map(|found| &found.entries);
-        let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
-        let without_data = |mut found: RestoredGroup| {
-            let before = found.entries.len().saturating_sub(1);
-            found.entries = found.entries.split_off(before);
-            found.entries.iter_mut().for_each(|last| last.data.clear());
-            (found.group, found)
-        };
-        Ok(Self {
-            node,
-            image,
-            groups: groups.into_iter().map(without_data).collect(),
-            is_incomplete,
-            unsettled_bytes,
+        journals: &'a [JournalId],
+    ) -> BoxFuture<'a, Result<Self, String>> {
+        Box::pin(async move {
+            let peeked = Log::peek(rt.clone(), options, journals).await;
+            let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
+            let metadata = groups.iter().find(|g| g.group == GroupId::METADATA);
+            let image = image(&log, metadata).await?;
+            let entries = groups.iter().flat_map(|found| &found.entries);
+            let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
+            let without_data = |mut found: RestoredGroup| {
+                let before = found.entries.len().saturating_sub(1);
+                found.entries = found.entries.split_off(before);
+                found.entries.iter_mut().for_each(|last| last.data.clear());
+                (found.group, found)
+            };
+            Ok(Self {
+                node,
+                image,
+                groups: groups.into_iter().map(without_data).collect(),
+                is_incomplete,
+                unsettled_bytes,
+            })
         })
     }
 
@@ -111,32 +113,34 @@ impl Remains {
     ///
     /// # Errors
     /// What failed, in words.
-    pub async fn go_on_alone<R: Runtime>(
-        &self,
-        rt: &R,
+    pub fn go_on_alone<'a>(
+        &'a self,
+        rt: &'a Runtime,
         (cluster, me): (ClusterId, Member),
         options: Options,
         shares: Vec<Share>,
-    ) -> Result<(), String> {
-        let mut logs = Vec::new();
-        for share in shares {
-            let known = Known {
-                groups: share.groups().iter().map(|g| (g.group, whole(g))).collect(),
-                now: rt.wall(),
-            };
-            let log = Log::open(rt.clone(), options.clone(), share, Box::new(known)).await;
-            logs.push(log.map_err(|error| error.to_string())?);
-        }
-        let written = self.write(&logs, (cluster, me), rt.wall()).await;
-        for log in &logs {
-            log.close().await.map_err(|error| error.to_string())?;
-        }
-        written.map_err(|error| error.to_string())
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let mut logs = Vec::new();
+            for share in shares {
+                let known = Known {
+                    groups: share.groups().iter().map(|g| (g.group, whole(g))).collect(),
+                    now: rt.wall(),
+                };
+                let log = Log::open(rt.clone(), options.clone(), share, Box::new(known)).await;
+                logs.push(log.map_err(|error| error.to_string())?);
+            }
+            let written = self.write(&logs, (cluster, me), rt.wall()).await;
+            for log in &logs {
+                log.close().await.map_err(|error| error.to_string())?;
+            }
+            written.map_err(|error| error.to_string())
+        })
     }
 
-    async fn write<R: Runtime>(
+    async fn write(
         &self,
-        logs: &[Log<R>],
+        logs: &[Log],
         (cluster, me): (ClusterId, Member),
         now: TimestampMs,
     ) -> Result<(), corelog_log::Error> {
@@ -177,7 +181,7 @@ impl Remains {
 }
 
 /// As the log has it, to its last entry.
-async fn image<R: Runtime>(log: &Log<R>, found: Option<&RestoredGroup>) -> Result<Image, String> {
+async fn image(log: &Log, found: Option<&RestoredGroup>) -> Result<Image, String> {
     let lost = || {
         "this node's replica of the metadata is lost or corrupt: take another node that is left, or take the records out with \
          `corelog log salvage`"
@@ -205,17 +209,17 @@ async fn image<R: Runtime>(log: &Log<R>, found: Option<&RestoredGroup>) -> Resul
 }
 
 /// The logs of a node, and what their groups are to get.
-struct Alone<'a, R: Runtime> {
+struct Alone<'a> {
     /// By core.
-    logs: &'a [Log<R>],
+    logs: &'a [Log],
     groups: &'a BTreeMap<GroupId, RestoredGroup>,
     term: Term,
     /// No member follows an older target.
     epoch: u32,
 }
 
-impl<R: Runtime> Alone<'_, R> {
-    fn log(&self, group: GroupId) -> &Log<R> {
+impl Alone<'_> {
+    fn log(&self, group: GroupId) -> &Log {
         let cores = u16::try_from(self.logs.len()).expect("cores are counted so");
         &self.logs[usize::from(core_of(group, cores).0)]
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::Runtime;
 
 use super::blocks;
 use super::cx::{Cx, Driver};
@@ -18,12 +17,7 @@ const REPAIR_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Answers from memory. Only a confirmation waits for a look at the disk, because a log is deleted on its word.
-pub(crate) fn answer<R: Runtime>(
-    cx: &mut Cx<'_, R>,
-    reply_to: ReplyTo,
-    group: GroupId,
-    inspection: Inspection,
-) {
+pub(crate) fn answer(cx: &mut Cx<'_>, reply_to: ReplyTo, group: GroupId, inspection: Inspection) {
     match (inspection, inspect(cx, group, inspection)) {
         (Inspection::Holds(end), Some(told)) if told.holds => {
             let job = ConfirmJob {
@@ -50,11 +44,7 @@ pub(crate) async fn confirm(core: &impl Driver, job: ConfirmJob) {
 }
 
 /// Starts a scrub if one is asked for. None while this node starts, and if the group is another core's.
-fn inspect<R: Runtime>(
-    cx: &mut Cx<'_, R>,
-    id: GroupId,
-    inspection: Inspection,
-) -> Option<Inspected> {
+fn inspect(cx: &mut Cx<'_>, id: GroupId, inspection: Inspection) -> Option<Inspected> {
     let view = cx.view;
     if !view.boot.is_complete() || !view.owns(id) {
         return None;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, NodeId};
 use corelog_log::{Kind, Log, SegmentFile};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::cx::Driver;
 use crate::Error;
@@ -102,8 +102,8 @@ async fn read_in_time(
     Some(read(core.log(), job.group, job.part, bytes_max).await)
 }
 
-async fn read<R: Runtime>(
-    log: &Log<R>,
+async fn read(
+    log: &Log,
     group: GroupId,
     part: SegmentPart,
     bytes_max: u32,

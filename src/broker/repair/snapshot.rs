@@ -12,7 +12,6 @@ use std::time::Duration;
 use corelog_base::{GroupId, LogStart, Offset, TopicId};
 use corelog_consensus::{In, LogSnapshot, StateLoss};
 use corelog_log::{Checkpoint, JournalId, Kind, Log, RestoredGroup};
-use corelog_rt::Runtime;
 
 use super::cx::{Cx, Driver, News};
 use super::segments::{self, Missed, is_over};
@@ -62,7 +61,7 @@ pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
 }
 
 /// Consensus goes on with the old log until the new one is there.
-pub(crate) fn receive<R: Runtime>(cx: &mut Cx<'_, R>, job: InstallSnapshotJob) {
+pub(crate) fn receive(cx: &mut Cx<'_>, job: InstallSnapshotJob) {
     let partition = cx.view.label(job.group);
     let index = job.beginning.start.index;
     tracing::info!(
@@ -175,7 +174,7 @@ async fn replace_log(core: &impl Driver, job: &mut InstallSnapshotJob) -> Result
 }
 
 /// The snapshot is outdated. The leader has to send another one.
-fn give_up<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
+fn give_up(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
     let news = match job.is_detached {
         true => new_log(cx, job).map(News::Abandoned),
         false => Some(News::Postponed(job.group, job.number)),
@@ -183,7 +182,7 @@ fn give_up<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
     cx.news.extend(news);
 }
 
-fn finish<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
+fn finish(cx: &mut Cx<'_>, job: &InstallSnapshotJob) {
     let key = PartitionKey {
         topic: TopicId::METADATA,
         partition: Default::default(),
@@ -197,17 +196,13 @@ fn finish<R: Runtime>(cx: &mut Cx<'_, R>, job: &InstallSnapshotJob) {
 }
 
 /// The new log of a partition. None if the replica that it was meant for has left.
-fn new_log<R: Runtime>(cx: &Cx<'_, R>, job: &InstallSnapshotJob) -> Option<Box<RestoredGroup>> {
+fn new_log(cx: &Cx<'_>, job: &InstallSnapshotJob) -> Option<Box<RestoredGroup>> {
     let key = cx.view.replicas.get(&job.group)?.assigned.key;
     (!is_over(&cx.view, job)).then(|| Box::new(restored(cx.log, job, key)))
 }
 
 /// The new log, as a start would find it.
-fn restored<R: Runtime>(
-    log: &Log<R>,
-    job: &InstallSnapshotJob,
-    key: PartitionKey,
-) -> RestoredGroup {
+fn restored(log: &Log, job: &InstallSnapshotJob, key: PartitionKey) -> RestoredGroup {
     let group = job.group;
     let settled = job.settled();
 

@@ -18,11 +18,9 @@ pub(crate) struct Cx<'a> {
 
 /// The core that runs a task. None of these calls may be made inside a step.
 pub(crate) trait Driver {
-    type Rt: Runtime;
+    fn rt(&self) -> &Runtime;
 
-    fn rt(&self) -> &Self::Rt;
-
-    fn log(&self) -> &Log<Self::Rt>;
+    fn log(&self) -> &Log;
 
     fn is_stopping(&self) -> bool;
 

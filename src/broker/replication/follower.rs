@@ -6,7 +6,6 @@
 use corelog_base::GroupId;
 use corelog_consensus::{In, PeerMessage};
 use corelog_log::Log;
-use corelog_rt::Runtime;
 
 use super::cx::Cx;
 
@@ -15,11 +14,7 @@ use super::cx::Cx;
 /// Entries that find no memory are dropped, and the leader sends them again. The rest of their message is still
 /// answered. Only from that answer does the leader learn where this log ends and say what is committed, and only
 /// committed entries leave the memory.
-pub(crate) fn admit<R: Runtime>(
-    mut message: PeerMessage,
-    cx: &mut Cx<'_>,
-    log: &Log<R>,
-) -> Option<In> {
+pub(crate) fn admit(mut message: PeerMessage, cx: &mut Cx<'_>, log: &Log) -> Option<In> {
     let group = message.group();
     let yielding = &mut cx.state.yielding;
     if let Some((node, strain)) = message.strain() {

@@ -1,7 +1,6 @@
 use corelog_base::{LeaderEpoch, NodeId};
 use corelog_cluster::{Node, Record};
 use corelog_consensus::Spec;
-use corelog_rt::Runtime;
 
 use super::*;
 use crate::Broker;

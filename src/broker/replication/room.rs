@@ -1,7 +1,6 @@
 //! How a task gets room for a piece of a repair: in the window to its node, and at the pace of that window.
 
 use corelog_base::{GroupId, NodeId};
-use corelog_rt::Runtime;
 
 use super::cx::Driver;
 use super::throttle;

@@ -4,7 +4,6 @@ use corelog_base::GroupId;
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::{PeerMessage, Strain};
 use corelog_log::Log;
-use corelog_rt::Runtime;
 
 use super::bucket::Throttles;
 use super::preferred::{self, PreferredLeaders};
@@ -36,7 +35,7 @@ impl Replication {
         self.windows.land(view.now(), is_underway);
     }
 
-    pub(crate) fn tick<R: Runtime>(&mut self, view: &View<'_>, log: &Log<R>) {
+    pub(crate) fn tick(&mut self, view: &View<'_>, log: &Log) {
         if let Some(users) = self.yielding.end_interval(view.now()) {
             let senders = |node| throttle::sender_count(view, &mut self.throttles, node);
             self.yielding.adjust(log.exchange_load(users), senders);

@@ -10,7 +10,6 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, Member, NodeId};
 use corelog_cluster::core_of;
 use corelog_consensus::{Configuration, Standing};
-use corelog_rt::Runtime;
 
 use super::bucket::{Limited, Places, Throttles, Usage};
 use super::cx::Driver;

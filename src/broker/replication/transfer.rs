@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_base::{GroupId, Member, Monotonic};
 use corelog_consensus::In;
-use corelog_rt::Runtime;
 
 use super::cx::{Cx, Driver};
 use crate::replica::{begin_transfer, end_transfer, is_quiet};

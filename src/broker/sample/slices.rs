@@ -11,7 +11,7 @@ pub struct Slices(usize);
 
 impl Slices {
     /// Counts steps that were done, and lets others run if the slice is full.
-    pub async fn step<R: Runtime>(&mut self, rt: &R, steps: usize) {
+    pub async fn step(&mut self, rt: &Runtime, steps: usize) {
         self.0 += steps;
         if self.0 >= SLICE_STEPS {
             self.0 = 0;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
 use corelog_cluster::{DiskUsage, Image};
-use corelog_rt::Runtime;
 
 use super::shard::Shard;
 use crate::api::Counters;
@@ -19,7 +18,7 @@ use crate::replica::condition::Conditions;
 use crate::report::{DiskReport, Report};
 use crate::status::{ClusterStatus, IsrNews, Reached};
 
-impl<R: Runtime> Shard<R> {
+impl Shard {
     pub(crate) fn leaders_mut(&mut self) -> &mut Leaders {
         &mut self.leaders
     }

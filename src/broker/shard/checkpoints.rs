@@ -3,22 +3,22 @@
 use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
 use corelog_log::{AbortedRange, AsideFile, Checkpoint, Checkpoints, LastOf};
 use corelog_partition::{Aborted, Aside, Partition, Producers};
-use corelog_rt::{Runtime, Shared, WeakShared};
+use corelog_rt::{Shared, WeakShared};
 
 use super::shard::Shard;
 
 /// Gives the log the committed producer state of its groups. Empty until the shard is made, and
 /// once it is gone: the shard owns the log, so the log may not own the shard.
-pub(crate) struct CheckpointSource<R: Runtime>(Shared<Option<WeakShared<Shard<R>>>>);
+pub(crate) struct CheckpointSource(Shared<Option<WeakShared<Shard>>>);
 
-impl<R: Runtime> Default for CheckpointSource<R> {
+impl Default for CheckpointSource {
     fn default() -> Self {
         Self(Shared::new(None))
     }
 }
 
-impl<R: Runtime> CheckpointSource<R> {
-    pub(crate) fn attach(&self, shard: &Shared<Shard<R>>) {
+impl CheckpointSource {
+    pub(crate) fn attach(&self, shard: &Shared<Shard>) {
         self.0.with(|source| *source = Some(shard.downgrade()));
     }
 
@@ -28,13 +28,13 @@ impl<R: Runtime> CheckpointSource<R> {
     }
 }
 
-impl<R: Runtime> Clone for CheckpointSource<R> {
+impl Clone for CheckpointSource {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<R: Runtime> Checkpoints for CheckpointSource<R> {
+impl Checkpoints for CheckpointSource {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
         let shard = self.0.with(|shard| shard.clone())?.upgrade()?;
         shard.with(|shard| match shard.reader(group) {

@@ -9,7 +9,6 @@ use corelog_cluster::{Change, Image};
 use corelog_consensus::{In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
-use corelog_rt::Runtime;
 
 use super::removal::{stop_moved, stop_replica};
 use super::rescue;
@@ -33,11 +32,7 @@ const START_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Core 0 at a start: takes the replayed image and brings up the metadata's group. The other cores
 /// learn the image as the first update.
-pub(crate) fn start_controller<R: Runtime>(
-    shard: &mut Shard<R>,
-    replay: &Replay,
-    fx: &mut Effects,
-) {
+pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, fx: &mut Effects) {
     let (node, cores) = (shard.site.node, shard.site.cores);
     let voters = shard.boot.metadata_voters.clone();
     let (controller, first) = Controller::new(node, cores, voters, replay);
@@ -65,7 +60,7 @@ pub(crate) fn start_controller<R: Runtime>(
 }
 
 /// The members of the metadata's group as far as this node knows, and their target if they are changing.
-pub(super) fn metadata_spec<R: Runtime>(shard: &Shard<R>) -> (Spec, Option<TargetConfiguration>) {
+pub(super) fn metadata_spec(shard: &Shard) -> (Spec, Option<TargetConfiguration>) {
     let voters = shard.boot.metadata_voters.clone();
     let learners = shard.boot.metadata_learners.clone();
     let mut all = voters.iter().chain(&learners);
@@ -92,7 +87,7 @@ fn metadata_wish(image: &Image) -> Option<TargetConfiguration> {
 }
 
 /// This node follows, and has what its leader had when it was asked.
-pub(crate) fn caught_up<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(crate) fn caught_up(shard: &mut Shard, fx: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
         let updates = controller.caught_up();
         publish(shard, updates, fx);
@@ -100,7 +95,7 @@ pub(crate) fn caught_up<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
 }
 
 /// Every core takes these updates, this one first.
-pub(crate) fn publish<R: Runtime>(shard: &mut Shard<R>, updates: Vec<Published>, fx: &mut Effects) {
+pub(crate) fn publish(shard: &mut Shard, updates: Vec<Published>, fx: &mut Effects) {
     for Published { version, fresh } in updates {
         let step = fresh.step(&shard.image);
         let update = Arc::new(MetadataUpdate { version, step });
@@ -110,8 +105,8 @@ pub(crate) fn publish<R: Runtime>(shard: &mut Shard<R>, updates: Vec<Published>,
 }
 
 /// What is committed reaches this core.
-pub(crate) fn apply_metadata<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(crate) fn apply_metadata(
+    shard: &mut Shard,
     from: CoreId,
     update: &MetadataUpdate,
     fx: &mut Effects,
@@ -166,7 +161,7 @@ pub(crate) fn apply_metadata<R: Runtime>(
 }
 
 /// The metadata that a start reads may be old, so no replica starts, stops or is configured by it.
-fn replay_change<R: Runtime>(shard: &mut Shard<R>, change: &Change, fx: &mut Effects) {
+fn replay_change(shard: &mut Shard, change: &Change, fx: &mut Effects) {
     let image = &shard.image;
     match change {
         Change::Everything | Change::BrokersConfigured => {
@@ -182,11 +177,7 @@ fn replay_change<R: Runtime>(shard: &mut Shard<R>, change: &Change, fx: &mut Eff
 }
 
 /// Nobody leads these groups any more: their topic is deleted.
-fn forget_groups<R: Runtime>(
-    shard: &mut Shard<R>,
-    groups: &[(PartitionIndex, GroupId)],
-    fx: &mut Effects,
-) {
+fn forget_groups(shard: &mut Shard, groups: &[(PartitionIndex, GroupId)], fx: &mut Effects) {
     for (_, group) in groups {
         shard.leaders.remove(*group);
         shard.deleted.note_group(*group);
@@ -195,11 +186,7 @@ fn forget_groups<R: Runtime>(
 }
 
 /// The metadata is current for the first time: all replicas of this core start, once.
-fn start_replicas<R: Runtime>(
-    shard: &mut Shard<R>,
-    starting: &mut BTreeSet<GroupId>,
-    fx: &mut Effects,
-) {
+fn start_replicas(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, fx: &mut Effects) {
     if shard.site.core() == METADATA_CORE {
         for doubt in shard.image.doubts() {
             tracing::warn!("{doubt}: it was set before this was refused, and still counts");
@@ -211,8 +198,8 @@ fn start_replicas<R: Runtime>(
     }
 }
 
-fn take_change<R: Runtime>(
-    shard: &mut Shard<R>,
+fn take_change(
+    shard: &mut Shard,
     change: &Change,
     starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
@@ -268,8 +255,8 @@ fn take_change<R: Runtime>(
 }
 
 /// Starts the replicas of a topic that this core owns and does not have yet.
-fn start_topic<R: Runtime>(
-    shard: &mut Shard<R>,
+fn start_topic(
+    shard: &mut Shard,
     topic: TopicId,
     starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
@@ -280,8 +267,8 @@ fn start_topic<R: Runtime>(
 }
 
 /// The same for one partition.
-fn start_partition<R: Runtime>(
-    shard: &mut Shard<R>,
+fn start_partition(
+    shard: &mut Shard,
     key: PartitionKey,
     starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
@@ -291,8 +278,8 @@ fn start_partition<R: Runtime>(
     }
 }
 
-fn start_placed<R: Runtime>(
-    shard: &mut Shard<R>,
+fn start_placed(
+    shard: &mut Shard,
     placed: &Placed,
     starting: &mut BTreeSet<GroupId>,
     fx: &mut Effects,
@@ -341,12 +328,7 @@ fn start_placed<R: Runtime>(
 }
 
 /// Gives consensus the target of a partition's reassignment.
-fn reassign<R: Runtime>(
-    shard: &mut Shard<R>,
-    topic: TopicId,
-    partition: PartitionIndex,
-    fx: &mut Effects,
-) {
+fn reassign(shard: &mut Shard, topic: TopicId, partition: PartitionIndex, fx: &mut Effects) {
     let placed = shard.placed_at(PartitionKey { topic, partition });
     if let Some(placed) = placed
         && shard.replicas.contains_key(&placed.group)
@@ -368,8 +350,8 @@ fn reassign<R: Runtime>(
 
 /// Starts a replica from what its log has, and what it may have lost. False if it leads at once without consensus,
 /// because it is corrupt and the only voter.
-pub(super) fn start_replica<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(super) fn start_replica(
+    shard: &mut Shard,
     placed: &Placed,
     (found, forgot): (Option<&RestoredGroup>, StateLoss),
     fx: &mut Effects,
@@ -405,18 +387,13 @@ pub(super) fn start_replica<R: Runtime>(
 }
 
 /// The files of a partition are gone. It may have come back meanwhile, as a new replica.
-pub(super) fn removed<R: Runtime>(
-    shard: &mut Shard<R>,
-    group: GroupId,
-    key: PartitionKey,
-    fx: &mut Effects,
-) {
+pub(super) fn removed(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
     shard.conditions.note(group, Event::Removed);
     start_partition(shard, key, &mut BTreeSet::new(), fx);
     shard.started(group, fx);
 }
 
-fn configure<R: Runtime>(shard: &mut Shard<R>, topic: TopicId) {
+fn configure(shard: &mut Shard, topic: TopicId) {
     let settings = shard.image.settings(topic);
     for (id, replica) in &mut shard.replicas {
         if replica.assigned.key.topic == topic {
@@ -427,7 +404,7 @@ fn configure<R: Runtime>(shard: &mut Shard<R>, topic: TopicId) {
 }
 
 /// The same for every topic.
-fn configure_all<R: Runtime>(shard: &mut Shard<R>) {
+fn configure_all(shard: &mut Shard) {
     for (id, replica) in &mut shard.replicas {
         let settings = shard.image.settings(replica.assigned.key.topic);
         if settings != replica.assigned.settings {
@@ -438,7 +415,7 @@ fn configure_all<R: Runtime>(shard: &mut Shard<R>) {
 }
 
 /// Changes that have waited long enough for leaders count as applied.
-pub(super) fn end_overdue_starts<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(super) fn end_overdue_starts(shard: &mut Shard, fx: &mut Effects) {
     if !shard.boot.is_ready() {
         let overdue = shard.boot.overdue(shard.site.rt.now());
         shard.updates_applied(overdue, fx);
@@ -446,18 +423,13 @@ pub(super) fn end_overdue_starts<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effe
 }
 
 /// A core has applied an update and brought up its replicas.
-pub(crate) fn applied<R: Runtime>(
-    shard: &mut Shard<R>,
-    core: CoreId,
-    version: u64,
-    fx: &mut Effects,
-) {
+pub(crate) fn applied(shard: &mut Shard, core: CoreId, version: u64, fx: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
         controller.core_applied(core, version, fx);
     }
 }
 
-fn force_reconfigure<R: Runtime>(shard: &mut Shard<R>, placed: &Placed, fx: &mut Effects) {
+fn force_reconfigure(shard: &mut Shard, placed: &Placed, fx: &mut Effects) {
     let known = shard.leadership(placed.group).epoch;
     if let Some(replica) = shard.replicas.get_mut(&placed.group) {
         fx.inputs

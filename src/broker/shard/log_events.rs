@@ -6,7 +6,6 @@ use corelog_base::{GroupId, Offset};
 use corelog_cluster::is_internal;
 use corelog_consensus::In;
 use corelog_log::Event;
-use corelog_rt::Runtime;
 
 use super::outputs::flush;
 use super::repairs::repair;
@@ -15,7 +14,7 @@ use super::shard::Shard;
 use crate::effects::Effects;
 use crate::repair::blocks;
 
-pub(crate) fn log_events<R: Runtime>(shard: &mut Shard<R>, events: Vec<Event>, fx: &mut Effects) {
+pub(crate) fn log_events(shard: &mut Shard, events: Vec<Event>, fx: &mut Effects) {
     for event in events {
         match event {
             Event::Persisted { group, index, term } => {
@@ -58,7 +57,7 @@ pub(crate) fn log_events<R: Runtime>(shard: &mut Shard<R>, events: Vec<Event>, f
 }
 
 /// No other replica has the corrupt records.
-fn report_corruption<R: Runtime>(shard: &mut Shard<R>, group: GroupId, range: &Range<Offset>) {
+fn report_corruption(shard: &mut Shard, group: GroupId, range: &Range<Offset>) {
     shard.site.log.roll_corrupt(group, range);
     let partition = shard.view().label(group);
     let start = shard.site.log.stats(group).map(|log| log.start);
@@ -74,7 +73,7 @@ fn report_corruption<R: Runtime>(shard: &mut Shard<R>, group: GroupId, range: &R
 }
 
 /// A partition of an internal topic.
-fn is_internal_partition<R: Runtime>(shard: &Shard<R>, id: GroupId) -> bool {
+fn is_internal_partition(shard: &Shard, id: GroupId) -> bool {
     shard.replicas.get(&id).is_some_and(|replica| {
         let topic = shard.image.topic(replica.assigned.key.topic);
         topic.is_none_or(|topic| is_internal(&topic.name))
@@ -82,7 +81,7 @@ fn is_internal_partition<R: Runtime>(shard: &Shard<R>, id: GroupId) -> bool {
 }
 
 /// The log may have room again. A replica that finds none keeps its place in the queue, so that each has its turn.
-pub(super) fn release_blocked<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(super) fn release_blocked(shard: &mut Shard, fx: &mut Effects) {
     let mut waiting = std::mem::take(&mut shard.waiting.blocked);
     while let Some(id) = waiting.pop_front() {
         shard.with(id, fx, |replica, cx| replica.release(cx));
@@ -93,12 +92,7 @@ pub(super) fn release_blocked<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects
     shard.waiting.blocked.append(&mut waiting);
 }
 
-fn rescue_or_report<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    lost: &Range<Offset>,
-    fx: &mut Effects,
-) {
+fn rescue_or_report(shard: &mut Shard, id: GroupId, lost: &Range<Offset>, fx: &mut Effects) {
     if shard.coordinators.rescues.is_under_way(id) {
         return;
     }

@@ -3,7 +3,6 @@
 use corelog_base::{Entry, GroupId, HardState, LeaderEpoch, Offset, ProducerId};
 use corelog_consensus::{Configuration, In, Out, Role};
 use corelog_log::{Error, Kind};
-use corelog_rt::Runtime;
 
 use super::lifecycle::publish;
 use super::repairs::repair;
@@ -17,7 +16,7 @@ use crate::replica::condition::{self, Condition};
 use crate::replica::{confirm, lose_end, overhear, settle};
 
 /// Takes every output that consensus has, and those that follow from it.
-pub(crate) fn flush<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(crate) fn flush(shard: &mut Shard, fx: &mut Effects) {
     loop {
         shard.raft.step(|| shard.site.rt.now(), fx);
         let Some(mut outs) = shard.raft.take_outputs(shard.site.rt.now()) else {
@@ -36,7 +35,7 @@ pub(crate) fn flush<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
     shard.raft.end_turn(fx);
 }
 
-fn take_out<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
+fn take_out(shard: &mut Shard, out: Out, fx: &mut Effects) {
     match out {
         Out::Append {
             group,
@@ -107,8 +106,8 @@ fn take_out<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
     }
 }
 
-fn append<R: Runtime>(
-    shard: &mut Shard<R>,
+fn append(
+    shard: &mut Shard,
     group: GroupId,
     entries: Vec<Entry>,
     hard_state: Option<HardState>,
@@ -133,7 +132,7 @@ fn append<R: Runtime>(
 }
 
 /// Outputs about replicas that have lost records or their state, here or elsewhere.
-fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects) {
+fn take_repair_news(shard: &mut Shard, out: Out, fx: &mut Effects) {
     match out {
         Out::SnapshotNeeded { group, member } => fx.jobs.push(Job::SendSnapshot(SendSnapshotJob {
             group,
@@ -194,7 +193,7 @@ fn take_repair_news<R: Runtime>(shard: &mut Shard<R>, out: Out, fx: &mut Effects
 }
 
 /// A group has other members from here on.
-fn take_members<R: Runtime>(shard: &mut Shard<R>, group: GroupId, configuration: &Configuration) {
+fn take_members(shard: &mut Shard, group: GroupId, configuration: &Configuration) {
     if let Some(replica) = shard.replicas.get_mut(&group) {
         let copies = configuration.members().len();
         replica.assigned.replica_count = u32::try_from(copies).expect("a group has few members");
@@ -203,7 +202,7 @@ fn take_members<R: Runtime>(shard: &mut Shard<R>, group: GroupId, configuration:
 }
 
 /// Other nodes may still send entries to one that stops: its log is closed, and nothing is wrong.
-fn append_failed<R: Runtime>(shard: &mut Shard<R>, id: GroupId, error: &Error, fx: &mut Effects) {
+fn append_failed(shard: &mut Shard, id: GroupId, error: &Error, fx: &mut Effects) {
     match error.kind {
         Kind::Closed => shard.conditions.note(id, condition::Event::Failed),
         _ => shard.fail(id, &format!("append: {error}"), fx),
@@ -211,8 +210,8 @@ fn append_failed<R: Runtime>(shard: &mut Shard<R>, id: GroupId, error: &Error, f
 }
 
 /// Every core hears who leads; the group's own state follows.
-fn take_role<R: Runtime>(
-    shard: &mut Shard<R>,
+fn take_role(
+    shard: &mut Shard,
     group: GroupId,
     leadership: Leadership,
     (role, log_end): (Role, Offset),
@@ -250,7 +249,7 @@ fn take_role<R: Runtime>(
     }
 }
 
-fn metadata_committed<R: Runtime>(shard: &mut Shard<R>, entries: &[Entry], fx: &mut Effects) {
+fn metadata_committed(shard: &mut Shard, entries: &[Entry], fx: &mut Effects) {
     let (Some(controller), Some(last)) = (&mut shard.controller, entries.last()) else {
         return;
     };
@@ -263,7 +262,7 @@ fn metadata_committed<R: Runtime>(shard: &mut Shard<R>, entries: &[Entry], fx: &
 }
 
 /// The metadata's log starts with its latest snapshot, once it has waited for members that need what lies before.
-pub(super) fn shorten_metadata<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(super) fn shorten_metadata(shard: &mut Shard, fx: &mut Effects) {
     let group = GroupId::METADATA;
     let Some(controller) = &mut shard.controller else {
         return;

@@ -2,7 +2,6 @@
 
 use corelog_base::{GroupId, Member};
 use corelog_consensus::In;
-use corelog_rt::Runtime;
 
 use super::shard::Shard;
 use crate::Error;
@@ -14,7 +13,7 @@ use crate::replica::{Assignment, Replica, followed};
 
 /// Whether the metadata still has this replica here. A later move may have brought its partition back, as a new
 /// one.
-fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
+fn stays(shard: &Shard, replica: &Replica) -> bool {
     let Assignment { key, me, .. } = replica.assigned;
     let topic = shard.image.topic(key.topic);
     let partition = topic.and_then(|topic| topic.partition(key.partition));
@@ -24,7 +23,7 @@ fn stays<R: Runtime>(shard: &Shard<R>, replica: &Replica) -> bool {
 }
 
 /// Partitions of these groups may have moved to other nodes.
-pub(super) fn stop_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>, fx: &mut Effects) {
+pub(super) fn stop_moved(shard: &mut Shard, groups: Vec<GroupId>, fx: &mut Effects) {
     for group in groups {
         let replica = shard.replicas.get(&group);
         let Some(replica) = replica.filter(|replica| !stays(shard, replica)) else {
@@ -42,8 +41,8 @@ pub(super) fn stop_moved<R: Runtime>(shard: &mut Shard<R>, groups: Vec<GroupId>,
 }
 
 /// A topic is deleted, or the partition is on other nodes now: its group leaves this core, and its files go: see `repair/kept.rs`.
-pub(super) fn stop_replica<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(super) fn stop_replica(
+    shard: &mut Shard,
     id: GroupId,
     key: PartitionKey,
     gone: &Error,

@@ -3,7 +3,6 @@
 use corelog_base::{GroupId, HardState};
 use corelog_consensus::StateLoss;
 use corelog_log::RestoredGroup;
-use corelog_rt::Runtime;
 
 use super::lifecycle::{metadata_spec, removed, start_replica};
 use super::shard::{Shard, view};
@@ -16,10 +15,10 @@ use crate::replica::condition::Event;
 use crate::replica::{say_start, suspend};
 
 /// A step of repair, and what follows from it on this core.
-pub(crate) fn repair<R: Runtime, O>(
-    shard: &mut Shard<R>,
+pub(crate) fn repair<O>(
+    shard: &mut Shard,
     fx: &mut Effects,
-    step: impl FnOnce(&mut Cx<'_, R>) -> O,
+    step: impl FnOnce(&mut Cx<'_>) -> O,
 ) -> O {
     let mut news = Vec::new();
     let out = step(&mut Cx {
@@ -38,8 +37,8 @@ pub(crate) fn repair<R: Runtime, O>(
 }
 
 /// See [`crate::repair::Driver::detach`].
-pub(crate) fn detach<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(crate) fn detach(
+    shard: &mut Shard,
     job: &InstallSnapshotJob,
 ) -> Option<(HardState, StateLoss)> {
     let settled = job.settled();
@@ -47,7 +46,7 @@ pub(crate) fn detach<R: Runtime>(
     shard.raft.consensus.end(job.group, offered, settled.term)
 }
 
-fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
+fn take_news(shard: &mut Shard, news: News, fx: &mut Effects) {
     match news {
         News::StartInsideBatch(group) => {
             shard.with(group, fx, |replica, cx| say_start(replica, cx));
@@ -82,7 +81,7 @@ fn take_news<R: Runtime>(shard: &mut Shard<R>, news: News, fx: &mut Effects) {
     }
 }
 
-fn place<R: Runtime>(shard: &Shard<R>, found: &RestoredGroup) -> Option<Placed> {
+fn place(shard: &Shard, found: &RestoredGroup) -> Option<Placed> {
     shard.placed_at(PartitionKey {
         topic: found.topic,
         partition: found.partition,

@@ -5,7 +5,6 @@ use corelog_base::{GroupId, LeaderEpoch, Offset};
 use corelog_cluster::Durability;
 use corelog_coordinator::{Producer, Request as Asked, groups};
 use corelog_partition::Origin;
-use corelog_rt::Runtime;
 
 use super::repairs::repair;
 use crate::api::{Acks, PartitionSize};
@@ -24,12 +23,7 @@ use crate::visits::ItemId;
 use crate::{Error, Outcomes, Result};
 
 /// A request from a listener of this core or of another.
-pub(crate) fn handle<R: Runtime>(
-    shard: &mut Shard<R>,
-    to: ReplyTo,
-    request: Request,
-    fx: &mut Effects,
-) {
+pub(crate) fn handle(shard: &mut Shard, to: ReplyTo, request: Request, fx: &mut Effects) {
     let reply = match request {
         Request::Produce(visit) => return produce(shard, to, visit, fx),
         Request::Fetch(visit) => return fetch(shard, to, visit, fx),
@@ -82,8 +76,8 @@ pub(crate) fn handle<R: Runtime>(
 }
 
 /// What the replicas of these items tell.
-fn each<R: Runtime, I, T>(
-    shard: &Shard<R>,
+fn each<I, T>(
+    shard: &Shard,
     items: &[I],
     group: impl Fn(&I) -> GroupId,
     ask: impl Fn(Reader<'_>, &I) -> Result<T>,
@@ -96,7 +90,7 @@ fn count<T>(items: &[T]) -> u32 {
     u32::try_from(items.len()).expect("a visit's items fit its frame")
 }
 
-fn produce<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
+fn produce(shard: &mut Shard, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
     let id = shard.waiting.produces.open(to, count(&visit.items));
     shard.waiting.produces.limit(id, visit.wait);
     if let Some(first) = visit.items.first() {
@@ -115,12 +109,7 @@ fn produce<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, visit: ProduceVisit, f
 }
 
 /// The request is taken at once, and answered when its coordinator has an answer.
-fn coordinate<R: Runtime>(
-    shard: &mut Shard<R>,
-    to: ReplyTo,
-    visit: CoordinateVisit,
-    fx: &mut Effects,
-) {
+fn coordinate(shard: &mut Shard, to: ReplyTo, visit: CoordinateVisit, fx: &mut Effects) {
     fx.reply(to, Reply::Coordinating);
     let CoordinateVisit {
         group,
@@ -157,12 +146,7 @@ fn producer_of(request: &Asked) -> Option<Producer> {
 }
 
 /// Each marker is answered once it is committed, and flushed whatever its partition's durability.
-fn markers<R: Runtime>(
-    shard: &mut Shard<R>,
-    to: ReplyTo,
-    items: Vec<MarkerItem>,
-    fx: &mut Effects,
-) {
+fn markers(shard: &mut Shard, to: ReplyTo, items: Vec<MarkerItem>, fx: &mut Effects) {
     let id = shard.waiting.produces.open(to, count(&items));
     let is_flushed = |item: &MarkerItem| {
         let replica = shard.replicas.get(&item.group);
@@ -195,7 +179,7 @@ fn markers<R: Runtime>(
 }
 
 /// DeleteRecords.
-fn trim<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, items: Vec<TrimItem>, fx: &mut Effects) {
+fn trim(shard: &mut Shard, to: ReplyTo, items: Vec<TrimItem>, fx: &mut Effects) {
     let visit = shard.waiting.trims.open(to, count(&items));
     for (index, item) in (0u32..).zip(items) {
         let trim = ItemId::new(visit, index);
@@ -210,7 +194,7 @@ fn trim<R: Runtime>(shard: &mut Shard<R>, to: ReplyTo, items: Vec<TrimItem>, fx:
 }
 
 /// Reads what is there, or arms a wait, in one step: no record comes unnoticed between the two.
-fn fetch<R: Runtime>(shard: &mut Shard<R>, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effects) {
+fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effects) {
     let mut left = visit.bytes_max;
     let mut found = 0;
     let mut parts = Vec::new();
@@ -258,7 +242,7 @@ fn fetch<R: Runtime>(shard: &mut Shard<R>, reply_to: ReplyTo, visit: FetchVisit,
 }
 
 /// What there is of a partition.
-pub(crate) fn read<R: Runtime>(shard: &mut Shard<R>, item: &FetchItem, share: Share) -> Part {
+pub(crate) fn read(shard: &mut Shard, item: &FetchItem, share: Share) -> Part {
     let read = shard.reader(item.group);
     let part = read.and_then(|reader| reader.fetch(item, share));
     if let Err(Error::OffsetOutOfRange { end, .. }) = part
@@ -274,7 +258,7 @@ pub(crate) fn read<R: Runtime>(shard: &mut Shard<R>, item: &FetchItem, share: Sh
     part.unwrap_or_else(|error| Part::Done(Err(error)))
 }
 
-fn offsets<R: Runtime>(shard: &Shard<R>, to: ReplyTo, items: &[OffsetItem], fx: &mut Effects) {
+fn offsets(shard: &Shard, to: ReplyTo, items: &[OffsetItem], fx: &mut Effects) {
     let seek = |item: &OffsetItem| shard.reader(item.group)?.offset(item);
     let known = |item| seek(item).unwrap_or_else(|error| Sought::Known(Err(error)));
     let sought: Vec<Sought> = items.iter().map(known).collect();
@@ -289,13 +273,13 @@ fn offsets<R: Runtime>(shard: &Shard<R>, to: ReplyTo, items: &[OffsetItem], fx: 
 }
 
 /// The epoch of a record, for an answer that was read from disk.
-pub(crate) fn epoch_at<R: Runtime>(shard: &Shard<R>, id: GroupId, offset: Offset) -> LeaderEpoch {
+pub(crate) fn epoch_at(shard: &Shard, id: GroupId, offset: Offset) -> LeaderEpoch {
     let replica = shard.replicas.get(&id);
     let epoch = replica.and_then(|replica| replica.partition().epochs().at(offset));
     epoch.unwrap_or(LeaderEpoch::UNKNOWN)
 }
 
-fn sizes<R: Runtime>(shard: &Shard<R>) -> Vec<PartitionSize> {
+fn sizes(shard: &Shard) -> Vec<PartitionSize> {
     let sizes = shard.replicas.iter().map(|(id, replica)| PartitionSize {
         key: replica.assigned.key,
         bytes: shard.site.log.stats(*id).map_or(0, |stats| stats.bytes),

@@ -9,7 +9,6 @@ use corelog_base::{GroupId, Offset, Term};
 use corelog_consensus::{In, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
-use corelog_rt::Runtime;
 
 use super::shard::Shard;
 use crate::api::PartitionKey;
@@ -20,23 +19,14 @@ use crate::replica::Assignment;
 
 /// The only replica of an internal partition is corrupt, so its log ends. Only a coordinator that has loaded still
 /// knows what the corrupt records said.
-pub(super) fn replace<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    lost: &Range<Offset>,
-    fx: &mut Effects,
-) {
+pub(super) fn replace(shard: &mut Shard, id: GroupId, lost: &Range<Offset>, fx: &mut Effects) {
     let known = known(shard, id, fx);
     let why = format!("offsets {} to {} are corrupt on disk", lost.start, lost.end);
     shard.fail(id, &why, fx);
     begin(shard, id, None, known, fx);
 }
 
-pub(crate) fn known<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    fx: &mut Effects,
-) -> Option<Known> {
+pub(crate) fn known(shard: &mut Shard, id: GroupId, fx: &mut Effects) -> Option<Known> {
     if !shard.coordinators.serves(id) {
         return None;
     }
@@ -46,8 +36,8 @@ pub(crate) fn known<R: Runtime>(
 }
 
 /// The only replica of a partition is corrupt. Nothing happens if it is no coordinator's.
-pub(crate) fn begin<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(crate) fn begin(
+    shard: &mut Shard,
     id: GroupId,
     found: Option<&RestoredGroup>,
     known: Option<Known>,
@@ -80,7 +70,7 @@ pub(crate) fn begin<R: Runtime>(
 }
 
 /// Where a partition's sound records are kept meanwhile, and the term of its last leader.
-pub(crate) fn place_of<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<(PathBuf, Term)> {
+pub(crate) fn place_of(shard: &Shard, id: GroupId) -> Option<(PathBuf, Term)> {
     let key = shard.replicas.get(&id)?.assigned.key;
     let name = format!("{}-{}", key.topic, key.partition);
     let term = u64::try_from(shard.leadership(id).epoch.0).unwrap_or(0);
@@ -88,11 +78,7 @@ pub(crate) fn place_of<R: Runtime>(shard: &Shard<R>, id: GroupId) -> Option<(Pat
 }
 
 /// The partition leads no more; its clients are told to come again.
-pub(crate) fn abandon<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    fx: &mut Effects,
-) -> Option<PartitionKey> {
+pub(crate) fn abandon(shard: &mut Shard, id: GroupId, fx: &mut Effects) -> Option<PartitionKey> {
     let key = shard.with(id, fx, |replica, cx| {
         replica.step_down(cx);
         replica.assigned.key
@@ -101,12 +87,7 @@ pub(crate) fn abandon<R: Runtime>(
     Some(key)
 }
 
-pub(crate) fn restart_empty<R: Runtime>(
-    shard: &mut Shard<R>,
-    id: GroupId,
-    term: Term,
-    fx: &mut Effects,
-) {
+pub(crate) fn restart_empty(shard: &mut Shard, id: GroupId, term: Term, fx: &mut Effects) {
     shard.coordinators.rescues.expect_file(id);
     let Some(key) = shard.replicas.get(&id).map(|replica| replica.assigned.key) else {
         return;
@@ -139,7 +120,7 @@ pub(crate) fn restart_empty<R: Runtime>(
 }
 
 /// The log has all that it shall have, and others may get it.
-pub(crate) fn restored<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut Effects) {
+pub(crate) fn restored(shard: &mut Shard, id: GroupId, fx: &mut Effects) {
     shard.coordinators.rescues.restored(id);
     let Some(Assignment { key, me, .. }) = shard.replicas.get(&id).map(|r| &r.assigned) else {
         return;
@@ -153,11 +134,7 @@ pub(crate) fn restored<R: Runtime>(shard: &mut Shard<R>, id: GroupId, fx: &mut E
 
 /// What a partition's members shall be, for the replica `me`. None while a file may have records that the only log
 /// lacks: another node with a vote could lead without them.
-pub(super) fn wish_for<R: Runtime>(
-    shard: &Shard<R>,
-    placed: &Placed,
-    me: u64,
-) -> Option<TargetConfiguration> {
+pub(super) fn wish_for(shard: &Shard, placed: &Placed, me: u64) -> Option<TargetConfiguration> {
     let may_lack = shard.coordinators.rescues.may_have_file(placed.group);
     let must_wait = may_lack && placed.is_first_alone();
     placed.wish_for(me).filter(|_| !must_wait)

@@ -2,7 +2,6 @@
 
 use corelog_base::GroupId;
 use corelog_coordinator::{Bookmark, ProgressPage};
-use corelog_rt::Runtime;
 
 use super::shard::Shard;
 use crate::coordinators::ImageTopics;
@@ -11,7 +10,7 @@ use crate::sample::{CoreSample, Meter, ReplicaSample, survey};
 /// Summing up the sizes of so many segments is one step of a slice.
 const STEP_SEGMENTS: u32 = 256;
 
-impl<R: Runtime> Shard<R> {
+impl Shard {
     pub(crate) fn meter_mut(&mut self) -> &mut Meter {
         &mut self.meter
     }

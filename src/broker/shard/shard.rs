@@ -8,7 +8,6 @@ use corelog_cluster::Image;
 use corelog_consensus::{Consensus, In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::{At, Event, Kind};
 use corelog_log::RestoredGroup;
-use corelog_rt::Runtime;
 
 use super::raft::Raft;
 use super::waiting::Waiting;
@@ -36,8 +35,8 @@ use crate::{Error, Result};
 const LEASE: Duration = Duration::from_millis(400);
 
 /// Each part is a type that guards its own state.
-pub(crate) struct Shard<R: Runtime> {
-    pub(super) site: Site<R>,
+pub(crate) struct Shard {
+    pub(super) site: Site,
     /// The committed metadata, which all cores of this node share.
     pub(super) image: Arc<Image>,
     /// Only on the metadata's core.
@@ -82,8 +81,8 @@ macro_rules! view {
 }
 pub(super) use view;
 
-impl<R: Runtime> Shard<R> {
-    pub(crate) fn new(site: Site<R>, seed: u64, image: Image, boot: Boot) -> Self {
+impl Shard {
+    pub(crate) fn new(site: Site, seed: u64, image: Image, boot: Boot) -> Self {
         Self {
             raft: Raft::new(Consensus::new(seed, site.node)),
             rounds: Rounds::new(&site),

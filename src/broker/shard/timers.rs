@@ -5,7 +5,6 @@ use std::time::Duration;
 use corelog_base::{GroupId, ProducerId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Observed};
 use corelog_consensus::In;
-use corelog_rt::Runtime;
 
 use super::lifecycle::end_overdue_starts;
 use super::log_events::release_blocked;
@@ -28,7 +27,7 @@ const LOST_AFTER: Duration = Duration::from_secs(600);
 /// Coordinators with more to do than this, at a tick, go on at the next one: the core has producers to serve.
 const COORDINATORS_MAX: Duration = Duration::from_millis(5);
 
-pub(crate) fn tick<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(crate) fn tick(shard: &mut Shard, fx: &mut Effects) {
     end_overdue_starts(shard, fx);
     fx.inputs.push(In::Tick);
     let (now, is_stalled) = (shard.site.rt.now(), shard.site.log.is_stalled());
@@ -53,10 +52,7 @@ pub(crate) fn tick<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
 }
 
 /// Retention, expiry and the like, for a part of the replicas at a time. Gives the deletions that wait for a permit.
-pub(crate) fn upkeep<R: Runtime>(
-    shard: &mut Shard<R>,
-    fx: &mut Effects,
-) -> Vec<(GroupId, Deletion)> {
+pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Deletion)> {
     end_waits(shard, fx);
     release_blocked(shard, fx);
     shard.raft.consensus.set_short(shard.site.log.is_short());
@@ -97,7 +93,7 @@ pub(crate) fn upkeep<R: Runtime>(
 
 /// Answers producers whose requests have timed out, so that their batches take no memory any more.
 /// A core may have many thousands of replicas, so they are looked at only if there is such a producer.
-fn end_waits<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+fn end_waits(shard: &mut Shard, fx: &mut Effects) {
     let now = shard.site.rt.now();
     let timed_out = shard.waiting.produces.timed_out(now);
     let oldest = shard.waiting.produces.oldest();
@@ -112,18 +108,18 @@ fn end_waits<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
 }
 
 /// A node that is alone asks nobody. None if it has peers.
-fn permit_alone<R: Runtime>(shard: &mut Shard<R>) -> Option<Permit> {
+fn permit_alone(shard: &mut Shard) -> Option<Permit> {
     let is_own_quorum = !shard.view().has_peers() && is_current(shard);
     is_own_quorum.then(|| shard.rounds.permit_alone(&shard.site))
 }
 
 /// The start has replayed all metadata, and recorded what was edited in this node's file.
-fn is_current<R: Runtime>(shard: &Shard<R>) -> bool {
+fn is_current(shard: &Shard) -> bool {
     shard.boot.is_complete() && shard.image.has_settings_to_delete_by()
 }
 
 /// Without a permit nothing is deleted and the disk fills, so health and the log say when there has long been none.
-fn check_permit<R: Runtime>(shard: &mut Shard<R>) {
+fn check_permit(shard: &mut Shard) {
     if shard.rounds.without_permit(shard.site.rt.now()) < NO_PERMIT_AFTER {
         return shard.findings.clear(NO_PERMIT, Subject::Node);
     }
@@ -152,14 +148,14 @@ fn check_permit<R: Runtime>(shard: &mut Shard<R>) {
 }
 
 /// Whether to start a quorum read for a permit now, while so many replicas wait for one.
-pub(crate) fn start_quorum_read<R: Runtime>(shard: &mut Shard<R>, waiting: usize) -> bool {
+pub(crate) fn start_quorum_read(shard: &mut Shard, waiting: usize) -> bool {
     let may_ask = shard.view().has_peers() && is_current(shard);
     may_ask && shard.rounds.start_read(shard.site.rt.now(), waiting)
 }
 
 /// With a permit, these replicas delete. Without one, they ask again in their next round.
-pub(crate) fn end_quorum_read<R: Runtime>(
-    shard: &mut Shard<R>,
+pub(crate) fn end_quorum_read(
+    shard: &mut Shard,
     permit: Option<Permit>,
     due: Vec<(GroupId, Deletion)>,
     fx: &mut Effects,
@@ -174,7 +170,7 @@ pub(crate) fn end_quorum_read<R: Runtime>(
 }
 
 /// Tells the controller which nodes are silent and which replicas are out of sync, so that it can plan what the cluster does by itself.
-pub(crate) fn look_after_cluster<R: Runtime>(shard: &mut Shard<R>, fx: &mut Effects) {
+pub(crate) fn look_after_cluster(shard: &mut Shard, fx: &mut Effects) {
     let view = shard.view();
     let (now, mut observed) = (view.now(), Observed::default());
     for (node, at) in view.status.lost() {

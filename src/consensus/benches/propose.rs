@@ -7,7 +7,7 @@ use std::hint::black_box;
 use bytes::Bytes;
 use corelog_base::{EntryKind, GroupId, Member, Monotonic, NodeId, Offset};
 use corelog_consensus::{Consensus, In, Out, Restored, Role, Spec};
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use corelog_fuzz::time;
 
 const GROUP: GroupId = GroupId(1);
 const NOW: Monotonic = Monotonic(0);
@@ -123,77 +123,70 @@ impl Cluster {
     }
 }
 
-fn proposals(c: &mut Criterion) {
+fn proposals() {
     for consensus in [1, 3] {
         for count in [1usize, 100] {
-            let mut group = c.benchmark_group("propose 1 KiB to commit");
-            group.throughput(Throughput::Elements(count as u64));
             let mut cluster = Cluster::new(consensus);
-            group.bench_function(format!("{consensus} consensus, {count} together"), |b| {
-                b.iter(|| cluster.propose(black_box(count)));
-            });
-            group.finish();
+            let name = format!("propose {count} of 1 KiB to commit, {consensus} replicas");
+            time(&name, || cluster.propose(black_box(count)));
         }
     }
 }
 
 /// A boot of a core with 10,000 partitions: create, elect, persist, ready.
-fn boot(c: &mut Criterion) {
-    let mut group = c.benchmark_group("boot");
-    group.sample_size(10);
-    group.bench_function("10,000 lone groups, created and elected", |b| {
-        b.iter(|| {
-            let mut consensus = Consensus::new(1, NodeId(1));
-            let (mut out, mut ready) = (Vec::new(), 0);
-            for id in 1..=10_000 {
-                let me = Member {
-                    node: NodeId(1),
-                    id,
-                };
-                let spec = Spec {
-                    group: GroupId(id),
-                    me: id,
-                    voters: vec![me],
-                    learners: Vec::new(),
-                };
-                let restored = Restored::default();
-                consensus.step(NOW, In::Create { spec, restored }, &mut out);
-                let group = GroupId(id);
-                consensus.step(NOW, In::Campaign { group }, &mut out);
-            }
-            consensus.flush(NOW, &mut out);
-            while !out.is_empty() {
-                let mut next = Vec::new();
-                for out in out.drain(..) {
-                    match out {
-                        Out::Append {
-                            group,
-                            entries,
-                            hard_state,
-                        } => {
-                            if let Some(last) = entries.last() {
-                                let (index, term) = (last.index, last.term);
-                                let told = In::Persisted { group, index, term };
-                                consensus.step(NOW, told, &mut next);
-                            }
-                            if let Some(hard_state) = hard_state {
-                                let told = In::HardStatePersisted { group, hard_state };
-                                consensus.step(NOW, told, &mut next);
-                            }
+fn boot() {
+    time("create and elect 10,000 lone groups", || {
+        let mut consensus = Consensus::new(1, NodeId(1));
+        let (mut out, mut ready) = (Vec::new(), 0);
+        for id in 1..=10_000 {
+            let me = Member {
+                node: NodeId(1),
+                id,
+            };
+            let spec = Spec {
+                group: GroupId(id),
+                me: id,
+                voters: vec![me],
+                learners: Vec::new(),
+            };
+            let restored = Restored::default();
+            consensus.step(NOW, In::Create { spec, restored }, &mut out);
+            let group = GroupId(id);
+            consensus.step(NOW, In::Campaign { group }, &mut out);
+        }
+        consensus.flush(NOW, &mut out);
+        while !out.is_empty() {
+            let mut next = Vec::new();
+            for out in out.drain(..) {
+                match out {
+                    Out::Append {
+                        group,
+                        entries,
+                        hard_state,
+                    } => {
+                        if let Some(last) = entries.last() {
+                            let (index, term) = (last.index, last.term);
+                            let told = In::Persisted { group, index, term };
+                            consensus.step(NOW, told, &mut next);
                         }
-                        Out::Ready { .. } => ready += 1,
-                        _ => {}
+                        if let Some(hard_state) = hard_state {
+                            let told = In::HardStatePersisted { group, hard_state };
+                            consensus.step(NOW, told, &mut next);
+                        }
                     }
+                    Out::Ready { .. } => ready += 1,
+                    _ => {}
                 }
-                consensus.flush(NOW, &mut next);
-                out = next;
             }
-            assert_eq!(ready, 10_000);
-            consensus
-        });
+            consensus.flush(NOW, &mut next);
+            out = next;
+        }
+        assert_eq!(ready, 10_000);
+        consensus
     });
-    group.finish();
 }
 
-criterion_group!(benches, proposals, boot);
-criterion_main!(benches);
+fn main() {
+    proposals();
+    boot();
+}

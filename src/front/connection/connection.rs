@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::Monotonic;
-use corelog_rt::{Credit, Runtime, Shared, Stream, timeout};
+use corelog_rt::{Credit, Runtime, Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
 
@@ -25,18 +25,18 @@ use super::stopwatch::Stopwatch;
 use crate::quota::Admission;
 use crate::tls::note_unexpected_tls;
 
-pub(crate) struct Connection<R: Runtime> {
-    pub(crate) rt: R,
-    pub(crate) stream: MaybeTls<R::Stream>,
+pub(crate) struct Connection {
+    pub(crate) rt: Runtime,
+    pub(crate) stream: MaybeTls<TcpStream>,
     pub(crate) lane: Lane,
     pub(crate) service: Box<dyn Service>,
     pub(crate) counters: Shared<Counters>,
-    pub(super) stopwatch: Stopwatch<R>,
+    pub(super) stopwatch: Stopwatch,
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Serves until the peer goes, misbehaves, or the lane is ended; closes the socket.
-    pub(crate) async fn serve(self, frames: Frames<MaybeTls<R::Stream>>) {
+    pub(crate) async fn serve(self, frames: Frames<MaybeTls<TcpStream>>) {
         let answers = async {
             zip(zip(self.lane.finish_running(), self.stream()), self.write()).await;
         };
@@ -60,7 +60,7 @@ impl<R: Runtime> Connection<R> {
         }
     }
 
-    async fn read(&self, mut frames: Frames<MaybeTls<R::Stream>>) {
+    async fn read(&self, mut frames: Frames<MaybeTls<TcpStream>>) {
         let expelled = async {
             self.service.expelled().await;
             self.lane.end(End::Drained);
@@ -76,7 +76,7 @@ impl<R: Runtime> Connection<R> {
         or(or(expelled, read), ended).await;
     }
 
-    async fn read_frames(&self, frames: &mut Frames<MaybeTls<R::Stream>>) -> Ended {
+    async fn read_frames(&self, frames: &mut Frames<MaybeTls<TcpStream>>) -> Ended {
         while let Some(framing) = self.service.login_framing().await {
             match frames.next_of_login(framing).await {
                 Ok(frame) => {

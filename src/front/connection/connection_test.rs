@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_rt::local::{Receiver, Sender};
-use corelog_rt::{Credits, Runtime, Shared, oneshot};
+use corelog_rt::{Credits, Shared, oneshot};
 
 use super::budget::Budget;
 use super::door::Door;
@@ -91,7 +91,7 @@ impl Service for Words {
 
 pub(crate) struct Setup {
     pub(crate) rt: TestRuntime,
-    pub(crate) door: Door<TestRuntime>,
+    pub(crate) door: Door,
     book: Shared<Book>,
 }
 
@@ -114,7 +114,7 @@ impl Setup {
             ..Budget::new(&options)
         };
         let framing = crate::kafka::FRAMING;
-        let door = Door::listen(rt.clone(), address, options, budget, framing, services);
+        let door = Door::listen(rt.handle(), address, options, budget, framing, services);
         let door = futures_lite::future::block_on(door).unwrap();
         Self { rt, door, book }
     }
@@ -412,7 +412,7 @@ fn a_drain_answers_what_was_started_and_closes() {
     setup.answer("p2");
     let drained = Shared::new(false);
     let (door, done) = (setup.door.clone(), drained.clone());
-    setup.rt.spawn(async move {
+    setup.rt.handle().spawn(async move {
         door.drain().await;
         done.with(|done| *done = true);
     });

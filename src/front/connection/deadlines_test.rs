@@ -1,7 +1,5 @@
 //! When a connection is closed that takes its time, with the service of the connections' tests.
 
-use corelog_rt::Runtime;
-
 use super::connection_test::{SECOND, Setup, send};
 use super::options::Options;
 
@@ -102,7 +100,10 @@ fn a_socket_that_takes_nothing_gives_way_to_who_waits() {
         // All of it is held, and somebody waits.
         let pool = setup.door.pools()[index].clone();
         let held = pool.try_take(pool.total()).unwrap();
-        setup.rt.spawn(async move { drop(pool.take(1).await) });
+        setup
+            .rt
+            .handle()
+            .spawn(async move { drop(pool.take(1).await) });
         setup.rt.advance(2 * SECOND);
         assert!(client.is_closed(), "{index}");
         drop(held);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream};
+use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream, TcpStream};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
@@ -75,16 +75,16 @@ impl Counters {
 pub(crate) type Services = Box<dyn Fn(Session) -> Box<dyn Service>>;
 
 /// One core's listener. Clones share it.
-pub struct Door<R: Runtime>(Rc<Inner<R>>);
+pub struct Door(Rc<Inner>);
 
-impl<R: Runtime> Clone for Door<R> {
+impl Clone for Door {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-struct Inner<R: Runtime> {
-    rt: R,
+struct Inner {
+    rt: Runtime,
     options: Options,
     address: SocketAddr,
     budget: Budget,
@@ -93,7 +93,7 @@ struct Inner<R: Runtime> {
     /// None without TLS.
     handshakes: Option<Handshakes>,
     /// Bounded by `connections_max`.
-    open: Shared<BTreeMap<u64, (Lane, R::Stream)>>,
+    open: Shared<BTreeMap<u64, (Lane, TcpStream)>>,
     counters: Shared<Counters>,
     /// Every connection is inside.
     gate: Gate,
@@ -103,7 +103,7 @@ struct Inner<R: Runtime> {
     stop_sweeping: Notify,
 }
 
-impl<R: Runtime> Door<R> {
+impl Door {
     /// Listens and starts to serve.
     ///
     /// # Errors
@@ -112,7 +112,7 @@ impl<R: Runtime> Door<R> {
     /// # Panics
     /// If the memory for frames cannot hold one of the largest size.
     pub(crate) async fn listen(
-        rt: R,
+        rt: Runtime,
         address: SocketAddr,
         options: Options,
         budget: Budget,
@@ -195,8 +195,8 @@ impl<R: Runtime> Door<R> {
     }
 }
 
-impl<R: Runtime> Inner<R> {
-    async fn accept(self: &Rc<Self>, listener: &R::Listener) {
+impl Inner {
+    async fn accept(self: &Rc<Self>, listener: &Listener) {
         let mut pause = ACCEPT_PAUSE_MIN;
         loop {
             match listener.accept().await {
@@ -214,7 +214,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    fn admit(self: &Rc<Self>, stream: R::Stream) {
+    fn admit(self: &Rc<Self>, stream: TcpStream) {
         let lane = Lane::new(self.rt.now(), &self.options);
         let admitted = self
             .gate
@@ -250,10 +250,10 @@ impl<R: Runtime> Inner<R> {
     /// Shakes hands if the listener has TLS. None if that fails, or the connection is ended first.
     async fn secure(
         &self,
-        socket: R::Stream,
+        socket: TcpStream,
         lane: &Lane,
         session: &Session,
-    ) -> Option<MaybeTls<R::Stream>> {
+    ) -> Option<MaybeTls<TcpStream>> {
         let Some(handshakes) = &self.handshakes else {
             return Some(MaybeTls::Plain(socket));
         };
@@ -274,7 +274,7 @@ impl<R: Runtime> Inner<R> {
 
     fn serve(
         &self,
-        stream: MaybeTls<R::Stream>,
+        stream: MaybeTls<TcpStream>,
         lane: Lane,
         session: Session,
     ) -> impl Future<Output = ()> {
@@ -298,7 +298,7 @@ impl<R: Runtime> Inner<R> {
     }
 
     /// None if the connection is refused. A client can't be told why, so the log says it.
-    fn place(&self, stream: &R::Stream, lane: &Lane) -> Option<Place> {
+    fn place(&self, stream: &TcpStream, lane: &Lane) -> Option<Place> {
         let address = stream.peer_addr().ip();
         let (place, closed) = match self.budget.connections.take(address, lane) {
             Admission::Free(place) => return Some(place),
@@ -333,7 +333,7 @@ impl<R: Runtime> Inner<R> {
             let idle_max = self.options.idle_max;
             let overdue: Vec<_> = self.open.with(|open| {
                 let swept = open.values();
-                let look = |(lane, stream): &(Lane, R::Stream)| {
+                let look = |(lane, stream): &(Lane, TcpStream)| {
                     Some((lane.sweep(now, idle_max, pressed)?, stream.clone()))
                 };
                 swept.filter_map(look).collect()

@@ -160,7 +160,7 @@ impl Meter {
     }
 
     /// Takes what was counted since the last call, and lets other tasks run meanwhile.
-    pub async fn sample<R: Runtime>(&self, rt: &R) -> RequestsSample {
+    pub async fn sample(&self, rt: &Runtime) -> RequestsSample {
         let mut sample = self.0.with(Counts::take);
         let (mut slices, mut last) = (Slices::default(), None);
         while let Some((name, cost)) = self.0.with(|counts| counts.take_client(last.take())) {

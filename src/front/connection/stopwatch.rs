@@ -29,8 +29,8 @@ pub(crate) struct Labels {
 
 /// Clones share it.
 #[derive(Clone)]
-pub(super) struct Stopwatch<R: Runtime> {
-    rt: R,
+pub(super) struct Stopwatch {
+    rt: Runtime,
     meter: Meter,
     state: Shared<State>,
 }
@@ -50,8 +50,8 @@ struct State {
     sending: usize,
 }
 
-impl<R: Runtime> Stopwatch<R> {
-    pub(super) fn new(rt: R, meter: Meter, labels: Labels, session: Session) -> Self {
+impl Stopwatch {
+    pub(super) fn new(rt: Runtime, meter: Meter, labels: Labels, session: Session) -> Self {
         let state = Shared::new(State {
             labels,
             produce: (labels.produce)(),

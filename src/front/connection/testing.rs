@@ -7,7 +7,6 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,15 +15,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, Monotonic, TimestampMs};
-use corelog_rt::{
-    AlignedBuf, DirEntry, File, Listener, Notify, OpenMode, Runtime, Shared, Space, Stream,
-};
-
-type BoxedTask = Pin<Box<dyn Future<Output = ()>>>;
+use corelog_rt::backend::{Boxed, FileBackend, ListenerBackend, RuntimeBackend};
+use corelog_rt::{AlignedBuf, DirEntry, Notify, OpenMode, Runtime, Shared, Space, Stream};
 
 #[derive(Default)]
 struct World {
-    tasks: Vec<Option<BoxedTask>>,
+    tasks: Vec<Option<Boxed<()>>>,
     timers: Vec<(Monotonic, Waker)>,
     /// What listens, if anything.
     accepts: VecDeque<io::Result<MemoryStream>>,
@@ -60,6 +56,10 @@ impl TestRuntime {
             now: Rc::new(Cell::new(Monotonic(1))),
             accepted: Notify::new(),
         }
+    }
+
+    pub(crate) fn handle(&self) -> Runtime {
+        Runtime::new(self.clone())
     }
 
     /// Runs every task until none can go on at this time.
@@ -271,7 +271,7 @@ impl Stream for MemoryStream {
 
 pub(crate) struct MemoryListener(TestRuntime);
 
-impl Listener for MemoryListener {
+impl ListenerBackend for MemoryListener {
     type Stream = MemoryStream;
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -299,7 +299,7 @@ fn no_files<T: 'static>() -> impl Future<Output = io::Result<T>> + 'static {
     std::future::ready(Err(io::ErrorKind::Unsupported.into()))
 }
 
-impl Runtime for TestRuntime {
+impl RuntimeBackend for TestRuntime {
     type File = NoFile;
     type Listener = MemoryListener;
     type Stream = MemoryStream;
@@ -317,9 +317,9 @@ impl Runtime for TestRuntime {
         4
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    fn spawn(&self, task: Boxed<()>) {
         let index = self.world.with(|world| {
-            world.tasks.push(Some(Box::pin(task)));
+            world.tasks.push(Some(task));
             world.tasks.len() - 1
         });
         self.woken.lock().unwrap().push_back(index);
@@ -393,7 +393,7 @@ impl Runtime for TestRuntime {
     }
 }
 
-impl File for NoFile {
+impl FileBackend for NoFile {
     fn alignment(&self) -> u32 {
         match *self {}
     }

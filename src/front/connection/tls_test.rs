@@ -38,7 +38,7 @@ impl Service for Names {
 
 struct Setup {
     rt: TestRuntime,
-    door: Door<TestRuntime>,
+    door: Door,
     authority: TestAuthority,
 }
 
@@ -68,7 +68,7 @@ impl Setup {
         let (address, budget) = ("127.0.0.1:0".parse().unwrap(), Budget::new(&options));
         let services = Box::new(|session| Box::new(Names(session)) as Box<dyn Service>);
         let door = Door::listen(
-            rt.clone(),
+            rt.handle(),
             address,
             options,
             budget,
@@ -100,7 +100,7 @@ impl Setup {
 
     fn drain(&self) {
         let door = self.door.clone();
-        corelog_rt::Runtime::spawn(&self.rt, async move { door.drain().await });
+        self.rt.handle().spawn(async move { door.drain().await });
         self.rt.settle();
     }
 }

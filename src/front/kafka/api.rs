@@ -10,7 +10,7 @@ use corelog_cluster::AclOperation::{
     Alter, AlterConfigs, ClusterAction, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     Write,
 };
-use corelog_rt::{Runtime, Shared};
+use corelog_rt::Shared;
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
 use super::call::{Call, Head};
@@ -24,7 +24,7 @@ use crate::operation::Throttle;
 use crate::quota::Admission;
 
 /// What begins to answer a call.
-pub(super) type Start<R> = fn(Call<R>) -> Task<Started>;
+pub(super) type Start = fn(Call) -> Task<Started>;
 
 /// One API. It says nothing of the runtime: who only looks it up builds none of the handlers.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ macro_rules! current {
 }
 
 /// A change that any node has acknowledged holds here too. Without a controller, the node goes by what it has.
-async fn catch_up<R: Runtime>(call: &Call<R>) {
+async fn catch_up(call: &Call) {
     call.context.broker.catch_up_metadata().await;
 }
 
@@ -101,9 +101,9 @@ macro_rules! table {
             },)*];
         }
 
-        impl<R: Runtime> Requests<R> {
-            const STARTS: &'static [Start<R>] = &[$($start,)*];
-            const REFUSALS: &'static [Option<Refusal<R>>] = &[$(refusal!($($refusal)?),)*];
+        impl Requests {
+            const STARTS: &'static [Start] = &[$($start,)*];
+            const REFUSALS: &'static [Option<Refusal>] = &[$(refusal!($($refusal)?),)*];
         }
     };
 }
@@ -277,16 +277,16 @@ pub(super) fn advertised() -> Vec<ApiVersion> {
 }
 
 /// What one connection's requests are given to.
-pub(super) struct Requests<R: Runtime> {
-    context: Rc<Context<R>>,
+pub(super) struct Requests {
+    context: Rc<Context>,
     peer: SocketAddr,
     session: Session,
     lookups: Shared<Lookups>,
-    throttle: Throttle<R>,
+    throttle: Throttle,
 }
 
-impl<R: Runtime> Requests<R> {
-    pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
+impl Requests {
+    pub(super) fn new(context: Rc<Context>, session: Session) -> Self {
         Self {
             throttle: Throttle::new(&context.broker, &context.ledger, &session),
             context,
@@ -367,7 +367,7 @@ fn is_urgent(frame: &[u8]) -> bool {
     urgent.iter().any(|api| Some(api.number()) == key)
 }
 
-impl<R: Runtime> Service for Requests<R> {
+impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
         match frame.first_chunk() {
             Some(key) if i16::from_be_bytes(*key) == ApiKey::Produce.number() => Order::Overlaps,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
 use super::api::{Api, Estimate};
@@ -25,8 +25,8 @@ impl From<corelog_wire::Error> for Malformed {
     }
 }
 
-pub(super) struct Call<R: Runtime> {
-    pub(super) context: Rc<Context<R>>,
+pub(super) struct Call {
+    pub(super) context: Rc<Context>,
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
@@ -38,9 +38,9 @@ pub(super) struct Call<R: Runtime> {
     credit: Credit,
 }
 
-impl<R: Runtime> Call<R> {
+impl Call {
     pub(super) fn new(
-        context: Rc<Context<R>>,
+        context: Rc<Context>,
         session: Session,
         api: &'static Api,
         header: Head,
@@ -71,7 +71,7 @@ impl<R: Runtime> Call<R> {
     }
 
     /// What the client may do, by this API's row of the table.
-    pub(super) fn rights(&self) -> Rights<'_, R> {
+    pub(super) fn rights(&self) -> Rights<'_> {
         Rights {
             broker: &self.context.broker,
             access: &self.context.access,
@@ -82,7 +82,7 @@ impl<R: Runtime> Call<R> {
     }
 
     /// Takes the body out, to be split without a copy, and the memory reserved for it.
-    pub(super) fn take_body(self) -> (Caller<R>, BytesMut, Credit) {
+    pub(super) fn take_body(self) -> (Caller, BytesMut, Credit) {
         let mut body = self.frame;
         let body = body.split_off(self.body_at.min(body.len()));
         let caller = Caller {
@@ -133,7 +133,7 @@ impl<R: Runtime> Call<R> {
     }
 }
 
-impl<R: Runtime> Origin for Call<R> {
+impl Origin for Call {
     fn listener(&self) -> &str {
         &self.context.listener.name
     }
@@ -148,8 +148,8 @@ impl<R: Runtime> Origin for Call<R> {
 }
 
 /// What is left of a call whose body was taken.
-pub(super) struct Caller<R: Runtime> {
-    pub(super) context: Rc<Context<R>>,
+pub(super) struct Caller {
+    pub(super) context: Rc<Context>,
     pub(super) api: &'static Api,
     pub(super) version: i16,
     pub(super) peer: SocketAddr,
@@ -157,7 +157,7 @@ pub(super) struct Caller<R: Runtime> {
     correlation_id: i32,
 }
 
-impl<R: Runtime> Caller<R> {
+impl Caller {
     pub(super) fn reply<'m>(&self, message: &impl Message<'m>) -> Reply {
         let (context, session) = (&self.context, &self.session);
         encode(
@@ -170,8 +170,8 @@ impl<R: Runtime> Caller<R> {
     }
 }
 
-fn encode<'m, R: Runtime>(
-    context: &Context<R>,
+fn encode<'m>(
+    context: &Context,
     session: &Session,
     api: &Api,
     (version, correlation_id): (i16, i32),

@@ -2,7 +2,6 @@
 //!
 //! Each API has its own way to say that the whole request is refused. These are Kafka's.
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{self as wire, ErrorCode};
 
 use super::api::Start;
@@ -14,14 +13,10 @@ const CODE: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 const REASONS_MAX: usize = 100;
 
 /// Answers a call that is refused, with the reason.
-pub(super) type Refusal<R> = fn(&Call<R>, &str) -> Result<Reply, Malformed>;
+pub(super) type Refusal = fn(&Call, &str) -> Result<Reply, Malformed>;
 
 /// Starts a call on a node that enforces ACLs.
-pub(super) fn pass<R: Runtime>(
-    call: Call<R>,
-    start: Start<R>,
-    refusal: Option<Refusal<R>>,
-) -> Task<Started> {
+pub(super) fn pass(call: Call, start: Start, refusal: Option<Refusal>) -> Task<Started> {
     call.session.grants(|grants| grants.begin_request());
     let refused = refusal.and_then(|refusal| Some((refusal, call.rights().cluster().err()?)));
     let Some((refusal, denied)) = refused else {
@@ -44,7 +39,7 @@ fn reasons(why: &str) -> impl Iterator<Item = Option<&str>> {
 /// Refusals of APIs whose response has an error of its own, and for most of them a message.
 macro_rules! at_the_top {
     ($($name:ident: $request:ident => $response:ident $($message:ident)?;)*) => {$(
-        pub(super) fn $name<R: Runtime>(call: &Call<R>, _why: &str) -> Result<Reply, Malformed> {
+        pub(super) fn $name(call: &Call, _why: &str) -> Result<Reply, Malformed> {
             wire::$request::decode(call.version, call.body())?;
             Ok(call.reply(&wire::$response {
                 error_code: CODE,
@@ -69,7 +64,7 @@ at_the_top! {
     list_config_resources: ListConfigResourcesRequest => ListConfigResourcesResponse;
 }
 
-pub(super) fn create_acls<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn create_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::CreateAclsRequest::decode(call.version, call.body())?;
     let results = reasons(why).take(request.creations.len());
     let results = results.map(|error_message| wire::AclCreationResult {
@@ -82,7 +77,7 @@ pub(super) fn create_acls<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply
     }))
 }
 
-pub(super) fn delete_acls<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn delete_acls(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::DeleteAclsRequest::decode(call.version, call.body())?;
     let results = reasons(why).take(request.filters.len());
     let results = results.map(|error_message| wire::DeleteAclsFilterResult {
@@ -96,7 +91,7 @@ pub(super) fn delete_acls<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply
     }))
 }
 
-pub(super) fn describe_users<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn describe_users(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
     let users = request.users.unwrap_or_default();
     let results = users.iter().zip(reasons(why));
@@ -116,7 +111,7 @@ pub(super) fn describe_users<R: Runtime>(call: &Call<R>, why: &str) -> Result<Re
     }))
 }
 
-pub(super) fn alter_users<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_users(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
     let deleted = request.deletions.iter().map(|deletion| deletion.name);
     let set = request.upsertions.iter().map(|upsertion| upsertion.name);
@@ -135,7 +130,7 @@ pub(super) fn alter_users<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply
     }))
 }
 
-pub(super) fn alter_quotas<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_quotas(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterClientQuotasRequest::decode(call.version, call.body())?;
     let entries = request.entries.iter().zip(reasons(why));
     let entries = entries.map(|(entry, error_message)| wire::AlterClientQuotasResult {
@@ -149,7 +144,7 @@ pub(super) fn alter_quotas<R: Runtime>(call: &Call<R>, why: &str) -> Result<Repl
     }))
 }
 
-pub(super) fn elect_leaders<R: Runtime>(call: &Call<R>, why: &str) -> Result<Reply, Malformed> {
+pub(super) fn elect_leaders(call: &Call, why: &str) -> Result<Reply, Malformed> {
     let request = wire::ElectLeadersRequest::decode(call.version, call.body())?;
     let (topics, mut reasons) = (request.topic_partitions.unwrap_or_default(), reasons(why));
     let results = topics.iter().map(|topic| {
@@ -175,7 +170,7 @@ pub(super) fn elect_leaders<R: Runtime>(call: &Call<R>, why: &str) -> Result<Rep
     }))
 }
 
-pub(super) fn alter_log_dirs<R: Runtime>(call: &Call<R>, _: &str) -> Result<Reply, Malformed> {
+pub(super) fn alter_log_dirs(call: &Call, _: &str) -> Result<Reply, Malformed> {
     let request = wire::AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::AlterReplicaLogDirPartitionResult {
         partition_index,
@@ -198,7 +193,7 @@ pub(super) fn alter_log_dirs<R: Runtime>(call: &Call<R>, _: &str) -> Result<Repl
     }))
 }
 
-pub(super) fn write_markers<R: Runtime>(call: &Call<R>, _: &str) -> Result<Reply, Malformed> {
+pub(super) fn write_markers(call: &Call, _: &str) -> Result<Reply, Malformed> {
     let request = wire::WriteTxnMarkersRequest::decode(call.version, call.body())?;
     let partition = |partition_index| wire::WritableTxnMarkerPartitionResult {
         partition_index,

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::TopicId;
-use corelog_rt::{Runtime, Stream};
-use corelog_sim::{SimRuntime, SimStream};
+use corelog_rt::{Runtime, Stream, TcpStream};
 use corelog_wire::kafka::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     Encoder, ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Message,
@@ -16,14 +15,14 @@ use corelog_wire::kafka::{
 use crate::node::values;
 
 pub(crate) struct Client {
-    rt: SimRuntime,
-    stream: SimStream,
+    rt: Runtime,
+    stream: TcpStream,
     received: BytesMut,
     correlation_id: i32,
 }
 
 impl Client {
-    pub(crate) async fn connect(rt: SimRuntime, address: SocketAddr) -> Client {
+    pub(crate) async fn connect(rt: Runtime, address: SocketAddr) -> Client {
         let stream = rt.connect(address).await.unwrap();
         Client {
             rt,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::NodeId;
 use corelog_broker::Broker;
 use corelog_cluster::Node;
-use corelog_rt::{Credit, Credits, Runtime, Shared};
+use corelog_rt::{Credit, Credits, Shared};
 use corelog_wire::kafka::NodeEndpoint;
 
 use super::door::Listener;
@@ -18,9 +18,9 @@ use crate::quota::Ledger;
 use crate::status::Desk;
 
 /// One a core, shared by its connections.
-pub(super) struct Context<R: Runtime> {
+pub(super) struct Context {
     pub(super) access: Access,
-    pub(super) broker: Broker<R>,
+    pub(super) broker: Broker,
     pub(super) desk: Option<Desk>,
     pub(super) sessions: Shared<Sessions>,
     pub(super) shares: Shared<ShareSessions>,
@@ -59,7 +59,7 @@ impl Endpoint {
     }
 }
 
-impl<R: Runtime> Context<R> {
+impl Context {
     /// Waits for memory, at most for all that there is. Who holds some of it already must not.
     pub(super) async fn take_work(&self, bytes: u64) -> Credit {
         self.work.take(bytes.min(self.work.total())).await

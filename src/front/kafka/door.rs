@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use corelog_broker::Broker;
-use corelog_rt::{Runtime, Shared};
+use corelog_rt::{BoxFuture, Shared};
 use corelog_wire::kafka::{ApiKey, RequestHeader};
 
 use super::api::Requests;
@@ -73,32 +73,34 @@ pub struct Listener {
 ///
 /// # Panics
 /// If three quarters of the memory cannot hold one frame of the largest size.
-pub async fn open<R: Runtime>(
-    broker: Broker<R>,
+pub fn open(
+    broker: Broker,
     listener: Listener,
     options: Options,
     budget: Budget,
-) -> io::Result<Door<R>> {
-    let rt = broker.runtime().clone();
-    let address = listener.at;
-    let logins = Logins::start(&broker, &listener.name, &options);
-    let context = Rc::new(Context {
-        access: options.access.clone(),
-        broker,
-        desk: options.desk.clone(),
-        sessions: Shared::new(Sessions::default()),
-        shares: Shared::new(ShareSessions::default()),
-        ledger: options.ledger.clone(),
-        roll_calls: RollCalls::default(),
-        work: budget.work.clone(),
-        records: budget.records.clone(),
-        meter: budget.meter.clone(),
-        request_bytes_max: options.request_bytes_max,
-        listener,
-    });
-    let services: Services = Box::new(move |session| {
-        let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
-        Guarded::<R, KafkaLogin>::around(handlers, logins.as_ref(), session, LOGIN_FRAMING)
-    });
-    Door::listen(rt, address, options, budget, FRAMING, services).await
+) -> BoxFuture<'static, io::Result<Door>> {
+    Box::pin(async move {
+        let rt = broker.runtime().clone();
+        let address = listener.at;
+        let logins = Logins::start(&broker, &listener.name, &options);
+        let context = Rc::new(Context {
+            access: options.access.clone(),
+            broker,
+            desk: options.desk.clone(),
+            sessions: Shared::new(Sessions::default()),
+            shares: Shared::new(ShareSessions::default()),
+            ledger: options.ledger.clone(),
+            roll_calls: RollCalls::default(),
+            work: budget.work.clone(),
+            records: budget.records.clone(),
+            meter: budget.meter.clone(),
+            request_bytes_max: options.request_bytes_max,
+            listener,
+        });
+        let services: Services = Box::new(move |session| {
+            let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
+            Guarded::<KafkaLogin>::around(handlers, logins.as_ref(), session, LOGIN_FRAMING)
+        });
+        Door::listen(rt, address, options, budget, FRAMING, services).await
+    })
 }

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ApiKey, ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -27,10 +26,10 @@ pub(super) struct KafkaLogin {
     is_bare: Cell<bool>,
 }
 
-impl<R: Runtime> Dialect<R> for KafkaLogin {
+impl Dialect for KafkaLogin {
     const HAS_STREAMS: bool = false;
 
-    fn route(&self, login: &Rc<Login<R>>, frame: Frame) -> Route {
+    fn route(&self, login: &Rc<Login>, frame: Frame) -> Route {
         let is_running = login.running().is_some();
         if is_running && self.is_bare.get() {
             return Route::Answer(Box::pin(bare(Rc::clone(login), frame)));
@@ -68,14 +67,14 @@ impl<R: Runtime> Dialect<R> for KafkaLogin {
     }
 }
 
-fn out_of_turn<R: Runtime>(login: Rc<Login<R>>) -> Route {
+fn out_of_turn(login: Rc<Login>) -> Route {
     Route::Answer(Box::pin(async move {
         login.out_of_turn().await;
         Reply::Close
     }))
 }
 
-async fn handshake<R: Runtime>(login: &Login<R>, head: Head, body: &[u8]) -> Reply {
+async fn handshake(login: &Login, head: Head, body: &[u8]) -> Reply {
     let begun = match SaslHandshakeRequest::decode(head.version, body) {
         Ok(request) => login.begin(request.mechanism).await,
         Err(_) => Err(login.out_of_turn().await),
@@ -96,7 +95,7 @@ async fn handshake<R: Runtime>(login: &Login<R>, head: Head, body: &[u8]) -> Rep
     send(encode(ApiKey::SaslHandshake, head, &response))
 }
 
-async fn authenticate<R: Runtime>(login: &Login<R>, head: Head, body: &[u8]) -> Reply {
+async fn authenticate(login: &Login, head: Head, body: &[u8]) -> Reply {
     let step = match SaslAuthenticateRequest::decode(head.version, body) {
         Ok(request) => login.step(request.auth_bytes).await,
         Err(_) => Err(login.out_of_turn().await),
@@ -122,7 +121,7 @@ async fn authenticate<R: Runtime>(login: &Login<R>, head: Head, body: &[u8]) -> 
     send(encode(ApiKey::SaslAuthenticate, head, &response))
 }
 
-async fn bare<R: Runtime>(login: Rc<Login<R>>, frame: Frame) -> Reply {
+async fn bare(login: Rc<Login>, frame: Frame) -> Reply {
     let Ok(Step { token, .. }) = login.step(&frame.bytes).await else {
         return Reply::Close;
     };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash, Mechanism};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, ApiKey,
     ApiVersionsRequest, Encoder, ErrorCode, FetchPartition, FetchRequest, FetchTopic,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Random, TopicId};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FetchPartition, FetchRequest,
     FetchTopic, ResponseHeader,

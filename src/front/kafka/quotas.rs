@@ -2,7 +2,6 @@
 
 use corelog_base::Monotonic;
 use corelog_cluster::QuotaKind;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ApiKey, Encoder, RequestHeader};
 
 use crate::connection::Session;
@@ -10,11 +9,7 @@ use crate::operation::{Excess, Throttle};
 use crate::quota::{Account, Admission};
 
 /// Charges a request that has been read. Each request names its client id.
-pub(super) fn charge<R: Runtime>(
-    throttle: &Throttle<R>,
-    session: &Session,
-    frame: &[u8],
-) -> Admission {
+pub(super) fn charge(throttle: &Throttle, session: &Session, frame: &[u8]) -> Admission {
     if !throttle.is_on() {
         return Admission::Admitted;
     }

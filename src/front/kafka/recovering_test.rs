@@ -17,7 +17,7 @@ use tokio::runtime::Builder;
 use super::Recovering;
 use crate::socket::{connect, listen};
 use crate::{Housekeeping, ListenerTls};
-use corelog_rt::{Listener as _, Stream as _};
+use corelog_rt::Stream as _;
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions, is_alert, server_name};
 

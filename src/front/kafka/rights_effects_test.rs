@@ -5,7 +5,6 @@ use std::time::Duration;
 use corelog_base::TopicId;
 use corelog_cluster::AclOperation::*;
 use corelog_cluster::DEAD_LETTER_TOPIC;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{self as wire, ErrorCode, FetchRequest, FetchResponse};
 use serde_json::json;
 

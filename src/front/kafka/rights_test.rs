@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corelog_cluster::{AclOperation, ResourceType};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ApiKey, ErrorCode, InitProducerIdResponse, ResponseHeader};
 
 use super::api::Api;

@@ -3,8 +3,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::Runtime;
-
 use super::listener::Logins;
 use super::state::Login;
 use crate::connection::{
@@ -13,11 +11,11 @@ use crate::connection::{
 use crate::quota::Admission;
 
 /// How a protocol carries a login. One per connection.
-pub(crate) trait Dialect<R: Runtime>: Default + 'static {
+pub(crate) trait Dialect: Default + 'static {
     /// Whether the broker sends without being asked. Then it can't wait for a request to end an expired session.
     const HAS_STREAMS: bool;
 
-    fn route(&self, login: &Rc<Login<R>>, frame: Frame) -> Route;
+    fn route(&self, login: &Rc<Login>, frame: Frame) -> Route;
 }
 
 pub(crate) enum Route {
@@ -28,19 +26,19 @@ pub(crate) enum Route {
     Answer(Task<Reply>),
 }
 
-pub(crate) struct Guarded<R: Runtime, D> {
-    login: Rc<Login<R>>,
+pub(crate) struct Guarded<D> {
+    login: Rc<Login>,
     dialect: D,
     /// Of the frames before the first login.
     framing: Framing,
     handlers: Box<dyn Service>,
 }
 
-impl<R: Runtime, D: Dialect<R>> Guarded<R, D> {
+impl<D: Dialect> Guarded<D> {
     /// The handlers themselves if the listener has no logins.
     pub(crate) fn around(
         handlers: Box<dyn Service>,
-        logins: Option<&Rc<Logins<R>>>,
+        logins: Option<&Rc<Logins>>,
         session: Session,
         framing: Framing,
     ) -> Box<dyn Service> {
@@ -56,7 +54,7 @@ impl<R: Runtime, D: Dialect<R>> Guarded<R, D> {
     }
 }
 
-impl<R: Runtime, D: Dialect<R>> Service for Guarded<R, D> {
+impl<D: Dialect> Service for Guarded<D> {
     fn order(&self, frame: &[u8]) -> Order {
         match self.login.has_logged_in() {
             true => self.handlers.order(frame),

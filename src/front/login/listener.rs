@@ -10,7 +10,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, Principal};
 use corelog_broker::Broker;
 use corelog_metrics::tallies::LOGINS_FAILED;
-use corelog_rt::{Credits, Runtime, Shared};
+use corelog_rt::{Credits, Shared};
 
 use crate::audit::{self, Audit};
 use crate::connection::Options;
@@ -24,8 +24,8 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 const WAITING_SHARES: u32 = 16;
 const WAITING_MIN: u32 = 16;
 
-pub(crate) struct Logins<R: Runtime> {
-    pub(super) broker: Broker<R>,
+pub(crate) struct Logins {
+    pub(super) broker: Broker,
     pub(super) sasl: Arc<Sasl>,
     /// From the connection's start to the end of its first login.
     pub(super) login_wait: Duration,
@@ -60,9 +60,9 @@ pub(super) struct Event<'a> {
     pub(super) refusal: Option<&'a str>,
 }
 
-impl<R: Runtime> Logins<R> {
+impl Logins {
     /// None if the listener has no SASL.
-    pub(crate) fn start(broker: &Broker<R>, name: &str, options: &Options) -> Option<Rc<Self>> {
+    pub(crate) fn start(broker: &Broker, name: &str, options: &Options) -> Option<Rc<Self>> {
         let logins = Rc::new(Self {
             sasl: options.sasl.clone()?,
             broker: broker.clone(),

@@ -28,8 +28,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 const NONE: &str = "none";
 const CERTIFICATE: &str = "certificate";
 
-pub(crate) struct Login<R: Runtime> {
-    logins: Rc<Logins<R>>,
+pub(crate) struct Login {
+    logins: Rc<Logins>,
     session: Session,
     address: Rc<Address>,
     /// The connection ends with its session, because it may have streams. Otherwise its next request ends it.
@@ -86,8 +86,8 @@ pub(crate) enum Refusal {
     Unavailable,
 }
 
-impl<R: Runtime> Login<R> {
-    pub(super) fn new(logins: &Rc<Logins<R>>, session: Session, ends_at_expiry: bool) -> Rc<Self> {
+impl Login {
+    pub(super) fn new(logins: &Rc<Logins>, session: Session, ends_at_expiry: bool) -> Rc<Self> {
         let login = Rc::new(Self {
             logins: Rc::clone(logins),
             address: logins.address(session.peer().ip()),
@@ -256,7 +256,7 @@ impl<R: Runtime> Login<R> {
         });
     }
 
-    fn rt(&self) -> &R {
+    fn rt(&self) -> &Runtime {
         self.logins.broker.runtime()
     }
 
@@ -368,7 +368,7 @@ impl<R: Runtime> Login<R> {
     }
 }
 
-impl<R: Runtime> Reviewed for Login<R> {
+impl Reviewed for Login {
     fn review(&self, now: Monotonic) {
         let broker = &self.logins.broker;
         let why = match &mut *self.status.borrow_mut() {

@@ -7,7 +7,6 @@ use corelog_auth::testing::TestIssuer;
 use corelog_auth::{Credentials, Hash};
 use corelog_base::TimestampMs;
 use corelog_cluster::{PolicyRequest, ScramMechanism, UserChange};
-use corelog_rt::Runtime;
 
 use super::stored_credentials;
 use crate::node::{Node, check_door};

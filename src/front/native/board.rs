@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_broker::Broker;
-use corelog_rt::{Runtime, Shared};
+use corelog_rt::Shared;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::Topic;
 
@@ -76,12 +76,7 @@ impl Hold {
     }
 
     /// What has changed after the moment `since`, up to the present moment `now`; everything without a `since`.
-    pub(super) fn news<R: Runtime>(
-        &self,
-        broker: &Broker<R>,
-        since: Option<u64>,
-        now: u64,
-    ) -> Option<Topic> {
+    pub(super) fn news(&self, broker: &Broker, since: Option<u64>, now: u64) -> Option<Topic> {
         if self.with(|entry| entry.looked != Some(now)) {
             let id = broker.image(|image| image.topic_named(&self.name).map(|topic| topic.id));
             let found = id.and_then(|id| routes::topic(broker, id));

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::native::{Api, Header, Outbound, View};
 
 use super::context::Context;
@@ -40,8 +40,8 @@ impl From<corelog_wire::Error> for Malformed {
     }
 }
 
-pub(super) struct Call<R: Runtime> {
-    pub(super) context: Rc<Context<R>>,
+pub(super) struct Call {
+    pub(super) context: Rc<Context>,
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
     pub(super) header: Header,
@@ -50,9 +50,9 @@ pub(super) struct Call<R: Runtime> {
     credit: Credit,
 }
 
-impl<R: Runtime> Call<R> {
+impl Call {
     pub(super) fn new(
-        context: Rc<Context<R>>,
+        context: Rc<Context>,
         session: Session,
         frame: Frame,
     ) -> Result<Self, Malformed> {
@@ -71,7 +71,7 @@ impl<R: Runtime> Call<R> {
     }
 
     /// What the client may do, by this API's row of the table.
-    pub(super) fn rights(&self) -> Rights<'_, R> {
+    pub(super) fn rights(&self) -> Rights<'_> {
         rights(&self.context, &self.session, &self.header)
     }
 
@@ -97,7 +97,7 @@ impl<R: Runtime> Call<R> {
     }
 
     /// Takes the payload out, to be split without a copy, and the memory reserved for the frame.
-    pub(super) fn take_payload(self) -> (Caller<R>, BytesMut, Credit) {
+    pub(super) fn take_payload(self) -> (Caller, BytesMut, Credit) {
         let mut frame = self.frame;
         let payload = frame.split_off(self.header.payload_at().min(frame.len()));
         let caller = Caller {
@@ -125,11 +125,11 @@ impl<R: Runtime> Call<R> {
 }
 
 /// Of the call with this header.
-pub(super) fn rights<'a, R: Runtime>(
-    context: &'a Context<R>,
+pub(super) fn rights<'a>(
+    context: &'a Context,
     session: &'a Session,
     header: &'a Header,
-) -> Rights<'a, R> {
+) -> Rights<'a> {
     Rights {
         broker: &context.broker,
         access: &context.access,
@@ -156,12 +156,12 @@ impl Origin for Header {
 }
 
 /// What is left of a call whose payload was taken.
-pub(super) struct Caller<R: Runtime> {
-    pub(super) context: Rc<Context<R>>,
+pub(super) struct Caller {
+    pub(super) context: Rc<Context>,
     correlation: u64,
 }
 
-impl<R: Runtime> Caller<R> {
+impl Caller {
     pub(super) fn reply(&self, message: &impl Outbound) -> Reply {
         self.context.count_outcome(message.outcome());
         reply(self.correlation, message, Vec::new())

@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::CoreId;
-use corelog_rt::{Runtime, Stream};
-use corelog_sim::{SimRuntime, SimStream};
+use corelog_rt::{Runtime, Stream, TcpStream};
 use corelog_wire::native::v1::{self, ArchivedFetched};
 use corelog_wire::native::{FLAG_RESPONSE, Header, Limits, META_BYTES_MAX, Outbound, View, v2};
 
@@ -15,8 +14,8 @@ pub(crate) const LIMITS: Limits = Limits {
 };
 
 pub(crate) struct Client {
-    rt: SimRuntime,
-    stream: SimStream,
+    rt: Runtime,
+    stream: TcpStream,
     received: BytesMut,
     correlation: u64,
 }
@@ -56,7 +55,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn runtime(&self) -> &SimRuntime {
+    pub(crate) fn runtime(&self) -> &Runtime {
         &self.rt
     }
 

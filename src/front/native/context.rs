@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_broker::Broker;
-use corelog_rt::Runtime;
 use corelog_wire::native::Api;
 
 use super::board::Board;
@@ -31,10 +30,10 @@ impl Address {
 }
 
 /// One a core, shared by its connections.
-pub(super) struct Context<R: Runtime> {
+pub(super) struct Context {
     pub(super) access: Access,
     pub(super) board: Board,
-    pub(super) broker: Broker<R>,
+    pub(super) broker: Broker,
     pub(super) budget: Budget,
     pub(super) address: Address,
     pub(super) ledger: Ledger,
@@ -52,13 +51,13 @@ pub(super) fn silence_max(idle_max: Option<Duration>) -> Duration {
     idle_max.map_or(SILENCE_MAX, |idle| (idle / 2).min(SILENCE_MAX))
 }
 
-impl<R: Runtime> Context<R> {
+impl Context {
     /// The API of a response, and its first error code.
     pub(super) fn count_outcome(&self, (api, code): (Api, i16)) {
         self.budget.meter.outcome(ApiId::native(api.number()), code);
     }
 
-    pub(super) fn memory(&self) -> Memory<'_, R> {
+    pub(super) fn memory(&self) -> Memory<'_> {
         Memory {
             broker: &self.broker,
             records: &self.budget.records,

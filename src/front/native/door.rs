@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use corelog_broker::Broker;
-use corelog_rt::Runtime;
+use corelog_rt::BoxFuture;
 use corelog_wire::native::{Api, Header, Limits, META_BYTES_MAX, PREFIX_BYTES, View, v1};
 
 use super::board::Board;
@@ -58,28 +58,30 @@ fn measure(prefix: &[u8], payload_bytes_max: u32) -> Result<u32, String> {
 ///
 /// # Panics
 /// If three quarters of the memory cannot hold one payload of the largest size.
-pub async fn open<R: Runtime>(
-    broker: Broker<R>,
+pub fn open(
+    broker: Broker,
     address: SocketAddr,
     told: Address,
     options: Options,
     budget: Budget,
-) -> io::Result<Door<R>> {
-    let rt = broker.runtime().clone();
-    let logins = Logins::start(&broker, "native", &options);
-    let context = Rc::new(Context {
-        access: options.access.clone(),
-        board: Board::default(),
-        broker,
-        budget: budget.clone(),
-        address: told,
-        ledger: options.ledger.clone(),
-        payload_bytes_max: options.request_bytes_max,
-        silence_max: silence_max(options.idle_max),
-    });
-    let services: Services = Box::new(move |session| {
-        let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
-        Guarded::<R, NativeLogin>::around(handlers, logins.as_ref(), session, FRAMING)
-    });
-    Door::listen(rt, address, options, budget, FRAMING, services).await
+) -> BoxFuture<'static, io::Result<Door>> {
+    Box::pin(async move {
+        let rt = broker.runtime().clone();
+        let logins = Logins::start(&broker, "native", &options);
+        let context = Rc::new(Context {
+            access: options.access.clone(),
+            board: Board::default(),
+            broker,
+            budget: budget.clone(),
+            address: told,
+            ledger: options.ledger.clone(),
+            payload_bytes_max: options.request_bytes_max,
+            silence_max: silence_max(options.idle_max),
+        });
+        let services: Services = Box::new(move |session| {
+            let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));
+            Guarded::<NativeLogin>::around(handlers, logins.as_ref(), session, FRAMING)
+        });
+        Door::listen(rt, address, options, budget, FRAMING, services).await
+    })
 }

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::HelloResponse;
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
@@ -17,10 +16,10 @@ use crate::login::{Dialect, Login, Refusal, Route, Step};
 #[derive(Default)]
 pub(super) struct NativeLogin;
 
-impl<R: Runtime> Dialect<R> for NativeLogin {
+impl Dialect for NativeLogin {
     const HAS_STREAMS: bool = true;
 
-    fn route(&self, login: &Rc<Login<R>>, frame: Frame) -> Route {
+    fn route(&self, login: &Rc<Login>, frame: Frame) -> Route {
         // The frame's length has been checked when it was read.
         let Ok(header) = Header::parse(&frame.bytes, limits(u32::MAX)) else {
             return Route::Handler(frame);
@@ -58,7 +57,7 @@ fn login_required() -> HelloResponse {
     }
 }
 
-async fn answer<R: Runtime>(login: Rc<Login<R>>, header: Header, frame: Frame) -> Reply {
+async fn answer(login: Rc<Login>, header: Header, frame: Frame) -> Reply {
     let view = View::of(header, &frame.bytes).ok();
     let step = match view
         .as_ref()
@@ -89,11 +88,7 @@ async fn answer<R: Runtime>(login: Rc<Login<R>>, header: Header, frame: Frame) -
     reply(header.correlation, &response, Vec::new())
 }
 
-async fn step<R: Runtime>(
-    login: &Login<R>,
-    mechanism: &str,
-    token: &[u8],
-) -> Result<Step, Refusal> {
+async fn step(login: &Login, mechanism: &str, token: &[u8]) -> Result<Step, Refusal> {
     if login
         .running()
         .is_none_or(|running| running.name() != mechanism)

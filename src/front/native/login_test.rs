@@ -1,7 +1,7 @@
 //! Logins in the native protocol.
 
 use corelog_auth::{ClientLogin, ClientStep, Credentials, ExposeSecret, Hash};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::native::v1::{CreateTopicRequest, HelloRequest, HelloResponse, SubscribeRequest};
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Api, HEADER_BYTES, Outbound};

@@ -1,7 +1,6 @@
 //! The rates that clients of the native protocol reach under quotas.
 
 use corelog_cluster::QuotaKind;
-use corelog_rt::Runtime;
 use corelog_wire::native::v1::*;
 use futures_lite::future::zip;
 

@@ -83,7 +83,6 @@ mod tests {
 
     use super::*;
     use crate::socket::listen;
-    use corelog_rt::Listener as _;
 
     fn recovering() -> Recovering {
         Recovering {

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::QuotaKind;
-use corelog_rt::Runtime;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
 use super::call::{Call, Malformed};
@@ -25,16 +24,16 @@ const API_AT: usize = 4;
 const _: () = assert!(API_AT + 2 <= HEADER_BYTES);
 
 /// What one connection's requests are given to.
-pub(super) struct Requests<R: Runtime> {
-    context: Rc<Context<R>>,
+pub(super) struct Requests {
+    context: Rc<Context>,
     peer: SocketAddr,
     session: Session,
     subscriptions: Subscriptions,
-    throttle: Throttle<R>,
+    throttle: Throttle,
 }
 
-impl<R: Runtime> Requests<R> {
-    pub(super) fn new(context: Rc<Context<R>>, session: Session) -> Self {
+impl Requests {
+    pub(super) fn new(context: Rc<Context>, session: Session) -> Self {
         Self {
             subscriptions: Subscriptions::new(context.budget.streams.clone()),
             throttle: Throttle::new(&context.broker, &context.ledger, &session),
@@ -45,7 +44,7 @@ impl<R: Runtime> Requests<R> {
     }
 
     /// None for what is no request.
-    fn call(&self, frame: Frame) -> Option<Call<R>> {
+    fn call(&self, frame: Frame) -> Option<Call> {
         match Call::new(Rc::clone(&self.context), self.session.clone(), frame) {
             Ok(call) if call.header.flags == 0 => Some(call),
             Ok(_) => {
@@ -75,7 +74,7 @@ pub(super) fn api_of(frame: &[u8]) -> Option<Api> {
     Api::from_number(u16::from_le_bytes(*number))
 }
 
-impl<R: Runtime> Service for Requests<R> {
+impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
         match api_of(frame) {
             Some(Api::Produce) => Order::Overlaps,
@@ -106,8 +105,8 @@ impl<R: Runtime> Service for Requests<R> {
             return Box::pin(ready(Started::Done(Reply::Close)));
         };
         let request = match (Api::from_number(call.header.api), call.header.version) {
-            (Some(Api::Produce), 1) => produce::start::<R, produce::V1>(call),
-            (Some(Api::Produce), 2) => produce::start::<R, produce::V2>(call),
+            (Some(Api::Produce), 1) => produce::start::<produce::V1>(call),
+            (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
             (Some(Api::Fetch), 1) => whole!(call, fetch::handle_v1),
             (Some(Api::Fetch), 2) => whole!(call, fetch::handle_v2),
             (Some(Api::ListOffsets), 1) => whole!(call, list_offsets::handle_v1),

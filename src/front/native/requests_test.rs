@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_rt::Runtime;
 use corelog_wire::native::v1::*;
 use corelog_wire::native::{Api, v2};
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_cluster::AclOperation::*;
-use corelog_rt::Runtime;
 use corelog_wire::native::{Api, FLAG_MORE, v1, v2};
 
 use super::client::{Answer, Client, fetch, part, produce};

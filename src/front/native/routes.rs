@@ -3,7 +3,6 @@
 use corelog_base::TopicId;
 use corelog_broker::{Broker, Leadership};
 use corelog_cluster::{Image, core_of};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::Partition;
 use corelog_wire::native::v2::{Node, Topic};
@@ -11,7 +10,7 @@ use corelog_wire::native::v2::{Node, Topic};
 use super::context::Address;
 
 /// All nodes, ascending. `own` is where this one listens, which the metadata may not say yet.
-pub(super) fn nodes<R: Runtime>(broker: &Broker<R>, own: &Address) -> Vec<Node> {
+pub(super) fn nodes(broker: &Broker, own: &Address) -> Vec<Node> {
     let mut nodes: Vec<Node> = broker.image(|image| {
         let others = image.nodes().filter(|node| node.id != broker.node());
         let others = others.map(|node| Node {
@@ -41,7 +40,7 @@ pub(super) fn nodes<R: Runtime>(broker: &Broker<R>, own: &Address) -> Vec<Node> 
 }
 
 /// A topic with all of its partitions. None if there is no such topic.
-pub(super) fn topic<R: Runtime>(broker: &Broker<R>, id: TopicId) -> Option<Topic> {
+pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
     let leaders = broker.leaders_of(id);
     broker.image(|image| {
         let topic = image.topic(id)?;
@@ -77,7 +76,7 @@ pub(super) fn failed(name: &str, code: ErrorCode) -> Topic {
 }
 
 /// How many cores the leader has; this node's if there is no leader.
-fn cores<R: Runtime>(broker: &Broker<R>, image: &Image, leadership: Leadership) -> u16 {
+fn cores(broker: &Broker, image: &Image, leadership: Leadership) -> u16 {
     match leadership.leader.filter(|node| *node != broker.node()) {
         Some(other) => image.node(other).map_or(1, |node| node.cores.max(1)),
         None => broker.cores(),

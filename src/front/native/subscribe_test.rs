@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::native::v1::*;
 use corelog_wire::native::{FLAG_MORE, FLAG_RESPONSE};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{NodeId, TopicId};
 use corelog_broker::AdminRequest;
 use corelog_cluster::AclOperation::Describe;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::native::v1::{Partition, UnsubscribeRequest};
 use corelog_wire::native::v2::{self, MetadataRequest, MetadataResponse};
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
 use corelog_cluster::{Error as PlanError, Kind, TopicSpec, check_topic_name};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::changes::{self, Changes};
@@ -20,8 +19,8 @@ const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Asks for changes of the metadata; gives `count` outcomes. Asks nothing if there are none. The caller has
 /// checked the ACLs; this logs who has changed what.
-pub(crate) async fn admin<R: Runtime, T>(
-    rights: &Rights<'_, R>,
+pub(crate) async fn admin<T>(
+    rights: &Rights<'_>,
     request: AdminRequest,
     limit: Duration,
     count: usize,
@@ -53,8 +52,8 @@ pub(crate) fn done(reply: AdminReply) -> Outcomes<()> {
 
 /// Creates topics that were asked for by name and are not there, if the broker and the ACLs permit it.
 /// Gives why a topic is not there all the same; an empty map if none may be created.
-pub(crate) async fn create_missing<'n, R: Runtime>(
-    rights: &Rights<'_, R>,
+pub(crate) async fn create_missing<'n>(
+    rights: &Rights<'_>,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<&'n str, ErrorCode> {
     let (broker, rights) = (rights.broker, rights.needing(Needs::CREATE));

@@ -7,7 +7,6 @@ use corelog_base::{PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
 use corelog_cluster::{Compression, TopicSettings, is_internal};
 use corelog_record::{BatchHeader, Codec, Kind, Policy, recompress, refused_records, validate};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::Fault;
@@ -85,8 +84,8 @@ pub(crate) struct Rules {
 
 impl Rules {
     /// The rules of a topic that the client may write. What is decompressed takes `decompressed_bytes_max` at most.
-    pub(crate) fn of<R: Runtime>(
-        rights: &Rights<'_, R>,
+    pub(crate) fn of(
+        rights: &Rights<'_>,
         topic: TopicRef<'_>,
         zstd: Zstd,
         decompressed_bytes_max: u32,

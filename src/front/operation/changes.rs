@@ -7,7 +7,6 @@ use corelog_cluster::{
     ConfigChange, ConfigOperation, ConfigResource, ConfigType, Image, NodeState, PolicyRequest,
     QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
 };
-use corelog_rt::Runtime;
 
 use super::rights::Rights;
 use crate::audit::{Event, Line, Outcome, text};
@@ -15,13 +14,13 @@ use crate::audit::{Event, Line, Outcome, text};
 /// Changes that are on their way to the controller, one sentence per part of the request.
 ///
 /// A client may close its connection before the answer. The change happens all the same, so a drop writes the lines too.
-pub(crate) struct Changes<'a, R: Runtime> {
-    rights: &'a Rights<'a, R>,
+pub(crate) struct Changes<'a> {
+    rights: &'a Rights<'a>,
     sentences: Vec<String>,
 }
 
-impl<'a, R: Runtime> Changes<'a, R> {
-    pub(crate) fn new(rights: &'a Rights<'a, R>, sentences: Vec<String>) -> Self {
+impl<'a> Changes<'a> {
+    pub(crate) fn new(rights: &'a Rights<'a>, sentences: Vec<String>) -> Self {
         Self { rights, sentences }
     }
 
@@ -58,7 +57,7 @@ impl<'a, R: Runtime> Changes<'a, R> {
     }
 }
 
-impl<R: Runtime> Drop for Changes<'_, R> {
+impl Drop for Changes<'_> {
     fn drop(&mut self) {
         for sentence in &self.sentences {
             self.tell(sentence, Outcome::Unknown);

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_broker::{Broker, Error, LEADER_WAIT_MAX, Outcomes, PartitionKey};
-use corelog_rt::Runtime;
 
 /// A held answer is looked at again after an eighth of the time that it has waited, so about 40 times at most.
 const LOOK_MIN: Duration = Duration::from_millis(1);
@@ -31,8 +30,8 @@ pub(crate) fn lacks_leader(error: &Error) -> bool {
 
 /// Asks again for the parts that have failed because their leader changes, for at most `limit`. `key_of` gets the place
 /// and the error of a part, and names its partition if a new leader ends that error. `ask` gets the places.
-pub(crate) async fn outlast<R: Runtime, T>(
-    broker: &Broker<R>,
+pub(crate) async fn outlast<T>(
+    broker: &Broker,
     outcomes: &mut [Result<T, Error>],
     limit: Duration,
     key_of: impl Fn(usize, &Error) -> Option<PartitionKey>,
@@ -58,8 +57,8 @@ pub(crate) async fn outlast<R: Runtime, T>(
 }
 
 /// Asks a partition's leader about offsets. A new leader can answer once it knows what is committed.
-pub(crate) async fn ask_leaders<R: Runtime, P: Clone, T>(
-    broker: &Broker<R>,
+pub(crate) async fn ask_leaders<P: Clone, T>(
+    broker: &Broker,
     parts: Vec<P>,
     key_of: fn(&P) -> PartitionKey,
     ask: impl AsyncFn(Vec<P>) -> Outcomes<T>,
@@ -77,7 +76,7 @@ pub(crate) async fn ask_leaders<R: Runtime, P: Clone, T>(
 }
 
 /// Waits until this core can name the leaders of these partitions, or expects none.
-pub(crate) async fn await_leaders<R: Runtime>(broker: &Broker<R>, keys: &[PartitionKey]) {
+pub(crate) async fn await_leaders(broker: &Broker, keys: &[PartitionKey]) {
     let look = |key: &PartitionKey| {
         let known = broker.route(*key).leadership;
         known.leader.ok_or(Error::NotLeader {
@@ -106,7 +105,7 @@ pub(crate) struct RollCalls {
 
 impl RollCalls {
     /// Returns once each other node has answered since this call or is known to be lost, or after two roll calls' time.
-    pub(crate) async fn take<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(crate) async fn take(&self, broker: &Broker) {
         let rt = broker.runtime();
         let asked = rt.now();
         loop {

@@ -3,15 +3,14 @@
 use corelog_base::TopicId;
 use corelog_broker::Broker;
 use corelog_cluster::{Image, NewPartitions, QuotaKind, TopicSpec};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::fault::Fault;
 use crate::quota::{Account, Admission};
 
 /// The changes of one request.
-pub(crate) struct Mutations<'a, R: Runtime> {
-    broker: &'a Broker<R>,
+pub(crate) struct Mutations<'a> {
+    broker: &'a Broker,
     account: &'a Account,
     /// Of each part of the request. Empty without a quota.
     partitions: Vec<u32>,
@@ -33,10 +32,10 @@ pub(crate) trait Mutation {
     fn partitions(&self, image: &Image) -> u32;
 }
 
-impl<'a, R: Runtime> Mutations<'a, R> {
+impl<'a> Mutations<'a> {
     /// A part is admitted while the quota is not used up, however many partitions it has.
     pub(crate) fn admit<M: Mutation>(
-        broker: &'a Broker<R>,
+        broker: &'a Broker,
         account: &'a Account,
         parts: &mut [Result<M, Fault>],
         excess: Excess,
@@ -107,10 +106,7 @@ impl Mutation for TopicId {
 
 /// Charges a topic that is created because a client uses it, unless the quota is used up. The connection goes on, because
 /// it may carry records.
-pub(super) fn admit_automatic_topic<R: Runtime>(
-    broker: &Broker<R>,
-    account: &Account,
-) -> Admission {
+pub(super) fn admit_automatic_topic(broker: &Broker, account: &Account) -> Admission {
     let now = broker.runtime().now();
     if !account.debt(now, QuotaKind::Mutation).is_zero() {
         return Admission::Refused;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_broker::{
     Broker, Error, FetchPart, FetchRequest, Fetched, Isolation, Outcomes, Source,
 };
-use corelog_rt::{Credit, Credits, Runtime};
+use corelog_rt::{Credit, Credits};
 use futures_lite::future::or;
 
 use super::elections::{lacks_leader, outlast};
@@ -24,8 +24,8 @@ const LARGE_WAIT_MAX: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Who reads, and the memory for records on their way out.
-pub(crate) struct Memory<'a, R: Runtime> {
-    pub(crate) broker: &'a Broker<R>,
+pub(crate) struct Memory<'a> {
+    pub(crate) broker: &'a Broker,
     pub(crate) records: &'a Credits,
 }
 
@@ -50,10 +50,10 @@ pub(crate) struct Read {
 impl Read {
     /// As [`Read::run`], of the topics that the client may read. A change of the ACLs ends the wait, and nothing that
     /// was read by the old ones is given.
-    pub(crate) async fn run_for<R: Runtime>(
+    pub(crate) async fn run_for(
         &mut self,
-        rights: &Rights<'_, R>,
-        memory: &Memory<'_, R>,
+        rights: &Rights<'_>,
+        memory: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
         if !rights.access.is_enforced() {
@@ -80,7 +80,7 @@ impl Read {
         .await
     }
 
-    fn judge<R: Runtime>(&mut self, rights: &Rights<'_, R>) {
+    fn judge(&mut self, rights: &Rights<'_>) {
         let mut allowed = None;
         for part in &mut self.parts {
             let topic = part.as_ref().ok().map(|part| part.key.topic);
@@ -95,9 +95,9 @@ impl Read {
 
     /// Reads what is there; if that is too little, waits for more, and reads again. Who waits holds
     /// no memory that others need.
-    pub(crate) async fn run<R: Runtime>(
+    pub(crate) async fn run(
         &self,
-        memory: &Memory<'_, R>,
+        memory: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
         let (found, allowance) = self.read_now(memory).await;
@@ -117,9 +117,9 @@ impl Read {
     }
 
     /// As [`Read::run`], for who expects that nothing is there yet: it waits at once.
-    pub(crate) async fn follow<R: Runtime>(
+    pub(crate) async fn follow(
         &self,
-        memory: &Memory<'_, R>,
+        memory: &Memory<'_>,
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
         let wait_max = self.wait_max.min(wait_limit);
@@ -142,9 +142,9 @@ impl Read {
 
     /// A partition whose leader changes gets that leader's name, or its offsets if it can be read here then. It gets no
     /// records, because the other partitions may have filled the response.
-    pub(crate) async fn outlast_elections<R: Runtime>(
+    pub(crate) async fn outlast_elections(
         &self,
-        broker: &Broker<R>,
+        broker: &Broker,
         outcomes: &mut [Result<Fetched, Error>],
         limit: impl FnOnce() -> Duration,
     ) {
@@ -165,7 +165,7 @@ impl Read {
         Box::pin(outlast(broker, outcomes, limit(), key_of, ask)).await;
     }
 
-    fn count_delivered<R: Runtime>(&self, memory: &Memory<'_, R>, found: &Outcomes<Fetched>) {
+    fn count_delivered(&self, memory: &Memory<'_>, found: &Outcomes<Fetched>) {
         for (part, fetched) in self.parts.iter().zip(found) {
             if let (Ok(part), Ok(fetched)) = (part, fetched) {
                 memory.broker.count_delivered(part.key, &fetched.batches);
@@ -173,7 +173,7 @@ impl Read {
         }
     }
 
-    async fn read_now<R: Runtime>(&self, memory: &Memory<'_, R>) -> (Outcomes<Fetched>, Allowance) {
+    async fn read_now(&self, memory: &Memory<'_>) -> (Outcomes<Fetched>, Allowance) {
         let allowance = Allowance::take(memory.records, self.bytes_max.min(RESPONSE_BYTES_MAX));
         self.read_covered(memory, allowance).await
     }
@@ -181,9 +181,9 @@ impl Read {
     /// Reads what the allowance permits. Where the first batch is larger and comes all the same,
     /// it is let go, and read again once there is memory for it: it would be held for as long as
     /// the client pleases.
-    async fn read_covered<R: Runtime>(
+    async fn read_covered(
         &self,
-        memory: &Memory<'_, R>,
+        memory: &Memory<'_>,
         allowance: Allowance,
     ) -> (Outcomes<Fetched>, Allowance) {
         let found = self.read(memory, Duration::ZERO, &allowance).await;
@@ -197,9 +197,9 @@ impl Read {
         (found, covered)
     }
 
-    async fn read<R: Runtime>(
+    async fn read(
         &self,
-        memory: &Memory<'_, R>,
+        memory: &Memory<'_>,
         wait_max: Duration,
         allowance: &Allowance,
     ) -> Outcomes<Fetched> {

@@ -10,7 +10,6 @@ use corelog_base::{Principal, TopicId};
 use corelog_broker::{Broker, Error};
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Decision, Image, ResourceType};
 use corelog_record::BatchHeader;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::batch::TopicRef;
@@ -30,8 +29,8 @@ pub(crate) trait Origin {
     fn client(&self, session: &Session) -> String;
 }
 
-pub(crate) struct Rights<'a, R: Runtime> {
-    pub(crate) broker: &'a Broker<R>,
+pub(crate) struct Rights<'a> {
+    pub(crate) broker: &'a Broker,
     pub(crate) access: &'a Access,
     pub(crate) session: &'a Session,
     pub(crate) origin: &'a dyn Origin,
@@ -48,7 +47,7 @@ pub(crate) enum Denied {
 
 pub(crate) type Checked = Result<(), Denied>;
 
-impl<R: Runtime> Rights<'_, R> {
+impl Rights<'_> {
     /// The same client, for something that the request causes on the way.
     pub(crate) fn needing(&self, needs: Needs) -> Self {
         Self { needs, ..*self }

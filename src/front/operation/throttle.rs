@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
-use corelog_rt::Runtime;
 
 use crate::connection::{Session, Started, Task};
 use crate::quota::{Admission, Ledger};
@@ -19,20 +18,20 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Of one connection. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Throttle<R: Runtime> {
-    broker: Broker<R>,
+pub(crate) struct Throttle {
+    broker: Broker,
     ledger: Ledger,
     session: Session,
 }
 
 /// The reads of a subscription. It waits for its quota by itself, so the other requests of its connection go on.
-pub(crate) struct Pacer<R: Runtime> {
-    throttle: Throttle<R>,
+pub(crate) struct Pacer {
+    throttle: Throttle,
     next_read: Monotonic,
 }
 
-impl<R: Runtime> Throttle<R> {
-    pub(crate) fn new(broker: &Broker<R>, ledger: &Ledger, session: &Session) -> Self {
+impl Throttle {
+    pub(crate) fn new(broker: &Broker, ledger: &Ledger, session: &Session) -> Self {
         Self {
             broker: broker.clone(),
             ledger: ledger.clone(),
@@ -107,9 +106,9 @@ impl<R: Runtime> Throttle<R> {
     }
 }
 
-impl<R: Runtime> Pacer<R> {
+impl Pacer {
     /// A new subscription waits for the debt that there is. Otherwise subscribing again would end each wait.
-    pub(crate) fn new(throttle: Throttle<R>) -> Self {
+    pub(crate) fn new(throttle: Throttle) -> Self {
         let now = throttle.broker.runtime().now();
         let next_read = now + throttle.session.account().debt(now, QuotaKind::Fetch);
         Self {

@@ -12,12 +12,12 @@ const TURN: Duration = Duration::from_micros(200);
 pub(crate) struct Turn(Monotonic);
 
 impl Turn {
-    pub(crate) fn begin<R: Runtime>(rt: &R) -> Self {
+    pub(crate) fn begin(rt: &Runtime) -> Self {
         Self(rt.now())
     }
 
     /// Between two batches: lets others run if this has taken long.
-    pub(crate) async fn next<R: Runtime>(&mut self, rt: &R) {
+    pub(crate) async fn next(&mut self, rt: &Runtime) {
         if rt.now().since(self.0) >= TURN {
             rt.yield_now().await;
             self.0 = rt.now();

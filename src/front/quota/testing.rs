@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_cluster::{PolicyRequest, QuotaChange, QuotaEntity, QuotaKind, QuotaName};
-use corelog_rt::Runtime;
 
 use crate::node::{Node, batch};
 

@@ -76,7 +76,7 @@ impl fmt::Debug for Desk {
 
 impl Desk {
     /// For core 0, once it has the metadata.
-    pub fn attach<R: Runtime>(&self, broker: &Broker<R>, access: &Access) {
+    pub fn attach(&self, broker: &Broker, access: &Access) {
         self.0.attached.get_or_init(|| Attached {
             node: broker.node(),
             access: access.clone(),
@@ -146,9 +146,9 @@ impl Desk {
     }
 
     /// As [`Desk::status`], for a core.
-    pub(crate) async fn inquire<R: Runtime>(
+    pub(crate) async fn inquire(
         &self,
-        rt: &R,
+        rt: &Runtime,
         viewer: Viewer,
         detail: Detail,
     ) -> Result<String, Refusal> {

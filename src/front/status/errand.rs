@@ -7,7 +7,6 @@ use bytes::Bytes;
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{Broker, ClusterHealth, OffsetQuery, PartitionKey, Result, Summary};
 use corelog_cluster::Image;
-use corelog_rt::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
 /// Errands that wait for core 0.
@@ -48,7 +47,7 @@ impl Default for Errands {
 
 impl Errands {
     /// Runs them on this core until it ends.
-    pub(super) fn run_on<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(super) fn run_on(&self, broker: &Broker) {
         let Some(mut receiver) = self.receiver().take() else {
             return;
         };
@@ -93,7 +92,7 @@ impl Errands {
     }
 }
 
-async fn run<R: Runtime>(broker: Broker<R>, errand: Errand) {
+async fn run(broker: Broker, errand: Errand) {
     match errand {
         Errand::Publish(bulletin) => broker.set_bulletin(bulletin),
         Errand::Image(to) => answer(to, broker.shared_image()),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use corelog_base::TimestampMs;
-use corelog_rt::{Credits, Runtime, Shared, Stream};
+use corelog_rt::{Credits, Runtime, Shared, Stream, TcpStream};
 use corelog_tls_stream::Host;
 
 use super::listener::{Accepted, ListenerTls};
@@ -29,9 +29,9 @@ struct Unfinished {
 }
 
 /// One handshake. It is counted until this is dropped.
-struct Entry<'a, R> {
+struct Entry<'a> {
     home: &'a Handshakes,
-    rt: &'a R,
+    rt: &'a Runtime,
     address: IpAddr,
     turns: Credits,
 }
@@ -43,13 +43,13 @@ impl Handshakes {
     }
 
     /// As [`ListenerTls::accept`].
-    pub(crate) async fn accept<R: Runtime>(
+    pub(crate) async fn accept(
         &self,
-        rt: &R,
-        socket: R::Stream,
+        rt: &Runtime,
+        socket: TcpStream,
         wait: Duration,
         audit: &Audit,
-    ) -> Option<Accepted<R::Stream>> {
+    ) -> Option<Accepted<TcpStream>> {
         let peer = socket.peer_addr();
         let Some(entry) = self.enter(rt, peer.ip()) else {
             self.tls.note_flood(peer, UNFINISHED_MAX, rt.wall());
@@ -59,7 +59,7 @@ impl Handshakes {
         self.tls.accept(&entry, socket, wait, audit).await
     }
 
-    fn enter<'a, R>(&'a self, rt: &'a R, address: IpAddr) -> Option<Entry<'a, R>> {
+    fn enter<'a>(&'a self, rt: &'a Runtime, address: IpAddr) -> Option<Entry<'a>> {
         let turns = self.by_address.with(|all| {
             let unfinished = all.entry(address).or_insert_with(|| Unfinished {
                 count: 0,
@@ -79,7 +79,7 @@ impl Handshakes {
     }
 }
 
-impl<R: Runtime> Host for Entry<'_, R> {
+impl Host for Entry<'_> {
     async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -97,7 +97,7 @@ impl<R: Runtime> Host for Entry<'_, R> {
     }
 }
 
-impl<R> Drop for Entry<'_, R> {
+impl Drop for Entry<'_> {
     fn drop(&mut self) {
         self.home.by_address.with(|all| {
             let unfinished = all.get_mut(&self.address).expect("an entry is counted");

@@ -9,7 +9,6 @@ use corelog_record::{
     BareRecord, BareRecords, BatchHeader, Codec, EndMarker, Kind as RecordKind, Thinning, section,
     without_records,
 };
-use corelog_rt::Runtime;
 
 use super::key_hash::siphash;
 use super::key_table::KeyTable;
@@ -159,9 +158,9 @@ impl Sieve {
 }
 
 /// Goes through batches on a core, without holding it for long.
-pub(super) struct Worker<R: Runtime> {
-    pub log: Log<R>,
-    pub pace: TimeSlice<R>,
+pub(super) struct Worker {
+    pub log: Log,
+    pub pace: TimeSlice,
     pub sieve: Sieve,
     plan: Plan,
 }
@@ -182,8 +181,8 @@ impl From<std::io::Error> for Unreadable {
     }
 }
 
-impl<R: Runtime> Worker<R> {
-    pub(super) fn new(log: &Log<R>, plan: &Plan, sieve: Sieve) -> Self {
+impl Worker {
+    pub(super) fn new(log: &Log, plan: &Plan, sieve: Sieve) -> Self {
         Self {
             log: log.clone(),
             pace: TimeSlice::new(log),

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use corelog_base::Offset;
-use corelog_rt::Runtime;
+use corelog_rt::File;
 
 use super::batch::{Left, Sieve, Worker};
 use super::key_hash::HashKey;
@@ -19,7 +19,7 @@ use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::{Error, Kind, Log};
 
 /// Runs a pass to its end, or up to where the table of keys was full.
-pub(super) async fn run<R: Runtime>(log: &Log<R>, plan: &Plan) -> Result<(), Error> {
+pub(super) async fn run(log: &Log, plan: &Plan) -> Result<(), Error> {
     let bytes_max = log.with(|c| c.options.compaction_bytes_max);
     let keys = plan.end.0.saturating_sub(plan.clean.0);
     let keys = u64::try_from(keys).unwrap_or(0);
@@ -38,7 +38,7 @@ pub(super) async fn run<R: Runtime>(log: &Log<R>, plan: &Plan) -> Result<(), Err
     outcome
 }
 
-async fn both_steps<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<(), Error> {
+async fn both_steps(worker: &mut Worker, plan: &Plan) -> Result<(), Error> {
     note_keys(worker, plan).await?;
     let parts = plan.parts(worker.sieve.mapped);
     let last = parts.len().saturating_sub(1);
@@ -72,7 +72,7 @@ async fn both_steps<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<(
 
 /// Whether retention has deleted a segment of the plan. The pass goes on without it: under a steady load, the oldest
 /// segment may go during every pass.
-fn is_deleted<R: Runtime>(log: &Log<R>, plan: &Plan, segment: &SegmentMeta) -> bool {
+fn is_deleted(log: &Log, plan: &Plan, segment: &SegmentMeta) -> bool {
     log.with(|c| {
         c.group(plan.group).is_ok_and(|state| {
             let is_below = |end: SegmentEnd| end.last.next_offset <= state.flushed_start.offset;
@@ -81,11 +81,7 @@ fn is_deleted<R: Runtime>(log: &Log<R>, plan: &Plan, segment: &SegmentMeta) -> b
     })
 }
 
-async fn open<R: Runtime>(
-    worker: &mut Worker<R>,
-    plan: &Plan,
-    segment: &SegmentMeta,
-) -> Result<Source<R>, Error> {
+async fn open(worker: &mut Worker, plan: &Plan, segment: &SegmentMeta) -> Result<Source, Error> {
     let log = worker.log.clone();
     let opened = worker
         .pace
@@ -111,7 +107,7 @@ async fn open<R: Runtime>(
     Ok(Source::new(&log, opened))
 }
 
-async fn note_keys<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<(), Error> {
+async fn note_keys(worker: &mut Worker, plan: &Plan) -> Result<(), Error> {
     let dirty = |s: &&SegmentMeta| s.end.is_some_and(|e| e.last.next_offset > plan.clean);
     for segment in plan.segments.iter().filter(dirty) {
         match note_segment(worker, plan, segment).await {
@@ -124,8 +120,8 @@ async fn note_keys<R: Runtime>(worker: &mut Worker<R>, plan: &Plan) -> Result<()
 }
 
 /// Breaks if the table of keys is full.
-async fn note_segment<R: Runtime>(
-    worker: &mut Worker<R>,
+async fn note_segment(
+    worker: &mut Worker,
     plan: &Plan,
     segment: &SegmentMeta,
 ) -> Result<ControlFlow<()>, Error> {
@@ -145,8 +141,8 @@ async fn note_segment<R: Runtime>(
 }
 
 /// Writes what stays of some neighbours, and puts it in their place.
-async fn rewrite<R: Runtime>(
-    worker: &mut Worker<R>,
+async fn rewrite(
+    worker: &mut Worker,
     plan: &Plan,
     parts: &[SegmentMeta],
     clean: Offset,
@@ -194,12 +190,12 @@ async fn rewrite<R: Runtime>(
 
 /// Nobody removes the group's folder meanwhile, or puts another log's in its place: that may have a file of
 /// this name.
-async fn create<R: Runtime>(
-    worker: &mut Worker<R>,
+async fn create(
+    worker: &mut Worker,
     plan: &Plan,
     parts: &[SegmentMeta],
     path: &std::path::Path,
-) -> Result<R::File, Error> {
+) -> Result<File, Error> {
     let log = worker.log.clone();
     let hold = worker.pace.away(log.hold(plan.group)).await;
     let known = log.with(|c| c.still_there(plan.group, parts));
@@ -215,11 +211,11 @@ async fn create<R: Runtime>(
     made
 }
 
-async fn fill<R: Runtime>(
-    worker: &mut Worker<R>,
+async fn fill(
+    worker: &mut Worker,
     plan: &Plan,
     parts: &[SegmentMeta],
-    sink: &mut Sink<R>,
+    sink: &mut Sink,
 ) -> Result<(), Error> {
     for segment in parts {
         let mut source = open(worker, plan, segment).await?;

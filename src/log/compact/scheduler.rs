@@ -1,14 +1,13 @@
 //! Decides whether a group is due for compaction, and runs the passes that wait.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
-use corelog_rt::Runtime;
 
 use super::pass;
 use super::plan::Due;
 use crate::state::compaction_queue::Request;
 use crate::{Kind, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Compacts a group if it is due for it, in the background. `now` is as for retention; records
     /// at or above `upto` may belong to open transactions. If there is a start, the leader moves
     /// the log's index there first, for consensus could still ask for what lies before it: with

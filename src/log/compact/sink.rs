@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use corelog_rt::{AlignedBuf, File, Runtime};
+use corelog_rt::{AlignedBuf, File};
 
 use super::time_slice::TimeSlice;
 use crate::codec::{count, index};
@@ -15,19 +15,19 @@ use crate::{Error, Log};
 /// Written at once: copying and summing it is part of one slice.
 const PIECE_BYTES: usize = 256 << 10;
 
-pub(super) struct Sink<R: Runtime> {
-    log: Log<R>,
+pub(super) struct Sink {
+    log: Log,
     pub path: PathBuf,
-    file: R::File,
+    file: File,
     pub map: SegmentMap,
     /// What is not written yet, from `written` on.
     buf: AlignedBuf,
     written: u64,
 }
 
-impl<R: Runtime> Sink<R> {
+impl Sink {
     /// `map`: of a segment in which nothing is yet. The file is empty.
-    pub(super) fn new(log: &Log<R>, map: SegmentMap, file: R::File, path: PathBuf) -> Self {
+    pub(super) fn new(log: &Log, map: SegmentMap, file: File, path: PathBuf) -> Self {
         Self {
             log: log.clone(),
             path,
@@ -39,7 +39,7 @@ impl<R: Runtime> Sink<R> {
     }
 
     /// The next batch that stays.
-    pub(super) async fn put(&mut self, batch: &[u8], pace: &mut TimeSlice<R>) -> Result<(), Error> {
+    pub(super) async fn put(&mut self, batch: &[u8], pace: &mut TimeSlice) -> Result<(), Error> {
         if let Some(unit) = Framing::Kafka.parse(batch) {
             self.map.add_left(&unit);
         }
@@ -56,13 +56,13 @@ impl<R: Runtime> Sink<R> {
         Ok(())
     }
 
-    async fn write(&mut self, pace: &mut TimeSlice<R>) -> Result<(), Error> {
+    async fn write(&mut self, pace: &mut TimeSlice) -> Result<(), Error> {
         self.map.extend(&self.buf);
         let buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
         self.write_out(buf, pace).await
     }
 
-    async fn write_out(&mut self, buf: AlignedBuf, pace: &mut TimeSlice<R>) -> Result<(), Error> {
+    async fn write_out(&mut self, buf: AlignedBuf, pace: &mut TimeSlice) -> Result<(), Error> {
         let bytes = count(buf.len());
         let (result, mut buf) = pace.away(self.file.write(buf, self.written)).await;
         result.map_err(|e| self.failed(e))?;
@@ -81,7 +81,7 @@ impl<R: Runtime> Sink<R> {
     pub(super) async fn finish(
         mut self,
         block: u32,
-        pace: &mut TimeSlice<R>,
+        pace: &mut TimeSlice,
     ) -> Result<SegmentMap, Error> {
         let mut buf = std::mem::replace(&mut self.buf, AlignedBuf::with_capacity(1));
         self.map.extend(&buf);
@@ -90,7 +90,7 @@ impl<R: Runtime> Sink<R> {
             self.write_out(buf, pace).await?;
         }
         assert_eq!(self.map.bytes, self.map.whole, "all that stays is written");
-        #[cfg(feature = "planted")]
+        #[cfg(debug_assertions)]
         if crate::planted::is_awake(crate::planted::Bug::ReplacesEarly) {
             let cut = self.file.set_len(self.map.bytes);
             pace.away(cut).await.map_err(|e| self.failed(e))?;

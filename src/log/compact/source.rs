@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_record::BatchHeader;
-use corelog_rt::Runtime;
 
 use super::time_slice::TimeSlice;
 use crate::codec::{count, index, round_up};
@@ -15,9 +14,9 @@ use crate::{Error, Kind, Log};
 /// Read at once, unless a batch is larger. Summing it is part of one slice.
 const WINDOW_BYTES: u64 = 512 << 10;
 
-pub(super) struct Source<R: Runtime> {
-    log: Log<R>,
-    pub segment: Segment<R>,
+pub(super) struct Source {
+    log: Log,
+    pub segment: Segment,
     /// Checked bytes, from `at` on.
     held: Bytes,
     at: u64,
@@ -25,8 +24,8 @@ pub(super) struct Source<R: Runtime> {
     position: u64,
 }
 
-impl<R: Runtime> Source<R> {
-    pub(super) fn new(log: &Log<R>, segment: Segment<R>) -> Self {
+impl Source {
+    pub(super) fn new(log: &Log, segment: Segment) -> Self {
         Self {
             log: log.clone(),
             segment,
@@ -49,7 +48,7 @@ impl<R: Runtime> Source<R> {
     /// `Corrupt`, `Io`; `Closed` if the log closes meanwhile.
     pub(super) async fn next(
         &mut self,
-        pace: &mut TimeSlice<R>,
+        pace: &mut TimeSlice,
     ) -> Result<Option<(BatchHeader, Bytes)>, Error> {
         let whole = self.segment.map.whole;
         if self.position >= whole {
@@ -77,7 +76,7 @@ impl<R: Runtime> Source<R> {
     }
 
     /// Reads on if the next `bytes` are not here.
-    async fn hold(&mut self, bytes: u64, pace: &mut TimeSlice<R>) -> Result<(), Error> {
+    async fn hold(&mut self, bytes: u64, pace: &mut TimeSlice) -> Result<(), Error> {
         if self.slice(bytes).is_some() {
             return Ok(());
         }

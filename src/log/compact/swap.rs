@@ -1,7 +1,6 @@
 //! Puts a compacted segment in the place of those that it was made of.
 
 use corelog_base::GroupId;
-use corelog_rt::Runtime;
 
 use super::plan::Plan;
 use super::time_slice::TimeSlice;
@@ -14,12 +13,12 @@ use crate::{Error, Kind, Log};
 
 /// The new segment's file is durable; `map` says what it holds. On an error the old ones count,
 /// unless the log is fenced: then nobody knows what a power loss would leave.
-pub(super) async fn replace<R: Runtime>(
-    log: &Log<R>,
+pub(super) async fn replace(
+    log: &Log,
     plan: &Plan,
     parts: &[SegmentMeta],
     map: SegmentMap,
-    pace: &mut TimeSlice<R>,
+    pace: &mut TimeSlice,
 ) -> Result<(), Error> {
     let hold = pace.away(log.hold(plan.group)).await;
     let replaced = replace_held(log, plan, parts, map, pace).await;
@@ -27,12 +26,12 @@ pub(super) async fn replace<R: Runtime>(
     replaced
 }
 
-async fn replace_held<R: Runtime>(
-    log: &Log<R>,
+async fn replace_held(
+    log: &Log,
     plan: &Plan,
     parts: &[SegmentMeta],
     mut map: SegmentMap,
-    pace: &mut TimeSlice<R>,
+    pace: &mut TimeSlice,
 ) -> Result<(), Error> {
     log.with(|c| c.still_there(plan.group, parts))?;
     let path = map_path(&plan.folder, map.base_offset);
@@ -61,7 +60,7 @@ async fn replace_held<R: Runtime>(
     Ok(())
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Whether these are neighbours in the group's list, as they were. A group that
     /// was created again has others of the same name.
     pub(super) fn still_there(&self, group: GroupId, parts: &[SegmentMeta]) -> Result<(), Error> {

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::Runtime;
 
 use crate::Log;
 
@@ -15,14 +14,14 @@ const STEPS_A_LOOK: u32 = 16;
 /// Where no time passes, as in the simulator, this many end a slice.
 const STEPS_MAX: u32 = 2_048;
 
-pub(super) struct TimeSlice<R: Runtime> {
-    log: Log<R>,
+pub(super) struct TimeSlice {
+    log: Log,
     since: Monotonic,
     steps: u32,
 }
 
-impl<R: Runtime> TimeSlice<R> {
-    pub(super) fn new(log: &Log<R>) -> Self {
+impl TimeSlice {
+    pub(super) fn new(log: &Log) -> Self {
         Self {
             since: log.rt.now(),
             log: log.clone(),

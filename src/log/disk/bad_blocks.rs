@@ -20,8 +20,8 @@ const LOST_MAX: usize = 64;
 /// Those that say nothing of single blocks, and any if too much is lost.
 // Not an async function: the simulator knows a read by the line that asks for it.
 #[track_caller]
-pub(crate) fn read_around<F: File>(
-    file: &F,
+pub(crate) fn read_around(
+    file: &File,
     buf: AlignedBuf,
     position: u64,
     lost: &mut Vec<u64>,
@@ -39,8 +39,8 @@ pub(crate) fn read_around<F: File>(
     }
 }
 
-async fn read_blocks<F: File>(
-    file: &F,
+async fn read_blocks(
+    file: &File,
     buf: &mut AlignedBuf,
     position: u64,
     lost: &mut Vec<u64>,

@@ -6,6 +6,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use corelog_rt::backend::FileBackend;
+
 use super::*;
 
 const BLOCK: usize = 4096;
@@ -39,7 +41,7 @@ impl Bad {
 
 type Written = (io::Result<()>, AlignedBuf);
 
-impl File for Bad {
+impl FileBackend for Bad {
     fn alignment(&self) -> u32 {
         BLOCK as u32
     }
@@ -89,6 +91,7 @@ impl File for Bad {
 fn read(file: &Bad) -> Option<(Vec<u64>, Vec<u8>)> {
     let mut lost = Vec::new();
     let buf = AlignedBuf::uncleared(8 * BLOCK);
+    let file = &File::new(file.clone());
     let (result, buf) = {
         let reading = pin!(read_around(file, buf, BLOCK as u64, &mut lost));
         match reading.poll(&mut Context::from_waker(Waker::noop())) {
@@ -133,6 +136,7 @@ fn a_disk_that_gives_nothing_has_no_bad_sectors() {
     // Others of this file are known already.
     let mut lost = vec![u64::MAX; LOST_MAX - 7];
     let buf = AlignedBuf::uncleared(8 * BLOCK);
+    let file = File::new(file);
     let mut reading = pin!(read_around(&file, buf, 0, &mut lost));
     let read = reading
         .as_mut()

@@ -9,11 +9,7 @@ use super::bad_blocks::read_around;
 use crate::codec::{count, index, round_down, round_up};
 
 /// A new segment's file may have been left by a cycle that was cut short.
-pub(crate) async fn open_or_create<R: Runtime>(
-    rt: &R,
-    path: &Path,
-    is_new: bool,
-) -> io::Result<R::File> {
+pub(crate) async fn open_or_create(rt: &Runtime, path: &Path, is_new: bool) -> io::Result<File> {
     if !is_new {
         return rt.open(path, OpenMode::ReadWrite).await;
     }
@@ -28,7 +24,7 @@ pub(crate) async fn open_or_create<R: Runtime>(
 }
 
 /// The padding of the last block goes once everything before it is durable.
-pub(crate) async fn seal<F: File>(file: &F, bytes: u64) -> io::Result<()> {
+pub(crate) async fn seal(file: &File, bytes: u64) -> io::Result<()> {
     file.sync_data().await?;
     file.set_len(bytes).await?;
     file.sync_all().await
@@ -46,7 +42,7 @@ pub(crate) enum Rewritten {
 ///
 /// # Errors
 /// What reading and writing say; `UnexpectedEof` if the file is shorter.
-pub(crate) async fn write_again<F: File>(file: &F, at: u64, bytes: u64) -> io::Result<Rewritten> {
+pub(crate) async fn write_again(file: &File, at: u64, bytes: u64) -> io::Result<Rewritten> {
     let block = u64::from(file.alignment());
     let from = round_down(at, block);
     let buf = AlignedBuf::with_capacity(index(round_up(at + bytes, block) - from));

@@ -8,7 +8,7 @@ use corelog_rt::{DirEntry, Runtime};
 use crate::Error;
 
 /// The folder's entries; none if it does not exist.
-pub(crate) async fn list<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<DirEntry>, Error> {
+pub(crate) async fn list(rt: &Runtime, path: &Path) -> Result<Vec<DirEntry>, Error> {
     match rt.read_dir(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         other => other.map_err(|e| Error::io("list folder", path, e)),
@@ -16,7 +16,7 @@ pub(crate) async fn list<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<DirEntry
 }
 
 /// Creates a folder and makes its name, and its parents' names, durable.
-pub(crate) async fn make_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
+pub(crate) async fn make_folder(rt: &Runtime, path: &Path) -> Result<(), Error> {
     let created = match rt.create_dir_all(path).await {
         // The node removes empty topic folders every few seconds, and may have hit the one that was just made.
         Err(error) if error.kind() == io::ErrorKind::NotFound => rt.create_dir_all(path).await,
@@ -38,7 +38,7 @@ pub(crate) async fn make_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), E
 }
 
 /// Removes a partition's folder for good.
-pub(crate) async fn remove_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(), Error> {
+pub(crate) async fn remove_folder(rt: &Runtime, path: &Path) -> Result<(), Error> {
     rt.remove_dir_all(path)
         .await
         .map_err(|e| Error::io("remove partition folder", path, e))?;
@@ -53,7 +53,7 @@ pub(crate) async fn remove_folder<R: Runtime>(rt: &R, path: &Path) -> Result<(),
     }
 }
 
-pub(crate) async fn flush_name<R: Runtime>(rt: &R, folder: &Path) -> Result<(), Error> {
+pub(crate) async fn flush_name(rt: &Runtime, folder: &Path) -> Result<(), Error> {
     match folder.parent() {
         Some(topic) => {
             let flushed = rt.sync_dir(topic).await;

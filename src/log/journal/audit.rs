@@ -23,11 +23,11 @@ pub(crate) struct FoundFrames {
     pub starts: BTreeMap<u64, u64>,
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     /// A busy journal has nothing so old, and what a start has read is not old yet.
     pub(crate) fn old_frames(&mut self) -> OldFrames {
         let last = std::mem::replace(&mut self.old_through, self.flushed_through);
-        let is_old = |file: &&JournalFile<F>| (1..=last).contains(&file.first_sequence);
+        let is_old = |file: &&JournalFile| (1..=last).contains(&file.first_sequence);
         let files = self.files.iter().filter(is_old);
         OldFrames {
             id: self.id,

@@ -20,7 +20,7 @@ pub(super) fn sum_entry(bytes: &[u8], data_at: usize) -> (u32, Option<u32>) {
 }
 
 pub(super) fn is_sum_of(bytes: &[u8], sum: u32) -> bool {
-    #[cfg(feature = "planted")]
+    #[cfg(debug_assertions)]
     if crate::planted::is_awake(crate::planted::Bug::IgnoresChecksums) {
         return true;
     }

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_rt::File;
 
 use super::state::{Frame, Journal};
 
@@ -49,7 +50,7 @@ pub(super) struct Extension {
     last_sequence: u64,
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     /// Counts a frame that has entries.
     pub(super) fn note_frame(&mut self, bytes: u64) {
         // Small files have small frames.
@@ -104,7 +105,7 @@ impl<F: Clone> Journal<F> {
 
     /// The disk had no room for the frame in flight, which has so many bytes. If the frame extends its file, it moves to
     /// the start of the free one. Gives the file that it has left, and the length to which that file is to be cut.
-    pub(crate) fn relocate(&mut self, frame: &mut Frame<F>, bytes: u64) -> Option<(F, u64)> {
+    pub(crate) fn relocate(&mut self, frame: &mut Frame, bytes: u64) -> Option<(File, u64)> {
         self.free.first().filter(|f| f.prewritten >= bytes)?;
         let before = self.extension.take()?;
         let left = self.files.back_mut().expect("the frame is in it");

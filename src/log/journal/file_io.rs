@@ -10,10 +10,7 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 use super::state::{Frame, JournalFile};
 use crate::codec::{count, index};
 
-pub(crate) async fn write_once<F: File>(
-    frame: &Frame<F>,
-    buf: AlignedBuf,
-) -> (io::Result<()>, AlignedBuf) {
+pub(crate) async fn write_once(frame: &Frame, buf: AlignedBuf) -> (io::Result<()>, AlignedBuf) {
     if !frame.attached.flush {
         return frame.file.write(buf, frame.position).await;
     }
@@ -25,9 +22,9 @@ pub(crate) async fn write_once<F: File>(
 
 /// A commit makes nothing else durable, so frames that were only written need a flush of their
 /// files after this one is written.
-async fn write_and_sync<F: File>(
-    frame: &Frame<F>,
-    others: &[F],
+async fn write_and_sync(
+    frame: &Frame,
+    others: &[File],
     buf: AlignedBuf,
 ) -> (io::Result<()>, AlignedBuf) {
     let (mut result, buf) = frame.file.write(buf, frame.position).await;
@@ -43,13 +40,13 @@ async fn write_and_sync<F: File>(
 
 /// Creates a journal file and writes its first bytes with zeros; durable when Ok, with its name. One
 /// that does not get its room is removed.
-pub(crate) async fn create<R: Runtime>(
-    rt: &R,
+pub(crate) async fn create(
+    rt: &Runtime,
     path: &Path,
     number: u32,
     bytes: u64,
     piece_bytes: u64,
-) -> io::Result<JournalFile<R::File>> {
+) -> io::Result<JournalFile> {
     let file = match rt.open(path, OpenMode::CreateNew).await {
         // Left by an attempt that ran out of space: it was never used.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -77,8 +74,8 @@ pub(crate) async fn create<R: Runtime>(
 }
 
 /// Writes one piece at a time, and flushes the file.
-pub(crate) async fn write_zeros<F: File>(
-    file: &F,
+pub(crate) async fn write_zeros(
+    file: &File,
     range: Range<u64>,
     piece_bytes: u64,
 ) -> io::Result<()> {

@@ -21,15 +21,15 @@ const EXTEND_BYTES: u64 = 8 << 20;
 const EXTEND_BYTES_MIN: u64 = 1 << 20;
 
 /// What the grower does next.
-pub(crate) enum Grow<F> {
+pub(crate) enum Grow {
     Extend {
-        file: F,
+        file: File,
         number: u32,
         from: u64,
         to: u64,
     },
     Shorten {
-        file: F,
+        file: File,
         to: u64,
     },
     Create {
@@ -72,7 +72,7 @@ impl Allowance {
     }
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     /// A file that is this full is left for the next one, in bytes.
     pub(crate) fn file_bytes(&self) -> u64 {
         match self.room.is_short {
@@ -116,7 +116,7 @@ impl<F: Clone> Journal<F> {
         self.room.has_refused = true;
     }
 
-    fn all_files(&self) -> impl Iterator<Item = &JournalFile<F>> {
+    fn all_files(&self) -> impl Iterator<Item = &JournalFile> {
         self.files.iter().chain(&self.retired).chain(&self.free)
     }
 
@@ -147,7 +147,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// What to do next about the files.
-    pub(crate) fn grow(&mut self, now: Monotonic) -> Grow<F> {
+    pub(crate) fn grow(&mut self, now: Monotonic) -> Grow {
         self.forget_sizes_if_idle(now);
         self.room.grows = false;
         if self.room.has_refused {
@@ -160,7 +160,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// Gives back what is more than the journal should have.
-    fn shrink(&mut self) -> Option<Grow<F>> {
+    fn shrink(&mut self) -> Option<Grow> {
         let file_bytes = self.file_bytes();
         let surplus = count(self.file_count()) > self.files_max() || self.room.is_short;
         // One stays, so that the journal can go on.
@@ -192,7 +192,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// The file that is being filled, and the next one, are prewritten ahead of use. Large frames do without.
-    fn extend(&self) -> Option<Grow<F>> {
+    fn extend(&self) -> Option<Grow> {
         let waiting = self.waiting_bytes();
         if self.extension.is_some() || self.may_extend(waiting) {
             return None;
@@ -231,7 +231,7 @@ impl<F: Clone> Journal<F> {
             .then(|| self.extend_to(next, to))
     }
 
-    fn extend_to(&self, file: &JournalFile<F>, to: u64) -> Grow<F> {
+    fn extend_to(&self, file: &JournalFile, to: u64) -> Grow {
         Grow::Extend {
             file: file.file.clone(),
             number: file.number,
@@ -241,7 +241,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// Another file, if there is no free one and one will be needed.
-    fn add(&self) -> Option<Grow<F>> {
+    fn add(&self) -> Option<Grow> {
         let adds = self.may_add() || self.free.is_empty() && self.is_stuck();
         adds.then(|| Grow::Create {
             number: self.next_number,
@@ -252,7 +252,7 @@ impl<F: Clone> Journal<F> {
     fn may_add(&self) -> bool {
         let current = self.files.back();
         // Large frames need a free file to get by without zeros. A release brings one soon.
-        let is_early = |f: &JournalFile<F>| {
+        let is_early = |f: &JournalFile| {
             let lacks_zeros = self.sizes.are_large && f.prewritten < self.file_bytes();
             f.used < self.file_bytes() / 2 && (!lacks_zeros || self.releases())
         };
@@ -281,7 +281,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// A new file is there. Only now does its number count.
-    pub(crate) fn created(&mut self, file: JournalFile<F>) {
+    pub(crate) fn created(&mut self, file: JournalFile) {
         self.next_number = self.next_number.max(file.number + 1);
         self.spend(file.prewritten);
         self.free.push(file);
@@ -332,9 +332,7 @@ impl<F: Clone> Journal<F> {
 
     /// The largest alignment of its files, in bytes.
     pub(crate) fn alignment(&self) -> Option<u32>
-    where
-        F: File,
-    {
+where {
         self.all_files().map(|f| f.file.alignment()).max()
     }
 }

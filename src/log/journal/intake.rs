@@ -31,7 +31,7 @@ pub(crate) struct Waiting {
     pub is_carried: bool,
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     pub(crate) fn enqueue(&mut self, item: Item) {
         self.backlog.push_back(item);
     }

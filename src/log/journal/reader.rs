@@ -14,8 +14,8 @@ use crate::{Error, JournalId};
 pub(crate) const STEP_BYTES: u64 = 4096;
 
 /// A window over a file.
-pub(crate) struct Window<F> {
-    file: F,
+pub(crate) struct Window {
+    file: File,
     path: PathBuf,
     bytes: u64,
     start: u64,
@@ -26,12 +26,8 @@ pub(crate) struct Window<F> {
     lost: Option<Vec<u64>>,
 }
 
-impl<F: File> Window<F> {
-    pub(crate) async fn open<R: Runtime<File = F>>(
-        rt: &R,
-        path: &Path,
-        window_bytes: u64,
-    ) -> Result<Self, Error> {
+impl Window {
+    pub(crate) async fn open(rt: &Runtime, path: &Path, window_bytes: u64) -> Result<Self, Error> {
         let file = rt
             .open(path, OpenMode::Read)
             .await

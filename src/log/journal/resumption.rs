@@ -14,7 +14,7 @@ pub(crate) struct Sequences {
     pub highest: u64,
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     pub(crate) fn resume(&mut self, found: Sequences) {
         self.next_sequence = found.highest + 1;
         self.generation_first = self.next_sequence;
@@ -31,7 +31,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// Takes over the files that were found, oldest first. Frames up to `corrupt_through` may be unreadable.
-    pub(crate) fn adopt_files(&mut self, files: Vec<JournalFile<F>>, corrupt_through: u64) {
+    pub(crate) fn adopt_files(&mut self, files: Vec<JournalFile>, corrupt_through: u64) {
         self.corrupt_through = corrupt_through;
         for file in files {
             self.next_number = self.next_number.max(file.number + 1);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corelog_base::{GroupId, HardState, Monotonic};
-use corelog_rt::AlignedBuf;
 use corelog_rt::local::Sender;
+use corelog_rt::{AlignedBuf, File};
 
 use super::extension::{Extension, FrameSizes};
 use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
@@ -38,9 +38,9 @@ pub(crate) const HANGS_AFTER: Duration = Duration::from_secs(1);
 /// A disk that nobody has written to for so long is asked whether it still takes something.
 const ASKED_EVERY: Duration = Duration::from_secs(5);
 
-pub(crate) struct JournalFile<F> {
+pub(crate) struct JournalFile {
     pub number: u32,
-    pub file: F,
+    pub file: File,
     /// The file has its blocks up to here: zeros, or frames.
     pub prewritten: u64,
     /// Where the next frame goes.
@@ -59,8 +59,8 @@ pub(crate) struct Attached {
 }
 
 /// A frame on its way to the disk.
-pub(crate) struct Frame<F> {
-    pub file: F,
+pub(crate) struct Frame {
+    pub file: File,
     /// Some until it is written.
     pub buf: Option<AlignedBuf>,
     pub position: u64,
@@ -72,15 +72,15 @@ pub(crate) struct Frame<F> {
     pub number: u32,
     /// Some if frames before it were written and not flushed, which are flushed with it: the files of
     /// those that are in other ones.
-    pub unflushed: Option<Vec<F>>,
+    pub unflushed: Option<Vec<File>>,
 }
 
 /// So many frames are written without a flush, under load as well.
 const UNFLUSHED_MAX: u32 = 64;
 
 /// What the writer does next.
-pub(crate) enum Next<F> {
-    Frame(Frame<F>),
+pub(crate) enum Next {
+    Frame(Frame),
     /// Nothing waits; if true, a seal is due when that lasts.
     Idle {
         seal: bool,
@@ -89,7 +89,7 @@ pub(crate) enum Next<F> {
     Blocked,
 }
 
-pub(crate) struct Journal<F> {
+pub(crate) struct Journal {
     pub(super) id: JournalId,
     pub(super) dir: PathBuf,
     pub(super) options: JournalOptions,
@@ -111,11 +111,11 @@ pub(crate) struct Journal<F> {
     pub(super) backlog: VecDeque<Item>,
     pub(super) carry: VecDeque<Item>,
     /// In use, oldest first; the last one is being filled.
-    pub(super) files: VecDeque<JournalFile<F>>,
+    pub(super) files: VecDeque<JournalFile>,
     /// Released, but no flushed frame says so yet.
-    pub(super) retired: VecDeque<JournalFile<F>>,
-    pub(super) free: Vec<JournalFile<F>>,
-    unflushed: Unflushed<F>,
+    pub(super) retired: VecDeque<JournalFile>,
+    pub(super) free: Vec<JournalFile>,
+    unflushed: Unflushed<File>,
     spare: Vec<AlignedBuf>,
     pub(super) in_flight: bool,
     /// When the last frame was given out.
@@ -136,7 +136,7 @@ pub(crate) struct Journal<F> {
     waiting_bytes: u64,
 }
 
-impl<F: Clone> Journal<F> {
+impl Journal {
     pub(crate) fn new(
         id: JournalId,
         dir: PathBuf,
@@ -193,7 +193,7 @@ impl<F: Clone> Journal<F> {
             return true;
         }
         let bytes = self.frame_bytes_max().max(data + SLACK_BYTES);
-        let end = |f: &JournalFile<F>| self.file_bytes().max(f.prewritten) / 8 * 5;
+        let end = |f: &JournalFile| self.file_bytes().max(f.prewritten) / 8 * 5;
         self.files.back().is_some_and(|f| f.used + bytes <= end(f))
     }
 
@@ -237,7 +237,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// The next frame, placed in a file. `block` is the files' alignment.
-    pub(crate) fn next(&mut self, block: u32, now: Monotonic) -> Next<F> {
+    pub(crate) fn next(&mut self, block: u32, now: Monotonic) -> Next {
         assert!(!self.in_flight, "one flush cycle in flight");
         let closing_seal = self.closing && !self.closed && !self.has_work();
         let leaves_file = self.is_corrupt(self.files.back()) && !self.free.is_empty();
@@ -271,7 +271,7 @@ impl<F: Clone> Journal<F> {
     }
 
     /// Whether a file in use has frames that may be corrupt.
-    pub(crate) fn is_corrupt(&self, file: Option<&JournalFile<F>>) -> bool {
+    pub(crate) fn is_corrupt(&self, file: Option<&JournalFile>) -> bool {
         file.is_some_and(|f| f.first_sequence > 0 && f.first_sequence <= self.corrupt_through)
     }
 
@@ -293,7 +293,7 @@ impl<F: Clone> Journal<F> {
             .is_some_and(|f| f.used + bytes <= f.prewritten)
     }
 
-    fn take(&mut self, block: u32, room_behind: usize) -> Frame<F> {
+    fn take(&mut self, block: u32, room_behind: usize) -> Frame {
         let open = self.open.take().expect("checked by next");
         let sequence = open.sequence();
         let mut flags = 0;
@@ -356,7 +356,7 @@ impl<F: Clone> Journal<F> {
     /// A frame is on disk, flushed or not. Released files come free.
     pub(crate) fn done(
         &mut self,
-        (number, file): (u32, F),
+        (number, file): (u32, File),
         buf: AlignedBuf,
         sequence: u64,
         flushed: Option<u64>,

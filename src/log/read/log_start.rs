@@ -1,12 +1,11 @@
 //! Where the log begins if an offset is the first to be kept.
 
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
-use corelog_rt::Runtime;
 
 use crate::state::group::Group;
 use crate::{Entries, Error, Kind, Log, Position};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The start at which `offset` is the first that may be read. Its index is at most `upto`, because
     /// other replicas may need what follows. It is at or before the entry that holds the offset, as near as is known without reading from disk: exact in
     /// memory, a mark of the newest segment, or the begin of an older one. None for an unknown

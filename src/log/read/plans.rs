@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, LogIndex, Offset};
-use corelog_rt::Runtime;
 
 use super::segment_reader::{Cursor, Segment, nothing};
 use crate::codec::{count, count_u32, index};
@@ -40,7 +39,7 @@ impl ReadPlan {
     /// # Errors
     /// `Corrupt` with the range if the bytes are not what was written; `NoSuchGroup` if the group
     /// was removed meanwhile; `OutOfRange` if the start moved past `from`.
-    pub async fn run<R: Runtime>(self, log: &Log<R>) -> Result<Vec<Bytes>, Error> {
+    pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
         let found = log.settled_read(self.group, async || self.read(log).await);
         let found = found.await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
@@ -51,7 +50,7 @@ impl ReadPlan {
     }
 
     /// From the segment that has the offset on, or from the first behind it in which something is left.
-    pub(crate) async fn read<R: Runtime>(&self, log: &Log<R>) -> Result<Vec<Bytes>, Error> {
+    pub(crate) async fn read(&self, log: &Log) -> Result<Vec<Bytes>, Error> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let mut rest = *self;
         loop {
@@ -97,7 +96,7 @@ impl ReadPlan {
     }
 
     /// From memory, if no segment goes on where one ends; None if one does.
-    fn read_behind<F: Clone>(&self, core: &Core<F>) -> Result<Option<Vec<Bytes>>, Error> {
+    fn read_behind(&self, core: &Core) -> Result<Option<Vec<Bytes>>, Error> {
         let state = core.group(self.group)?;
         let bytes_max = u64::from(self.bytes_max);
         let found = state.read_tail(self.from, self.upto, bytes_max, self.first_whole);
@@ -109,7 +108,7 @@ impl ReadPlan {
     }
 
     /// Reads the segment that has the offset.
-    async fn walk<R: Runtime>(&self, log: &Log<R>) -> Result<Walk, Error> {
+    async fn walk(&self, log: &Log) -> Result<Walk, Error> {
         let (base, ahead) = log.with(|c| {
             let state = c.group(self.group)?;
             let base = state.segment_for(self.from).map(|s| s.base_offset);
@@ -127,12 +126,7 @@ impl ReadPlan {
         self.read_segment(log, &segment, ahead).await
     }
 
-    async fn read_segment<R: Runtime>(
-        &self,
-        log: &Log<R>,
-        segment: &Segment<R>,
-        ahead: bool,
-    ) -> Result<Walk, Error> {
+    async fn read_segment(&self, log: &Log, segment: &Segment, ahead: bool) -> Result<Walk, Error> {
         let bytes_max = u64::from(self.bytes_max);
         let mut position = segment
             .map
@@ -169,7 +163,7 @@ impl ReadPlan {
             }
             let bytes = found.bytes + unit.bytes;
             if bytes > bytes_max && !(found.is_empty() && self.first_whole) {
-                #[cfg(feature = "planted")]
+                #[cfg(debug_assertions)]
                 if crate::planted::is_awake(crate::planted::Bug::SkipsLarge) {
                     past_end = Some(segment.map.settled.next_offset);
                 }
@@ -258,7 +252,7 @@ impl EntriesPlan {
     ///
     /// # Errors
     /// As [`ReadPlan::run`].
-    pub async fn run<R: Runtime>(self, log: &Log<R>) -> Result<Vec<Entry>, Error> {
+    pub async fn run(self, log: &Log) -> Result<Vec<Entry>, Error> {
         let found = log.settled_read(self.group, async || self.read(log).await);
         let found = found.await;
         let start = log.with(|c| c.group(self.group).map(|g| g.start.index))?;
@@ -268,7 +262,7 @@ impl EntriesPlan {
         found
     }
 
-    async fn read<R: Runtime>(&self, log: &Log<R>) -> Result<Vec<Entry>, Error> {
+    async fn read(&self, log: &Log) -> Result<Vec<Entry>, Error> {
         let segment = self.find(log).await?;
         let map = &segment.map;
         let start = Cursor {
@@ -312,7 +306,7 @@ impl EntriesPlan {
     }
 
     /// The segment that covers the first entry.
-    async fn find<R: Runtime>(&self, log: &Log<R>) -> Result<Segment<R>, Error> {
+    async fn find(&self, log: &Log) -> Result<Segment, Error> {
         let bases = log.with(|c| {
             let state = c.group(self.group)?;
             let list = &state.segments.list;
@@ -342,7 +336,7 @@ impl EntriesPlan {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Batches from the one that contains `from` (inclusive) up to `upto` (exclusive), at most
     /// `bytes_max` bytes; with `first_whole` the first batch is returned even if it is larger.
     ///

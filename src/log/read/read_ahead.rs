@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use corelog_rt::{Notify, Runtime};
+use corelog_rt::Notify;
 
 use super::segment_reader::Segment;
 use crate::codec::{count, index};
@@ -19,7 +19,7 @@ const FLIGHTS_BESIDE_WRITES: usize = 1;
 const AHEAD_BYTES_MIN: u64 = 4 << 20;
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
 
-impl<R: Runtime> Segment<R> {
+impl Segment {
     /// Starts to read what is not in memory of `position..end`, and of what follows it.
     pub(crate) fn read_ahead(&self, position: u64, end: u64) {
         let ahead = (end - position).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX);
@@ -81,7 +81,7 @@ impl<R: Runtime> Segment<R> {
 
 /// Reads a range into memory, and goes on where nobody reads yet, up to `upto`. What cannot be read,
 /// or is not what was written, is not there then: whoever needs it reads it, and meets the error.
-async fn fly<R: Runtime>(segment: Segment<R>, range: Range<u64>, upto: u64) {
+async fn fly(segment: Segment, range: Range<u64>, upto: u64) {
     let id = segment.map.id();
     let mut next = Some(range);
     while let Some(range) = next {

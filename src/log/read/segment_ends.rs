@@ -1,11 +1,10 @@
 //! Finds out where segments end. Only their maps say so, and a start reads only the newest one.
 
 use corelog_base::GroupId;
-use corelog_rt::Runtime;
 
 use crate::{Error, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Reads the ends of segments in the background, unless that is under way: whoever asks, asks again later.
     pub(crate) fn learn_ends(&self, group: GroupId) {
         let begins = self.with(|c| {

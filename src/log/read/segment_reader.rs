@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset};
-use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+use corelog_rt::{AlignedBuf, File, OpenMode};
 
 use crate::codec::{count, index, round_up};
 use crate::disk::layout::{folder, map_path, segment_path};
@@ -19,14 +19,14 @@ use crate::segment::meta::SegmentMeta;
 use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.
-pub(crate) struct Segment<R: Runtime> {
-    pub log: Log<R>,
+pub(crate) struct Segment {
+    pub log: Log,
     pub map: Arc<SegmentMap>,
     /// None if everything settled is still in the map's tail.
-    file: Option<R::File>,
+    file: Option<File>,
 }
 
-impl<R: Runtime> Clone for Segment<R> {
+impl Clone for Segment {
     fn clone(&self) -> Self {
         Self {
             log: self.log.clone(),
@@ -90,13 +90,13 @@ impl Stretch {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The segment that begins at `base_offset`.
     pub(crate) async fn segment(
         &self,
         group: GroupId,
         base_offset: Offset,
-    ) -> Result<Segment<R>, Error> {
+    ) -> Result<Segment, Error> {
         let map = self.segment_map(group, base_offset).await?;
         let mut file = None;
         if map.bytes > 0 {
@@ -158,7 +158,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The segment of a map that was just read, past the caches, which are for readers.
-    pub(crate) async fn open_segment(&self, map: Arc<SegmentMap>) -> Result<Segment<R>, Error> {
+    pub(crate) async fn open_segment(&self, map: Arc<SegmentMap>) -> Result<Segment, Error> {
         let mut file = None;
         if map.bytes > 0 {
             file = Some(self.open_segment_file(&map).await?);
@@ -170,7 +170,7 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    async fn segment_file(&self, map: &SegmentMap) -> Result<R::File, Error> {
+    async fn segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
         let known = self.with(|c| {
             c.group(map.group)?;
@@ -184,7 +184,7 @@ impl<R: Runtime> Log<R> {
         Ok(file)
     }
 
-    async fn open_segment_file(&self, map: &SegmentMap) -> Result<R::File, Error> {
+    async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let (id, group) = (map.id(), map.group);
         let path = self.with(|c| {
             let state = c.group(group)?;
@@ -225,7 +225,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-impl<R: Runtime> Segment<R> {
+impl Segment {
     /// The bytes at `position`: at least `least` and about `length`, if there are so many. With
     /// `ahead`, what follows is read meanwhile, for the next read.
     ///

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, Offset, TimestampMs};
 use corelog_record::records;
-use corelog_rt::Runtime;
+use corelog_rt::BoxFuture;
 
 use super::segment_reader::nothing;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
@@ -90,33 +90,35 @@ fn largest_left(
     Ok(largest)
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The first record below `upto` whose timestamp is at least `time`, and that timestamp.
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`, `Io`.
-    pub async fn offset_at_time(
+    pub fn offset_at_time(
         &self,
         group: GroupId,
         time: TimestampMs,
         upto: Offset,
-    ) -> Result<Option<(Offset, TimestampMs)>, Error> {
-        loop {
-            let from = self.with(|c| c.group(group).map(|g| g.start.offset))?;
-            let sought = Sought {
-                group,
-                time,
-                from,
-                upto,
-            };
-            let found = self.settled_read(group, async || self.seek(&sought).await);
-            let found = found.await;
-            // A file that went with a moved start is no error.
-            let start = self.with(|c| c.group(group).map(|g| g.start.offset))?;
-            if found.is_ok() || start == from {
-                return found;
+    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
+        Box::pin(async move {
+            loop {
+                let from = self.with(|c| c.group(group).map(|g| g.start.offset))?;
+                let sought = Sought {
+                    group,
+                    time,
+                    from,
+                    upto,
+                };
+                let found = self.settled_read(group, async || self.seek(&sought).await);
+                let found = found.await;
+                // A file that went with a moved start is no error.
+                let start = self.with(|c| c.group(group).map(|g| g.start.offset))?;
+                if found.is_ok() || start == from {
+                    return found;
+                }
             }
-        }
+        })
     }
 
     async fn seek(&self, sought: &Sought) -> Result<Option<Found>, Error> {
@@ -209,20 +211,22 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`, `Io`.
-    pub async fn max_timestamp(
+    pub fn max_timestamp(
         &self,
         group: GroupId,
         upto: Offset,
-    ) -> Result<Option<(Offset, TimestampMs)>, Error> {
-        // Compaction may take the record between the two steps.
-        let found = self.settled_read(group, async || {
-            let largest = self.largest(group, upto).await?;
-            if largest == TimestampMs::NONE {
-                return Ok(None);
-            }
-            self.offset_at_time(group, largest, upto).await
-        });
-        found.await
+    ) -> BoxFuture<'_, Result<Option<(Offset, TimestampMs)>, Error>> {
+        Box::pin(async move {
+            // Compaction may take the record between the two steps.
+            let found = self.settled_read(group, async || {
+                let largest = self.largest(group, upto).await?;
+                if largest == TimestampMs::NONE {
+                    return Ok(None);
+                }
+                self.offset_at_time(group, largest, upto).await
+            });
+            found.await
+        })
     }
 
     /// The largest timestamp of the records from the start up to `upto`.

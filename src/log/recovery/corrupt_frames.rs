@@ -61,10 +61,7 @@ impl Known {
 ///
 /// # Errors
 /// `Io`
-pub(crate) async fn find_corrupt<R: Runtime>(
-    rt: &R,
-    journal: &mut FoundJournal,
-) -> Result<(), Error> {
+pub(crate) async fn find_corrupt(rt: &Runtime, journal: &mut FoundJournal) -> Result<(), Error> {
     let corrupt = &journal.verdict.corrupt;
     if corrupt.is_empty() {
         return Ok(());

@@ -19,11 +19,11 @@ use crate::journal::state::{Journal, JournalFile};
 use crate::space_monitor::{fitting_file_bytes, wait_for_space};
 use crate::{Error, JournalId, Options, Scan, Share};
 
-pub(crate) async fn open_journal<R: Runtime>(
-    rt: &R,
+pub(crate) async fn open_journal(
+    rt: &Runtime,
     options: &Options,
     share: &Share,
-) -> Result<(Journal<R::File>, u32), Error> {
+) -> Result<(Journal, u32), Error> {
     let dir = journal_folder(&options.dir, share.journal);
     make_folder(rt, &dir).await?;
     let mut journal = Journal::new(
@@ -53,9 +53,9 @@ pub(crate) async fn open_journal<R: Runtime>(
 }
 
 /// Files are smaller than the options say where the file system is small.
-async fn fit<R: Runtime>(
-    rt: &R,
-    journal: &mut Journal<R::File>,
+async fn fit(
+    rt: &Runtime,
+    journal: &mut Journal,
     options: &Options,
     cores: u64,
 ) -> Result<(), Error> {
@@ -73,9 +73,9 @@ async fn fit<R: Runtime>(
     Ok(())
 }
 
-async fn continue_journal<R: Runtime>(
-    rt: &R,
-    journal: &mut Journal<R::File>,
+async fn continue_journal(
+    rt: &Runtime,
+    journal: &mut Journal,
     found: &ScannedJournal,
     files_max: u32,
 ) -> Result<(), Error> {
@@ -121,11 +121,11 @@ async fn continue_journal<R: Runtime>(
 /// Opens a journal file that was found. What the scan read of it is durable then, and so is its length:
 /// `unsure` are the frames of which no other says that they were flushed. Also gives the last of these that the disk
 /// has lost since; 0 if there is none.
-async fn open_reflushed<R: Runtime>(
-    rt: &R,
+async fn open_reflushed(
+    rt: &Runtime,
     found: &FoundFile,
     unsure: &RangeInclusive<u64>,
-) -> Result<(R::File, u64), Error> {
+) -> Result<(File, u64), Error> {
     let path = &found.path;
     let file = rt
         .open(path, OpenMode::ReadWrite)
@@ -153,8 +153,8 @@ async fn open_reflushed<R: Runtime>(
 }
 
 /// Makes durable what a scan read of a journal, whichever core goes on with its groups.
-pub(crate) async fn reflush_journal<R: Runtime>(
-    rt: &R,
+pub(crate) async fn reflush_journal(
+    rt: &Runtime,
     dir: &Path,
     found: &ScannedJournal,
 ) -> Result<(), Error> {
@@ -202,7 +202,7 @@ impl ScannedJournal {
 impl Scan {
     /// A process may have died before the flush of a record by which a log takes another one's place. The open
     /// removes the old one, whichever core it is on: from then on a power loss must not take that record.
-    pub(crate) async fn reflush<R: Runtime>(&self, rt: &R, dir: &Path) -> Result<(), Error> {
+    pub(crate) async fn reflush(&self, rt: &Runtime, dir: &Path) -> Result<(), Error> {
         let groups = self.groups.iter().zip(&self.kept);
         let replacing = groups.filter(|(_, kept)| kept.are_beside);
         let journals: BTreeSet<JournalId> = replacing.map(|(group, _)| group.journal).collect();

@@ -56,7 +56,7 @@ impl FoundFile {
     /// How many frames behind the last good one may have been flushed, and are hidden by blocks that the disk has lost.
     /// Each of them has lost a block, and so has the frame that said that it was flushed. So a single lost block hides
     /// none: it may be what a write has left that was cut short.
-    async fn hidden_frames<R: Runtime>(&self, rt: &R) -> Result<usize, Error> {
+    async fn hidden_frames(&self, rt: &Runtime) -> Result<usize, Error> {
         let is_last = |h: &FrameHeader| h.sequence == self.last_sequence;
         let mut frames = self.frames.iter();
         let is_closed = frames.any(|(_, h)| is_last(h) && h.flags & FLAG_CLOSING != 0);
@@ -91,8 +91,8 @@ pub(crate) struct FoundJournal {
 
 /// Reads one journal. `keep` says which entries are still of interest: the data of others are left
 /// empty. `read` hears of every byte once it was looked at.
-pub(crate) async fn read_journal<R: Runtime>(
-    rt: &R,
+pub(crate) async fn read_journal(
+    rt: &Runtime,
     dir: &Path,
     id: JournalId,
     keep: &dyn Fn(&EntryHead) -> bool,
@@ -157,7 +157,7 @@ fn drop_superseded(files: &mut [FoundFile], good: &mut Good) {
     good.retain(|sequence, (generation_first, _)| counts(*sequence, *generation_first));
 }
 
-async fn list_files<R: Runtime>(rt: &R, folder: &Path) -> Result<Vec<(u32, PathBuf)>, Error> {
+async fn list_files(rt: &Runtime, folder: &Path) -> Result<Vec<(u32, PathBuf)>, Error> {
     let listed = match rt.read_dir(folder).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(|e| Error::io("list journal files", folder, e))?,
@@ -169,8 +169,8 @@ async fn list_files<R: Runtime>(rt: &R, folder: &Path) -> Result<Vec<(u32, PathB
     Ok(numbered.collect())
 }
 
-async fn read_file<R: Runtime>(
-    rt: &R,
+async fn read_file(
+    rt: &Runtime,
     id: JournalId,
     number: u32,
     path: &Path,

@@ -31,8 +31,8 @@ pub(crate) struct Compacted {
 }
 
 /// Looks at the maps of every segment that has a compacted file.
-pub(crate) async fn look_at_compacted<R: Runtime>(
-    rt: &R,
+pub(crate) async fn look_at_compacted(
+    rt: &Runtime,
     folder: &Path,
     entries: &[DirEntry],
 ) -> Result<Compacted, Error> {

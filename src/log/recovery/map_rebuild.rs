@@ -34,8 +34,8 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Looks at the segments of a group that have lost their maps. Those that get one count again. `start`: what lies below
 /// goes anyway.
-pub(crate) async fn remap<R: Runtime>(
-    rt: &R,
+pub(crate) async fn remap(
+    rt: &Runtime,
     folder: &Path,
     (start, block): (Offset, u32),
     kept: &mut ScannedGroup,
@@ -128,8 +128,8 @@ fn segment_base(entry: &DirEntry) -> Option<Offset> {
 }
 
 /// None if the segment isn't sound.
-async fn write_map<R: Runtime>(
-    rt: &R,
+async fn write_map(
+    rt: &Runtime,
     folder: &Path,
     (base, generation): (Offset, u32),
     (next, block): (&SegmentMap, u32),
@@ -167,7 +167,7 @@ fn begin(base_offset: Offset, generation: u32, next: &SegmentMap) -> Option<Segm
 }
 
 /// Adds all that a file has. False if something in it is not a batch of this segment.
-async fn fill<F: File>(file: &F, map: &mut SegmentMap) -> io::Result<bool> {
+async fn fill(file: &File, map: &mut SegmentMap) -> io::Result<bool> {
     let (length, block) = (file.bytes().await?, u64::from(file.alignment()));
     let (mut held, mut next) = (BytesMut::new(), map.base_offset);
     while map.bytes < length {

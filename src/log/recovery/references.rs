@@ -23,8 +23,8 @@ use crate::journal::reference::Reference;
 const READ_BYTES_MIN: u64 = 64 << 10;
 
 /// A segment that references name, and what was last read of it.
-struct Segment<F> {
-    file: F,
+struct Segment {
+    file: File,
     file_bytes: u64,
     position: u64,
     read: Bytes,
@@ -34,8 +34,8 @@ struct Segment<F> {
 ///
 /// # Errors
 /// `Io` if a segment cannot be read at all. Data that are not there are no error.
-pub(crate) async fn resolve<R: Runtime>(
-    rt: &R,
+pub(crate) async fn resolve(
+    rt: &Runtime,
     dir: &Path,
     contents: &mut BTreeMap<u64, Content>,
     keep: &dyn Fn(&EntryHead) -> bool,
@@ -74,7 +74,7 @@ pub(crate) async fn resolve<R: Runtime>(
     Ok(())
 }
 
-async fn read_all<F: File>(file: F, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
+async fn read_all(file: File, references: Vec<(Reference, &mut Data)>) -> io::Result<()> {
     let mut segment = Segment {
         file_bytes: file.bytes().await?,
         file,
@@ -89,7 +89,7 @@ async fn read_all<F: File>(file: F, references: Vec<(Reference, &mut Data)>) -> 
     Ok(())
 }
 
-impl<F: File> Segment<F> {
+impl Segment {
     /// None if it is not what was written.
     async fn data(&mut self, reference: &Reference) -> io::Result<Option<Bytes>> {
         let (from, end) = (reference.position, reference.file_end());

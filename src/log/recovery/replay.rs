@@ -211,7 +211,7 @@ impl Replay {
             }
             (Payload::GroupRecord, _) => return,
         };
-        #[cfg(feature = "planted")]
+        #[cfg(debug_assertions)]
         let cuts = cuts && !crate::planted::is_awake(crate::planted::Bug::KeepsConflicts);
         if !head.carried {
             group.end_said = sequence;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use corelog_base::{CoreId, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset};
-use corelog_rt::Runtime;
+use corelog_rt::{BoxFuture, Runtime};
 
 use super::journal_scan::{FoundFile, FoundJournal, read_journal};
 use super::leftovers::needless;
@@ -78,7 +78,7 @@ pub struct Scan {
 ///
 /// # Errors
 /// `Kind::Io` if files cannot be read at all. Corruption is no error.
-pub async fn scan<R: Runtime>(rt: &R, dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
+pub async fn scan(rt: &Runtime, dir: &Path, journals: &[JournalId]) -> Result<Scan, Error> {
     scan_reporting(rt, dir, journals, &|_| ()).await
 }
 
@@ -86,20 +86,22 @@ pub async fn scan<R: Runtime>(rt: &R, dir: &Path, journals: &[JournalId]) -> Res
 ///
 /// # Errors
 /// As [`scan`].
-pub async fn scan_reporting<R: Runtime>(
-    rt: &R,
-    dir: &Path,
-    journals: &[JournalId],
-    read: &dyn Fn(u64),
-) -> Result<Scan, Error> {
-    let found = look(rt, dir, journals, read).await?;
-    found.reflush(rt, dir).await?;
-    Ok(found)
+pub fn scan_reporting<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    journals: &'a [JournalId],
+    read: &'a dyn Fn(u64),
+) -> BoxFuture<'a, Result<Scan, Error>> {
+    Box::pin(async move {
+        let found = look(rt, dir, journals, read).await?;
+        found.reflush(rt, dir).await?;
+        Ok(found)
+    })
 }
 
 /// The same, and changes nothing.
-pub(crate) async fn look<R: Runtime>(
-    rt: &R,
+pub(crate) async fn look(
+    rt: &Runtime,
     dir: &Path,
     journals: &[JournalId],
     read: &dyn Fn(u64),
@@ -465,21 +467,27 @@ impl Share {
 
 /// Removes the folders of journals that the committed placement does not name. Only after the
 /// placement is durable and every core's [`crate::Log::open`] returned, or before a scan.
-pub async fn retire<R: Runtime>(rt: &R, dir: &Path, keep: &[JournalId]) -> Result<(), Error> {
-    let journals = dir.join("journal");
-    for entry in list(rt, &journals).await? {
-        let name = entry.name.to_str().unwrap_or_default();
-        let Ok(id) = u64::from_str_radix(name, 16) else {
-            continue;
-        };
-        if !keep.contains(&JournalId(id)) {
-            let path = journals.join(&entry.name);
-            rt.remove_dir_all(&path)
-                .await
-                .map_err(|e| Error::io("remove journal", &path, e))?;
+pub fn retire<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    keep: &'a [JournalId],
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let journals = dir.join("journal");
+        for entry in list(rt, &journals).await? {
+            let name = entry.name.to_str().unwrap_or_default();
+            let Ok(id) = u64::from_str_radix(name, 16) else {
+                continue;
+            };
+            if !keep.contains(&JournalId(id)) {
+                let path = journals.join(&entry.name);
+                rt.remove_dir_all(&path)
+                    .await
+                    .map_err(|e| Error::io("remove journal", &path, e))?;
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 #[cfg(test)]

@@ -46,8 +46,8 @@ pub(crate) struct FoundSegments {
 }
 
 /// Every partition that has a folder, and the folders of logs that were there before.
-pub(crate) async fn read_segments<R: Runtime>(
-    rt: &R,
+pub(crate) async fn read_segments(
+    rt: &Runtime,
     dir: &Path,
 ) -> Result<(Vec<FoundSegments>, Formers), Error> {
     let topics = dir.join("topics");
@@ -76,8 +76,8 @@ pub(crate) async fn read_segments<R: Runtime>(
     Ok((found, formers))
 }
 
-async fn read_partition<R: Runtime>(
-    rt: &R,
+async fn read_partition(
+    rt: &Runtime,
     path: &Path,
     topic: TopicId,
     partition: PartitionIndex,
@@ -127,8 +127,8 @@ async fn read_partition<R: Runtime>(
 }
 
 /// Adds the segments that were never compacted.
-async fn add_plain<R: Runtime>(
-    rt: &R,
+async fn add_plain(
+    rt: &Runtime,
     entries: &[DirEntry],
     found: &mut FoundSegments,
 ) -> Result<(), Error> {

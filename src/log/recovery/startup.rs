@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use corelog_rt::{Runtime, oneshot};
+use corelog_rt::{BoxFuture, Runtime, oneshot};
 
 use super::journal_opening::open_journal;
 use super::map_rebuild::{remap, remap_newest};
@@ -29,26 +29,26 @@ use crate::{
 /// A segment that is written again needs no more than this at a time.
 const FLUSH_BYTES: u64 = 1 << 20;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Opens this core's journal, rewrites into it (flushed) what moved here from other journals,
     /// and starts the log's tasks. When every core's `open` has returned, a changed placement may
     /// be committed.
-    pub async fn open(
-        rt: R,
+    pub fn open(
+        rt: Runtime,
         options: Options,
         share: Share,
         checkpoints: Box<dyn Checkpoints>,
-    ) -> Result<Self, Error> {
-        open(rt, options, share, checkpoints).await
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move { open(rt, options, share, checkpoints).await })
     }
 }
 
-async fn open<R: Runtime>(
-    rt: R,
+async fn open(
+    rt: Runtime,
     options: Options,
     share: Share,
     checkpoints: Box<dyn Checkpoints>,
-) -> Result<Log<R>, Error> {
+) -> Result<Log, Error> {
     check(&options.journal)?;
     replace_again(&rt, &options.dir, &share).await?;
     let (journal, block) = open_journal(&rt, &options, &share).await?;
@@ -114,7 +114,7 @@ fn check(options: &JournalOptions) -> Result<(), Error> {
 }
 
 /// Snapshots are put in place, if the process died meanwhile.
-async fn replace_again<R: Runtime>(rt: &R, dir: &Path, share: &Share) -> Result<(), Error> {
+async fn replace_again(rt: &Runtime, dir: &Path, share: &Share) -> Result<(), Error> {
     for (group, kept) in share.groups.iter().zip(&share.kept) {
         if kept.has_replaced {
             let folder = folder(dir, group.topic, group.partition);
@@ -125,12 +125,7 @@ async fn replace_again<R: Runtime>(rt: &R, dir: &Path, share: &Share) -> Result<
 }
 
 /// Puts a restored group into the core. What moved here is queued to be written.
-pub(crate) fn adopt<F: Clone>(
-    core: &mut Core<F>,
-    mut restored: RestoredGroup,
-    kept: ScannedGroup,
-    moved: bool,
-) {
+pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedGroup, moved: bool) {
     let id = restored.group;
     let mut group = group_of(&mut restored);
     // The disk has lost the end of a map, and the journal still has what that was about.
@@ -206,7 +201,7 @@ fn group_of(restored: &mut RestoredGroup) -> Group {
     group
 }
 
-async fn remove_orphans<R: Runtime>(rt: &R, orphans: Vec<PathBuf>) -> Result<(), Error> {
+async fn remove_orphans(rt: &Runtime, orphans: Vec<PathBuf>) -> Result<(), Error> {
     for path in orphans {
         match rt.remove_file(&path).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -219,7 +214,7 @@ async fn remove_orphans<R: Runtime>(rt: &R, orphans: Vec<PathBuf>) -> Result<(),
 }
 
 /// What a compaction left that was cut short. The name of what replaces it may not be durable yet.
-async fn remove_replaced<R: Runtime>(rt: &R, replaced: Vec<PathBuf>) -> Result<(), Error> {
+async fn remove_replaced(rt: &Runtime, replaced: Vec<PathBuf>) -> Result<(), Error> {
     let folders: BTreeSet<&Path> = replaced.iter().filter_map(|p| p.parent()).collect();
     for folder in folders {
         rt.sync_dir(folder)
@@ -230,7 +225,7 @@ async fn remove_replaced<R: Runtime>(rt: &R, replaced: Vec<PathBuf>) -> Result<(
 }
 
 /// Folders of deleted groups, if the deletion was cut short, and of logs that were not to be.
-async fn remove_dead<R: Runtime>(rt: &R, dead: Vec<PathBuf>) -> Result<(), Error> {
+async fn remove_dead(rt: &Runtime, dead: Vec<PathBuf>) -> Result<(), Error> {
     for folder in dead {
         remove_folder(rt, &folder).await?;
     }
@@ -238,7 +233,7 @@ async fn remove_dead<R: Runtime>(rt: &R, dead: Vec<PathBuf>) -> Result<(), Error
 }
 
 /// Waits until everything that was queued at the start is flushed.
-async fn rewritten<R: Runtime>(log: &Log<R>) -> Result<(), Error> {
+async fn rewritten(log: &Log) -> Result<(), Error> {
     let (sender, receiver) = oneshot();
     let waits = log.with(|c| {
         if !c.journal.has_carried() {

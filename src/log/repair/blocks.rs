@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_record::batches;
-use corelog_rt::{AlignedBuf, File, Runtime, oneshot};
+use corelog_rt::{AlignedBuf, oneshot};
 
 use super::unmapped::ByteRange;
 use crate::codec::{count, count_u32, index};
@@ -73,7 +73,7 @@ impl Hole {
     }
 }
 
-impl<R: Runtime> Segment<R> {
+impl Segment {
     /// The holes among the chunks from `first` (inclusive) to `last` (exclusive).
     async fn holes(&self, first: u64, last: u64) -> Result<Vec<Hole>, Error> {
         let mut holes = Vec::new();
@@ -107,7 +107,7 @@ impl<R: Runtime> Segment<R> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// What is corrupt of these offsets, as far as one segment has them: the one with the first.
     ///
     /// # Errors
@@ -284,7 +284,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-async fn fill<R: Runtime>(log: &Log<R>, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
+async fn fill(log: &Log, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
     let group = hole.segment.group;
     let refused = |kind| Error::new(kind, "repair segment").group(group);
     let map = log.segment(group, hole.segment.base_offset).await?.map;

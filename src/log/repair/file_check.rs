@@ -9,14 +9,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::Runtime;
 
 use crate::disk::folders::list;
 use crate::disk::layout::{folder, map_path, segment_path};
 use crate::state::group::Group;
 use crate::{Error, Kind, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Looks whether each group has all of its files. The broker hears of those that are lost or too short.
     pub(crate) async fn check_files(&self) {
         let mut groups: Vec<GroupId> = self.with(|c| {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::GroupId;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::kept_logs::set_aside;
 use crate::disk::layout::{folder, former};
@@ -18,7 +18,7 @@ use crate::{Error, Log};
 /// What the journal says of the replica, before its former log is removed.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Others may need what only the journal has yet. Not if that could fail: nothing but this group is to suffer.
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
@@ -34,7 +34,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// What is left of a former log that the group needs no more: the next one takes its place.
     pub(crate) async fn clear_former(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
         let topic = self.with(|c| {

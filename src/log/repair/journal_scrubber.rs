@@ -5,14 +5,12 @@
 
 use std::path::Path;
 
-use corelog_rt::Runtime;
-
 use super::scrubber::{PIECE_BYTES, Scrub};
 use crate::Error;
 use crate::journal::audit::{FoundFrames, OldFrames};
 use crate::journal::reader::{STEP_BYTES, Window};
 
-impl<R: Runtime> Scrub<R> {
+impl Scrub {
     /// # Errors
     /// `Closed` if the log takes no more work.
     pub(crate) async fn scrub_journal(&self) -> Result<(), Error> {

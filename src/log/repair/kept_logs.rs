@@ -63,7 +63,7 @@ impl Group {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The last record of a group, committed or not. None if the group is unknown, or corrupt: its files may go on
     /// behind the last record that the start has found.
     pub fn end(&self, group: GroupId) -> Option<LogEnd> {
@@ -208,7 +208,7 @@ impl<R: Runtime> Log<R> {
 
 /// Renames the log in `from` to the next free kept log of the partition whose folder is `folder`, durably. A folder
 /// without files is removed. The caller holds the group.
-pub(crate) async fn set_aside<R: Runtime>(rt: &R, from: &Path, folder: &Path) -> Result<(), Error> {
+pub(crate) async fn set_aside(rt: &Runtime, from: &Path, folder: &Path) -> Result<(), Error> {
     if list(rt, from).await?.is_empty() {
         return remove_folder(rt, from).await;
     }
@@ -227,8 +227,8 @@ pub(crate) async fn set_aside<R: Runtime>(rt: &R, from: &Path, folder: &Path) ->
 }
 
 /// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.
-pub(crate) async fn earlier_logs<R: Runtime>(
-    rt: &R,
+pub(crate) async fn earlier_logs(
+    rt: &Runtime,
     dir: &Path,
     only: Option<TopicId>,
 ) -> Result<Vec<KeptLog>, Error> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use crate::codec::{count, index};
 use crate::disk::layout::{folder, map_path};
@@ -37,7 +37,7 @@ struct KnownMap {
     is_newest: bool,
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     fn known_map(&mut self, group: GroupId, base_offset: Offset) -> Result<KnownMap, Error> {
         let state = self.group(group)?;
         let folder = folder(&self.options.dir, state.topic, state.partition);
@@ -67,7 +67,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Starts the scrubber. It runs until the log closes or fails. To be called once, when whoever hears of the log's
     /// events knows all groups: what was found is not told again before the next pass.
     pub fn start_scrubber(&self) {
@@ -80,7 +80,7 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Goes through all that there is, again and again.
-async fn scrub<R: Runtime>(log: Log<R>) {
+async fn scrub(log: Log) {
     // At once, whatever the rate is.
     log.check_files().await;
     let options = log.with(|c| c.options.scrub.clone());
@@ -109,12 +109,12 @@ enum Looked {
     TooMuch,
 }
 
-pub(crate) struct Scrub<R: Runtime> {
-    pub log: Log<R>,
+pub(crate) struct Scrub {
+    pub log: Log,
     options: ScrubOptions,
 }
 
-impl<R: Runtime> Scrub<R> {
+impl Scrub {
     /// Looks at every segment once.
     ///
     /// # Errors
@@ -199,7 +199,7 @@ impl<R: Runtime> Scrub<R> {
 
     async fn scrub_piece(
         &self,
-        segment: &Segment<R>,
+        segment: &Segment,
         position: u64,
         length: u64,
     ) -> Result<Looked, Error> {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_rt::{AlignedBuf, File, Runtime};
+use corelog_rt::{AlignedBuf, File};
 
 use crate::codec::{count, index};
 use crate::disk::files::{open_or_create, seal};
@@ -64,7 +64,7 @@ impl Group {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Adds a segment that is written and flushed behind those that are.
     fn copied(&mut self, map: &SegmentMap) -> Result<(), Error> {
         let refused = |kind| Error::new(kind, "copy segment").group(map.group);
@@ -83,7 +83,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The segments that lie wholly below the start's index and hold records from the start's offset on,
     /// ascending. Without compaction there are none.
     ///
@@ -136,8 +136,8 @@ impl<R: Runtime> Log<R> {
         segment.sound(position / CHUNK_BYTES, &bytes)
     }
 
-    async fn find_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Segment<R>, Error> {
-        let is_it = |c: &mut Core<R::File>| {
+    async fn find_to_copy(&self, group: GroupId, file: SegmentFile) -> Result<Segment, Error> {
+        let is_it = |c: &mut Core| {
             let state = c.group(group)?;
             let found = state.segments.find(file.base_offset);
             match found.and_then(SegmentFile::of) == Some(file) {
@@ -217,7 +217,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// `Corrupt` if `map` is none of a sealed segment of this group; `NoSuchGroup`, `DiskFull`, `Io`.
-    pub async fn copy_segment(&self, group: GroupId, map: &[u8]) -> Result<SegmentCopy<R>, Error> {
+    pub async fn copy_segment(&self, group: GroupId, map: &[u8]) -> Result<SegmentCopy, Error> {
         let parsed = parse_map(map).map;
         let is_it = |map: &SegmentMap| map.group == group && map.sealed && map.tail.is_empty();
         let mut map = parsed
@@ -249,15 +249,15 @@ impl<R: Runtime> Log<R> {
 }
 
 /// A segment that is being copied.
-pub struct SegmentCopy<R: Runtime> {
-    log: Log<R>,
-    file: R::File,
+pub struct SegmentCopy {
+    log: Log,
+    file: File,
     folder: std::path::PathBuf,
     map: SegmentMap,
     written: u64,
 }
 
-impl<R: Runtime> SegmentCopy<R> {
+impl SegmentCopy {
     /// Where the next bytes belong.
     pub fn position(&self) -> u64 {
         self.written

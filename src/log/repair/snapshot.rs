@@ -125,7 +125,7 @@ impl Group {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// From now on nothing is appended to the group. Its folder, and when its next segment may begin: no
     /// two of one name begin at the same time, for readers tell them apart by that.
     fn close_to_appends(
@@ -182,7 +182,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Replaces all that the log holds of a group, corruption included: it begins at `start` now, is empty, and
     /// its next entry has the index `start.index` and the base offset `next_offset`. Segments that were
     /// [copied](Log::begin_copy) are taken over, and may be read from `start.offset` on; without any, that is
@@ -219,7 +219,7 @@ impl<R: Runtime> Log<R> {
         if self.with(|c| c.disk.is_closing()) {
             return Err(closed());
         }
-        let whose = move |c: &mut Core<R::File>| c.groups.get(&group).map(|state| state.replica);
+        let whose = move |c: &mut Core| c.groups.get(&group).map(|state| state.replica);
         let replica = self.with(whose);
         let (sender, receiver) = oneshot();
         let log = self.clone();
@@ -350,7 +350,7 @@ impl Fate {
 }
 
 /// What lies beside a folder replaces it, durably.
-async fn take_place<R: Runtime>(rt: &R, folder: &Path, fate: Fate) -> Result<(), Error> {
+async fn take_place(rt: &Runtime, folder: &Path, fate: Fate) -> Result<(), Error> {
     let before = former(folder);
     // After several snapshots, the first log has the most: those that followed were incomplete.
     let is_first = fate == Fate::Former && list(rt, &before).await?.is_empty();
@@ -369,8 +369,8 @@ async fn take_place<R: Runtime>(rt: &R, folder: &Path, fate: Fate) -> Result<(),
 }
 
 /// The same at a start: the process may have died before it or after it, or before its last flush.
-pub(crate) async fn take_place_again<R: Runtime>(
-    rt: &R,
+pub(crate) async fn take_place_again(
+    rt: &Runtime,
     folder: &Path,
     keeps: bool,
 ) -> Result<(), Error> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{Offset, Term};
 use corelog_record::BatchHeader;
-use corelog_rt::{AlignedBuf, File, OpenMode, Runtime, timeout};
+use corelog_rt::{AlignedBuf, File, OpenMode, timeout};
 
 use crate::codec::{count, index, round_down, round_up};
 use crate::disk::folders::list;
@@ -26,7 +26,7 @@ const WINDOW_BYTES: u64 = 1 << 20;
 /// Nobody waits longer for a walk through a segment.
 const WALK_MAX: Duration = Duration::from_secs(5);
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Batches from the one with the offset `from` on, whatever has become of the maps of this folder.
     ///
     /// # Errors
@@ -75,10 +75,7 @@ impl<R: Runtime> Log<R> {
 }
 
 /// The last record of a segment without a map. None if something in it is no batch, or it has none.
-pub(crate) async fn end_of_batches<R: Runtime>(
-    log: &Log<R>,
-    path: &Path,
-) -> Result<Option<LogEnd>, Error> {
+pub(crate) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
     let failed = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
     let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
@@ -99,8 +96,8 @@ pub(crate) async fn end_of_batches<R: Runtime>(
 }
 
 /// A segment's bytes, without their sums.
-struct Walk<F> {
-    file: F,
+struct Walk {
+    file: File,
     /// Bytes of the file that are the segment's.
     end: u64,
     map: Option<SegmentMap>,
@@ -112,8 +109,8 @@ struct Walk<F> {
     marks: Marks,
 }
 
-impl<F: File> Walk<F> {
-    async fn new(file: F, map: Option<SegmentMap>, bytes_max: u64) -> io::Result<Self> {
+impl Walk {
+    async fn new(file: File, map: Option<SegmentMap>, bytes_max: u64) -> io::Result<Self> {
         let end = match &map {
             Some(map) => map.bytes,
             None => file.bytes().await?,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use corelog_base::GroupId;
+use corelog_rt::File;
 
 use super::flights::{FLIGHT_BYTES_MAX, Flights};
 use super::map::{CHUNK_BYTES, SegmentMap};
@@ -123,17 +124,17 @@ pub(crate) fn start_of(read: &Bytes, bytes: usize) -> Bytes {
     }
 }
 
-pub(crate) struct Cache<F> {
+pub(crate) struct Cache {
     maps: Recent<Arc<SegmentMap>>,
     /// For reads.
-    files: Recent<F>,
-    pub written: Written<F>,
+    files: Recent<File>,
+    pub written: Written<File>,
     blocks: Recent<Block>,
     /// What will be blocks.
     pub flights: Flights,
 }
 
-impl<F: Clone> Cache<F> {
+impl Cache {
     /// A quarter of the bytes is for maps, the rest for blocks; a quarter of the files for reads,
     /// the rest for writes.
     pub(crate) fn new(bytes_max: u64, files_max: u32) -> Self {
@@ -157,11 +158,11 @@ impl<F: Clone> Cache<F> {
         self.maps.put(id, map, bytes);
     }
 
-    pub(crate) fn file(&mut self, id: SegmentId) -> Option<F> {
+    pub(crate) fn file(&mut self, id: SegmentId) -> Option<File> {
         self.files.find(id, |_| true).cloned()
     }
 
-    pub(crate) fn put_file(&mut self, id: SegmentId, file: F) {
+    pub(crate) fn put_file(&mut self, id: SegmentId, file: File) {
         self.files.forget(|other| other == id);
         self.files.put(id, file, 1);
     }
@@ -268,7 +269,7 @@ mod tests {
 
     #[test]
     fn the_oldest_blocks_go_first_and_use_keeps() {
-        let mut cache: Cache<()> = Cache::new(512 * KIB, 8);
+        let mut cache: Cache = Cache::new(512 * KIB, 8);
         for kib in [0, 128, 256] {
             cache.put_block(ID, Block::new(kib * KIB, bytes(128)));
         }
@@ -283,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_follower_leaves_no_blocks_behind() {
-        let mut cache: Cache<()> = Cache::new(8192 * KIB, 8);
+        let mut cache: Cache = Cache::new(8192 * KIB, 8);
         for kib in [0, 1024, 2048, 3072] {
             cache.put_block(ID, Block::new(kib * KIB, bytes(1024)));
         }
@@ -308,7 +309,7 @@ mod tests {
 
     #[test]
     fn what_is_read_again_is_held_once() {
-        let mut cache: Cache<()> = Cache::new(1024 * KIB, 8);
+        let mut cache: Cache = Cache::new(1024 * KIB, 8);
         for kib in [64, 64, 128, 64] {
             cache.put_block(ID, Block::new(64 * KIB, bytes(kib)));
         }
@@ -321,7 +322,7 @@ mod tests {
     #[test]
     fn what_is_read_ahead_follows_what_is_held_and_is_bounded() {
         // 768 KiB for blocks, half of it for those that nobody has read.
-        let mut cache: Cache<()> = Cache::new(1024 * KIB, 8);
+        let mut cache: Cache = Cache::new(1024 * KIB, 8);
         // Ends inside a chunk, which is read again.
         cache.put_block(ID, Block::new(0, bytes(100)));
         let mut begin = |kib| cache.begin_flight(ID, (0, kib * KIB, 900 * KIB));
@@ -334,7 +335,7 @@ mod tests {
         assert_eq!(begin(900), None, "nobody has read these six");
         cache.flights.land(ID, 64 * KIB);
         cache.put_block(ID, Block::ahead(64 * KIB, bytes(64)));
-        let begin = |cache: &mut Cache<()>| cache.begin_flight(ID, (0, 900 * KIB, 500 * KIB));
+        let begin = |cache: &mut Cache| cache.begin_flight(ID, (0, 900 * KIB, 500 * KIB));
         assert_eq!(begin(&mut cache), None, "nor now that one has landed");
         assert!(cache.block(ID, 120 * KIB).is_some());
         assert_eq!(begin(&mut cache), Some(448 * KIB..500 * KIB));

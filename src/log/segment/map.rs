@@ -330,7 +330,7 @@ impl SegmentMap {
 
     /// Whether a chunk's bytes are what was written.
     pub(crate) fn is_sound(&self, number: u64, bytes: &[u8]) -> bool {
-        #[cfg(feature = "planted")]
+        #[cfg(debug_assertions)]
         if crate::planted::is_awake(crate::planted::Bug::IgnoresChecksums) {
             return true;
         }

@@ -16,8 +16,8 @@ use crate::disk::layout::map_path;
 use crate::error::is_lost;
 
 /// One map; None if it has no good record, or not of this segment.
-pub(crate) async fn read_map<R: Runtime>(
-    rt: &R,
+pub(crate) async fn read_map(
+    rt: &Runtime,
     folder: &Path,
     base_offset: Offset,
 ) -> Result<Option<SegmentMap>, Error> {
@@ -30,7 +30,7 @@ pub(crate) async fn read_map<R: Runtime>(
 }
 
 /// A map's file, with zeros where the disk has lost a block: it has each record twice, in blocks of their own.
-pub(crate) async fn read_map_file<R: Runtime>(rt: &R, path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_map_file(rt: &Runtime, path: &Path) -> io::Result<Vec<u8>> {
     match rt.read_small(path).await {
         Err(error) if is_lost(&error) => {}
         read => return read,
@@ -43,8 +43,8 @@ pub(crate) async fn read_map_file<R: Runtime>(rt: &R, path: &Path) -> io::Result
 }
 
 /// The same at a start: what the disk has lost of one partition is no reason not to start.
-pub(crate) async fn find_map<R: Runtime>(
-    rt: &R,
+pub(crate) async fn find_map(
+    rt: &Runtime,
     folder: &Path,
     base_offset: Offset,
 ) -> Result<Option<SegmentMap>, Error> {
@@ -58,24 +58,24 @@ pub(crate) async fn find_map<R: Runtime>(
 }
 
 /// Writes a whole new map; it replaces the old one once it is durable.
-pub(crate) async fn replace_map<R: Runtime>(
-    rt: &R,
+pub(crate) async fn replace_map(
+    rt: &Runtime,
     map: &mut SegmentMap,
     path: &Path,
     block: u32,
-) -> io::Result<R::File> {
+) -> io::Result<File> {
     let file = write_beside(rt, map, path, block).await?;
     put_in_place(rt, path).await?;
     Ok(file)
 }
 
 /// Writes a whole new map beside the old one, durably. The old one counts.
-pub(crate) async fn write_beside<R: Runtime>(
-    rt: &R,
+pub(crate) async fn write_beside(
+    rt: &Runtime,
     map: &mut SegmentMap,
     path: &Path,
     block: u32,
-) -> io::Result<R::File> {
+) -> io::Result<File> {
     let file = open_or_create(rt, &replacement_path(path), true).await?;
     let encoded = map.encode_whole(block.max(file.alignment()));
     let bytes = count(encoded.buf.len());
@@ -86,7 +86,7 @@ pub(crate) async fn write_beside<R: Runtime>(
 }
 
 /// What was written beside a map replaces it. After an error nobody knows which one counts.
-pub(crate) async fn put_in_place<R: Runtime>(rt: &R, path: &Path) -> io::Result<()> {
+pub(crate) async fn put_in_place(rt: &Runtime, path: &Path) -> io::Result<()> {
     rt.rename(&replacement_path(path), path).await?;
     match path.parent() {
         Some(folder) => rt.sync_dir(folder).await,

@@ -276,7 +276,7 @@ impl Group {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// The next cycle of a group that no other job works on.
     pub(crate) fn plan(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
         let state = self.groups.get(&group).filter(|g| !g.removed)?;

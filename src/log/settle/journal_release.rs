@@ -1,7 +1,7 @@
 //! Releasing journal files. See *Release of a journal file* in the formats.
 
 use corelog_base::{Entry, GroupId};
-use corelog_rt::{Runtime, oneshot};
+use corelog_rt::oneshot;
 
 use super::reflush::flush_newest;
 use crate::Log;
@@ -39,7 +39,7 @@ impl Group {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// The oldest file, if it is time to release it. What would only be copied from one file to the
     /// next does not count as a reason: the journal has more files for as long as it is there.
     fn release_due(&mut self) -> Option<u64> {
@@ -133,7 +133,7 @@ impl<F: Clone> Core<F> {
 
 /// Releases the oldest journal file whenever it is time, until the journal is closed. While the log
 /// closes, only what waits for room is a reason.
-pub(crate) async fn release_files<R: Runtime>(log: Log<R>) {
+pub(crate) async fn release_files(log: Log) {
     loop {
         let due = log.with(|c| {
             if c.journal.is_closed() || c.disk.is_fenced() {
@@ -151,7 +151,7 @@ pub(crate) async fn release_files<R: Runtime>(log: Log<R>) {
     }
 }
 
-async fn release<R: Runtime>(log: &Log<R>, sequence: u64) {
+async fn release(log: &Log, sequence: u64) {
     for groups in log
         .with(|c| c.worth_settling(sequence))
         .chunks(SIDE_BY_SIDE)
@@ -188,7 +188,7 @@ async fn release<R: Runtime>(log: &Log<R>, sequence: u64) {
     log.wake.write.notify();
 }
 
-async fn settle_all<R: Runtime>(log: &Log<R>, groups: &[GroupId]) {
+async fn settle_all(log: &Log, groups: &[GroupId]) {
     let mut ends = Vec::new();
     for group in groups {
         let (sender, receiver) = oneshot();

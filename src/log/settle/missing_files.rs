@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use corelog_rt::{File, OpenMode, Runtime};
+use corelog_rt::OpenMode;
 
 use crate::codec::round_up;
 use crate::disk::files::open_or_create;
@@ -19,7 +19,7 @@ use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Log};
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// The newest segment has other files now. `is_lost`: its own was empty until now.
     fn apply_replaced(&mut self, map: SegmentMap, is_lost: bool) {
         // Readers may still have the old file open. Others see what is there now.
@@ -40,7 +40,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Puts files in the place of those of the group's newest segment that are gone; `error` says that one is. The
     /// caller may try again.
     ///

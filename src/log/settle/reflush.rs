@@ -34,7 +34,7 @@ struct Unsure {
 
 /// Writes and flushes the newest segment and map of a group again, if they were found at the start
 /// and hold more than the journal knows to be settled. The caller may then release that journal.
-pub(crate) async fn flush_newest<R: Runtime>(log: &Log<R>, group: GroupId) -> Result<(), Error> {
+pub(crate) async fn flush_newest(log: &Log, group: GroupId) -> Result<(), Error> {
     let hold = log.hold(group).await;
     let result = reflush(log, &hold).await;
     log.release_hold(hold);
@@ -43,7 +43,7 @@ pub(crate) async fn flush_newest<R: Runtime>(log: &Log<R>, group: GroupId) -> Re
 
 /// The same for a caller that holds the group. It must happen before the next cycle adds to these files, because its
 /// flushes say nothing of what was there.
-pub(crate) async fn reflush<R: Runtime>(log: &Log<R>, hold: &Hold) -> Result<(), Error> {
+pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
     match flush_unsure(log, hold.group()).await {
         Err(error) if error.is_missing() => {
             log.replace_missing(hold, error).await?;
@@ -53,7 +53,7 @@ pub(crate) async fn reflush<R: Runtime>(log: &Log<R>, hold: &Hold) -> Result<(),
     }
 }
 
-async fn flush_unsure<R: Runtime>(log: &Log<R>, group: GroupId) -> Result<(), Error> {
+async fn flush_unsure(log: &Log, group: GroupId) -> Result<(), Error> {
     let found = log.with(|c| {
         let state = c.groups.get(&group).filter(|g| g.segments.unsure)?;
         let map = state.segments.newest.clone()?;
@@ -71,7 +71,7 @@ async fn flush_unsure<R: Runtime>(log: &Log<R>, group: GroupId) -> Result<(), Er
     }
 }
 
-async fn flush<R: Runtime>(log: &Log<R>, group: GroupId, unsure: Unsure) -> Result<(), Error> {
+async fn flush(log: &Log, group: GroupId, unsure: Unsure) -> Result<(), Error> {
     let path = &unsure.segment;
     let lost = rewrite_segment(&log.rt, &unsure, path)
         .await
@@ -99,7 +99,7 @@ async fn flush<R: Runtime>(log: &Log<R>, group: GroupId, unsure: Unsure) -> Resu
 }
 
 /// Positions of blocks that the disk has lost: they stay as they are.
-async fn rewrite_segment<R: Runtime>(rt: &R, unsure: &Unsure, path: &Path) -> io::Result<Vec<u64>> {
+async fn rewrite_segment(rt: &Runtime, unsure: &Unsure, path: &Path) -> io::Result<Vec<u64>> {
     let map = &unsure.map;
     let file = match rt.open(path, OpenMode::ReadWrite).await {
         // Nothing is settled in it, and its name may be lost where its map's is not.
@@ -135,7 +135,7 @@ async fn rewrite_segment<R: Runtime>(rt: &R, unsure: &Unsure, path: &Path) -> io
 }
 
 /// Writes all blocks but those that are lost.
-async fn write_others<F: File>(file: &F, bytes: &[u8], at: u64, lost: &[u64]) -> io::Result<()> {
+async fn write_others(file: &File, bytes: &[u8], at: u64, lost: &[u64]) -> io::Result<()> {
     let block = index(u64::from(file.alignment()));
     for (number, bytes) in (0..).zip(bytes.chunks(block)) {
         let at = at + number * count(block);

@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use corelog_base::{GroupId, PartitionIndex, TopicId};
-use corelog_rt::Runtime;
 
 use crate::disk::folders::remove_folder;
 use crate::disk::layout::{beside, folder, former};
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// After the deletion committed, or a quorum has confirmed the records: drops the entries and unlinks the folder. Fine if the group is
     /// unknown. Idempotent, and called again at boot for deletions that were cut short.
     ///

@@ -1,7 +1,6 @@
 //! Retention: where the log start may move, and which segments are deleted below it.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
-use corelog_rt::Runtime;
 
 use super::reflush::reflush;
 use super::rollover::before;
@@ -132,7 +131,7 @@ impl Group {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Moves the start of a group in memory.
     fn move_start(&mut self, group: GroupId, start: LogStart) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
@@ -151,7 +150,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// After the LogStart entry committed: reads below are refused at once; whole segments below
     /// are deleted once the new start is flushed. One that does not go on is ignored.
     pub fn set_start(&self, group: GroupId, start: LogStart) {

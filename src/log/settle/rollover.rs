@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset, TimestampMs};
-use corelog_rt::Runtime;
 
 use crate::Log;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
@@ -54,7 +53,7 @@ impl Group {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Has the newest segment closed and the next one begun, if it is time for that.
     pub(crate) fn roll_if_due(&self, group: GroupId, now: TimestampMs) {
         let asks = self.with(|c| {
@@ -76,7 +75,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Has the newest segment closed if some of these offsets are corrupt in it. A chunk's sum goes on from the bytes
     /// that it should have, so whatever is added to a corrupt one can't be read either.
     pub fn roll_corrupt(&self, group: GroupId, corrupt: &Range<Offset>) {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use corelog_base::{GroupId, LogIndex};
-use corelog_rt::{AlignedBuf, File, Runtime};
+use corelog_rt::{AlignedBuf, File};
 
 use super::cycle::Cycle;
 use super::reflush::reflush;
@@ -25,13 +25,13 @@ use crate::{Error, Log};
 /// Cycles of a group before others have their turn.
 const CYCLES_MAX: u32 = 8;
 
-impl<F: Clone> Core<F> {
+impl Core {
     fn committed(&self, group: GroupId) -> LogIndex {
         self.groups.get(&group).map_or(LogIndex(0), |g| g.committed)
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Settles what has been committed. On a full disk it waits for the monitor's sign; on any
     /// other failure the log is fenced.
     pub(crate) async fn settle(&self, hold: &Hold) {
@@ -128,12 +128,12 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Writes and flushes a segment's new bytes. The file, if it is open at the end.
-async fn write_segment<R: Runtime>(
-    log: &Log<R>,
+async fn write_segment(
+    log: &Log,
     cycle: &mut Cycle,
-    (mut open, path): (Option<R::File>, &Path),
+    (mut open, path): (Option<File>, &Path),
     block: u32,
-) -> io::Result<Option<R::File>> {
+) -> io::Result<Option<File>> {
     let has_work = cycle.is_new || cycle.seals || cycle.file_bytes(block) > 0;
     if open.is_none() && has_work {
         open = Some(open_or_create(&log.rt, path, cycle.is_new).await?);
@@ -179,7 +179,7 @@ async fn write_segment<R: Runtime>(
 /// What a segment's file has at the start of the block in which its bytes end. They end there if the file
 /// had a smaller alignment when they were written. The same bytes are then written again, which harms
 /// nothing if that is torn. False if the file has lost something of it: zeros take its place.
-async fn read_head<F: File>(file: &F, head: Range<u64>, block: u32) -> io::Result<(Vec<u8>, bool)> {
+async fn read_head(file: &File, head: Range<u64>, block: u32) -> io::Result<(Vec<u8>, bool)> {
     let (buf, mut lost) = (AlignedBuf::uncleared(block as usize), Vec::new());
     let (result, buf) = read_around(file, buf, head.start, &mut lost).await;
     result?;
@@ -191,12 +191,12 @@ async fn read_head<F: File>(file: &F, head: Range<u64>, block: u32) -> io::Resul
 }
 
 /// Writes and flushes a map's new record, or all of it again. The file that has it.
-async fn write_map<R: Runtime>(
-    log: &Log<R>,
+async fn write_map(
+    log: &Log,
     cycle: &mut Cycle,
-    (open, path): (Option<R::File>, &Path),
+    (open, path): (Option<File>, &Path),
     block: u32,
-) -> io::Result<R::File> {
+) -> io::Result<File> {
     let rt = &log.rt;
     if cycle.seals || !cycle.is_new && cycle.map.is_bloated() {
         return replace_map(rt, &mut cycle.map, path, block).await;
@@ -222,7 +222,7 @@ async fn write_map<R: Runtime>(
 }
 
 /// Starts jobs for groups that are due, until the log closes.
-pub(crate) async fn settle_due<R: Runtime>(log: Log<R>) {
+pub(crate) async fn settle_due(log: Log) {
     loop {
         if log.with(|c| c.disk.is_stopping()) {
             return;

@@ -5,15 +5,15 @@
 
 use std::io;
 
-use corelog_rt::{AlignedBuf, File, Runtime};
+use corelog_rt::{AlignedBuf, File};
 
 use crate::Log;
 use crate::codec::count;
 
 /// As [`File::write`].
-pub(super) async fn write_data<R: Runtime>(
-    log: &Log<R>,
-    file: &R::File,
+pub(super) async fn write_data(
+    log: &Log,
+    file: &File,
     buf: AlignedBuf,
     position: u64,
 ) -> (io::Result<()>, AlignedBuf) {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex, Monotonic, Slot, TimestampMs};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use super::group::TailEntry;
@@ -16,7 +15,7 @@ const RELEASES: u64 = 4;
 /// A disk that is merely busy makes room for a batch much sooner.
 const STARVED_AFTER: Duration = Duration::from_secs(3);
 
-impl<F: Clone> Core<F> {
+impl Core {
     pub(crate) fn may_append(&self, key: Key, bytes: u64) -> Result<(GroupId, Slot), Error> {
         let slot = self.groups.slot(key);
         let found = slot.and_then(|slot| Some((slot, self.groups.at(slot)?)));
@@ -114,7 +113,7 @@ impl<F: Clone> Core<F> {
         {
             self.enqueue(slot, first);
         }
-        #[cfg(feature = "planted")]
+        #[cfg(debug_assertions)]
         let at_once = at_once || crate::planted::is_awake(crate::planted::Bug::AcknowledgesEarly);
         if let Some((index, term)) = last
             && at_once
@@ -214,7 +213,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// How much of the budget for unsettled entries is free.
     pub fn unsettled_bytes_free(&self) -> u64 {
         self.with(|c| {

@@ -55,7 +55,7 @@ impl BulkQueue {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Whether the entries that were appended from `first` on wait for a run. If not, they are for the journal.
     pub(super) fn holds_back(
         &mut self,

@@ -37,12 +37,12 @@ pub(super) struct Memory {
     pub(super) looked_at_bytes: u64,
 }
 
-pub(crate) struct Core<F> {
+pub(crate) struct Core {
     pub options: Options,
     pub(super) placement_epoch: u32,
     pub block: u32,
     pub groups: Slots<Group>,
-    pub journal: Journal<F>,
+    pub journal: Journal,
     pub(super) memory: Memory,
     pub disk: Disk,
     pub(super) claims: Claims,
@@ -52,7 +52,7 @@ pub(crate) struct Core<F> {
     /// Groups whose files a task works on, and who waits for them.
     pub(super) busy: IdMap<GroupId, Vec<Sender<()>>>,
     pub bulk: BulkQueue,
-    pub cache: Cache<F>,
+    pub cache: Cache,
     pub compaction: CompactionQueue,
     pub positions: BatchPositions,
     /// Topics of which a log was set aside, until the broker has heard of it.
@@ -65,13 +65,13 @@ pub(crate) struct Core<F> {
     pub(super) slice_turn: Credits,
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Without any group yet.
     pub(crate) fn new(
         options: Options,
         placement_epoch: u32,
         claims: Claims,
-        journal: Journal<F>,
+        journal: Journal,
         block: u32,
     ) -> Self {
         Self {

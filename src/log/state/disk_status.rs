@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use corelog_rt::{Runtime, Space};
+use corelog_rt::Space;
 
 use super::core::Core;
 use super::load::Loads;
@@ -117,7 +117,7 @@ pub(crate) enum Distance {
     Near,
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Draws the conclusions from the free space: whether appends are taken, and what the journal
     /// may take. `again` takes up work that stopped for lack of space.
     pub(crate) fn look_at(&mut self, free_bytes: u64, again: bool) -> Distance {
@@ -163,7 +163,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// What follows from a failed write: a wait for space, or the fence.
     pub(crate) fn failed(&self, what: &str, error: &Error) {
         self.with(|c| {

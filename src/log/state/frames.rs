@@ -12,7 +12,7 @@ use crate::journal::intake::{Item, Waiting};
 use crate::journal::state::Frame;
 use crate::{Durability, Event};
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Answered when everything that waits now is flushed. None if nothing is flushed any more.
     pub(crate) fn barrier(&mut self) -> Option<Receiver<()>> {
         if self.disk.is_fenced() || self.journal.is_closed() {
@@ -177,7 +177,7 @@ impl<F: Clone> Core<F> {
     }
 
     /// A frame was written, and flushed if it asked for that. True if a group is due by it.
-    pub(crate) fn frame_done(&mut self, frame: Frame<F>, buf: AlignedBuf) -> bool {
+    pub(crate) fn frame_done(&mut self, frame: Frame, buf: AlignedBuf) -> bool {
         let mut is_due = false;
         self.stats.frames_written += 1;
         self.stats.journal_bytes_written += count(buf.len());
@@ -188,7 +188,7 @@ impl<F: Clone> Core<F> {
             let Some(state) = self.groups.get(&row.group) else {
                 continue;
             };
-            #[cfg(feature = "planted")]
+            #[cfg(debug_assertions)]
             if state.config.durability == Durability::Memory
                 && crate::planted::is_awake(crate::planted::Bug::SaysLess)
             {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use corelog_rt::{Gate, Notify, Runtime, Shared};
+use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
 use super::core::Core;
 use crate::{Checkpoints, Error, Event, Kind};
@@ -21,9 +21,9 @@ pub(crate) struct Wake {
 }
 
 /// One core's log. Cheap to clone; never leaves its thread.
-pub struct Log<R: Runtime> {
-    pub(crate) rt: R,
-    core: Shared<Core<R::File>>,
+pub struct Log {
+    pub(crate) rt: Runtime,
+    core: Shared<Core>,
     pub(crate) wake: Wake,
     pub(crate) checkpoints: Shared<Box<dyn Checkpoints>>,
     /// Holds the tasks that settle; `close` waits for it first.
@@ -33,7 +33,7 @@ pub struct Log<R: Runtime> {
     journal_gate: Gate,
 }
 
-impl<R: Runtime> Clone for Log<R> {
+impl Clone for Log {
     fn clone(&self) -> Self {
         Self {
             rt: self.rt.clone(),
@@ -46,9 +46,9 @@ impl<R: Runtime> Clone for Log<R> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// No task works on it yet.
-    pub(crate) fn new(rt: R, core: Core<R::File>, checkpoints: Box<dyn Checkpoints>) -> Self {
+    pub(crate) fn new(rt: Runtime, core: Core, checkpoints: Box<dyn Checkpoints>) -> Self {
         Self {
             rt,
             core: Shared::new(core),
@@ -59,7 +59,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core<R::File>) -> O) -> O {
+    pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core) -> O) -> O {
         self.core.with(visit)
     }
 
@@ -95,18 +95,20 @@ impl<R: Runtime> Log<R> {
 
     /// Waits until all that was appended before is flushed, whatever its group's durability. False if
     /// nothing is flushed any more.
-    pub async fn flush(&self) -> bool {
-        for (group, last) in self.with(|c| c.held_back()) {
-            while let Some(progress) = self.with(|c| c.run_before_flush(group, last)) {
-                progress.await;
+    pub fn flush(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            for (group, last) in self.with(|c| c.held_back()) {
+                while let Some(progress) = self.with(|c| c.run_before_flush(group, last)) {
+                    progress.await;
+                }
             }
-        }
-        let flushed = self.with(|c| c.barrier());
-        self.wake.write.notify();
-        match flushed {
-            Some(flushed) => flushed.await.is_some(),
-            None => false,
-        }
+            let flushed = self.with(|c| c.barrier());
+            self.wake.write.notify();
+            match flushed {
+                Some(flushed) => flushed.await.is_some(),
+                None => false,
+            }
+        })
     }
 
     /// Ends the settles at work, writes and flushes what is pending, releasing journal files for it
@@ -115,25 +117,27 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// `Fenced` if a disk failed, or stays full: what was not written is lost, which for groups with
     /// `Durability::Memory` may be acknowledged records.
-    pub async fn close(&self) -> Result<(), Error> {
-        self.with(|c| c.disk.begin_close());
-        self.wake.bulk.notify();
-        self.wake.settle.notify();
-        self.wake.release.notify();
-        self.wake.monitor.notify();
-        self.wake.scrub.notify();
-        self.wake.write.notify();
-        self.gate.close().await;
-        self.with(|c| c.journal.begin_close());
-        self.wake.write.notify();
-        self.wake.grow.notify();
-        self.wake.release.notify();
-        self.wake.monitor.notify();
-        self.journal_gate.close().await;
-        self.with(|c| c.close_files());
-        match self.with(|c| c.disk.is_fenced()) {
-            true => Err(Error::new(Kind::Fenced, "close log")),
-            false => Ok(()),
-        }
+    pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.with(|c| c.disk.begin_close());
+            self.wake.bulk.notify();
+            self.wake.settle.notify();
+            self.wake.release.notify();
+            self.wake.monitor.notify();
+            self.wake.scrub.notify();
+            self.wake.write.notify();
+            self.gate.close().await;
+            self.with(|c| c.journal.begin_close());
+            self.wake.write.notify();
+            self.wake.grow.notify();
+            self.wake.release.notify();
+            self.wake.monitor.notify();
+            self.journal_gate.close().await;
+            self.with(|c| c.close_files());
+            match self.with(|c| c.disk.is_fenced()) {
+                true => Err(Error::new(Kind::Fenced, "close log")),
+                false => Ok(()),
+            }
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! At most one task works on a group's files at a time. It takes a [`Hold`] first.
 
 use corelog_base::GroupId;
-use corelog_rt::{Runtime, oneshot};
+use corelog_rt::oneshot;
 
 use super::core::Core;
 use crate::Log;
@@ -15,7 +15,7 @@ impl Hold {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     pub(super) fn take(&mut self, group: GroupId) -> Option<Hold> {
         if self.busy.contains_key(&group) {
             return None;
@@ -33,7 +33,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Waits until nobody works on the group, and takes it.
     pub(crate) async fn hold(&self, group: GroupId) -> Hold {
         loop {

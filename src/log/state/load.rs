@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use corelog_rt::{Credits, Runtime};
+use corelog_rt::Credits;
 
 use super::core::Core;
 use crate::Log;
@@ -94,7 +94,7 @@ impl Loads {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// If writes to segments are to be sliced now: the size of a slice, and the turn that each must take.
     ///
     /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes
@@ -108,7 +108,7 @@ impl<F: Clone> Core<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Ends an interval in which this core had these users, and gives the load of the whole node. While a repair comes in
     /// beside producers, segments are written in small slices.
     pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {

@@ -1,11 +1,10 @@
 //! What log lines call a group.
 
 use corelog_base::GroupId;
-use corelog_rt::Runtime;
 
 use super::handle::Log;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Log lines use this name from now on. It is not stored.
     pub fn set_name(&self, group: GroupId, name: String) {
         self.with(|c| {

@@ -3,14 +3,13 @@
 use std::ops::Range;
 
 use corelog_base::{GroupId, Offset, TopicId};
-use corelog_rt::Runtime;
 
 use super::core::Core;
 use crate::codec::{count, count_u32};
 use crate::segment::map::SegmentMap;
 use crate::{CoreStats, Error, Event, FlushTimes, Kind, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Tells the broker of offsets for which the disk gives nothing, unless the segment went meanwhile.
     pub(crate) fn report_unreadable(&self, map: &SegmentMap, range: Range<Offset>) {
         let group = map.group;
@@ -97,7 +96,7 @@ impl<R: Runtime> Log<R> {
     }
 }
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Tells the broker what the start has missed of segments.
     pub(crate) fn tell_missing(&mut self) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();

@@ -15,7 +15,7 @@ const WAVES: usize = 8;
 /// While memory is short, the settler looks for such groups each time that 1/64 of the budget was filled.
 const LOOKS: u64 = 64;
 
-impl<F: Clone> Core<F> {
+impl Core {
     /// Puts a group into the queue, once. What goes around the journal comes first: much memory
     /// comes free by one record in a map.
     pub(crate) fn ask(&mut self, group: GroupId) {

@@ -10,8 +10,8 @@ use crate::{AsideFile, Error, Finding, Scan};
 
 /// Each file that a group's checkpoint names must be there and pass its checksum, unless all of its transactions ended
 /// below the log start or in compacted segments.
-pub(crate) async fn check_named<R: Runtime>(
-    rt: &R,
+pub(crate) async fn check_named(
+    rt: &Runtime,
     dir: &Path,
     scan: &Scan,
     named: &dyn Fn(&[u8]) -> Vec<AsideFile>,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{Entry, EntryKind, GroupId, Offset, PartitionIndex, TopicId};
 use corelog_record::BatchHeader;
-use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+use corelog_rt::{AlignedBuf, BoxFuture, File, OpenMode, Runtime};
 
 use super::verify::journals;
 use crate::codec::{count, index, round_up};
@@ -53,43 +53,49 @@ pub struct Salvaged {
 ///
 /// # Errors
 /// `Io` if a file cannot be read or written at all. Corruption is no error.
-pub async fn salvage<R: Runtime>(rt: &R, dir: &Path, out: &Path) -> Result<Vec<Salvaged>, Error> {
-    let ids = journals(rt, dir).await?;
-    let restored = look(rt, dir, &ids, &|_| ()).await?;
-    let mut all = Vec::new();
-    for (group, from) in restored.folders(dir) {
-        if group.group == GroupId::METADATA {
-            continue;
+pub fn salvage<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    out: &'a Path,
+) -> BoxFuture<'a, Result<Vec<Salvaged>, Error>> {
+    Box::pin(async move {
+        let ids = journals(rt, dir).await?;
+        let restored = look(rt, dir, &ids, &|_| ()).await?;
+        let mut all = Vec::new();
+        for (group, from) in restored.folders(dir) {
+            if group.group == GroupId::METADATA {
+                continue;
+            }
+            let name = format!("{}-{}", group.topic, group.partition);
+            let place = (group.topic, group.partition);
+            let saved = Saved::new(group.start.offset);
+            let known = (&group.entries[..], group.settled.next_offset);
+            all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
         }
-        let name = format!("{}-{}", group.topic, group.partition);
-        let place = (group.topic, group.partition);
-        let saved = Saved::new(group.start.offset);
-        let known = (&group.entries[..], group.settled.next_offset);
-        all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
-    }
-    for KeptLog {
-        topic,
-        partition,
-        path: from,
-    } in earlier_logs(rt, dir, None).await?
-    {
-        let files = newest(&list(rt, &from).await?);
-        let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
-            continue;
-        };
-        let name = format!("{topic}-{}", name.display());
-        let place = (topic, partition);
-        let saved = Saved::new(*first);
-        let known = (&[][..], Offset(0));
-        all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
-    }
-    all.sort_by_key(|s| (s.topic, s.partition));
-    Ok(all)
+        for KeptLog {
+            topic,
+            partition,
+            path: from,
+        } in earlier_logs(rt, dir, None).await?
+        {
+            let files = newest(&list(rt, &from).await?);
+            let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
+                continue;
+            };
+            let name = format!("{topic}-{}", name.display());
+            let place = (topic, partition);
+            let saved = Saved::new(*first);
+            let known = (&[][..], Offset(0));
+            all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
+        }
+        all.sort_by_key(|s| (s.topic, s.partition));
+        Ok(all)
+    })
 }
 
 /// `entries` are those of the journal, and `end` is where the log says that it ends.
-async fn salvage_log<R: Runtime>(
-    rt: &R,
+async fn salvage_log(
+    rt: &Runtime,
     from: &Path,
     (out, name, (topic, partition)): (&Path, String, (TopicId, PartitionIndex)),
     mut saved: Saved,
@@ -140,8 +146,8 @@ async fn salvage_log<R: Runtime>(
 
 /// A segment's file as far as it can be read, and its map's tail; and where the map says that it
 /// ends.
-async fn read_segment<R: Runtime>(
-    rt: &R,
+async fn read_segment(
+    rt: &Runtime,
     from: &Path,
     base: Offset,
     generation: u32,
@@ -165,7 +171,7 @@ async fn read_segment<R: Runtime>(
     Ok((bytes, map.map(|map| map.settled.next_offset)))
 }
 
-async fn read_file<F: File>(file: &F) -> std::io::Result<Vec<u8>> {
+async fn read_file(file: &File) -> std::io::Result<Vec<u8>> {
     let length = file.bytes().await?;
     let block = u64::from(file.alignment());
     let mut bytes = Vec::new();
@@ -187,7 +193,7 @@ async fn read_file<F: File>(file: &F) -> std::io::Result<Vec<u8>> {
 }
 
 /// Writes what was collected as one segment; None if there is nothing.
-async fn write<R: Runtime>(rt: &R, to: &Path, saved: &mut Saved) -> Result<Option<PathBuf>, Error> {
+async fn write(rt: &Runtime, to: &Path, saved: &mut Saved) -> Result<Option<PathBuf>, Error> {
     let (Some(base), bytes) = (saved.base.take(), std::mem::take(&mut saved.sound)) else {
         return Ok(None);
     };

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
+use corelog_rt::{AlignedBuf, BoxFuture, OpenMode, Runtime};
 
 use super::aside_check::check_named;
 use crate::codec::{count, index, round_up};
@@ -42,7 +42,7 @@ pub struct Finding {
 ///
 /// # Errors
 /// `Io` if a file cannot be read at all.
-pub async fn verify<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<Finding>, Error> {
+pub async fn verify(rt: &Runtime, dir: &Path) -> Result<Vec<Finding>, Error> {
     verify_with(rt, dir, &|_| Vec::new()).await
 }
 
@@ -50,63 +50,66 @@ pub async fn verify<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<Finding>, Erro
 ///
 /// # Errors
 /// As [`verify`].
-pub async fn verify_with<R: Runtime>(
-    rt: &R,
-    dir: &Path,
-    named: &dyn Fn(&[u8]) -> Vec<AsideFile>,
-) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
-    let journals = journals(rt, dir).await?;
-    for id in &journals {
-        let journal = read_journal(rt, dir, *id, &|_| false, &|_| ()).await?;
-        journal_findings(&journal, &mut findings);
-    }
-    let restored = look(rt, dir, &journals, &|_| ()).await?;
-    for group in restored.groups() {
-        for corruption in &group.corruption {
+pub fn verify_with<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    named: &'a dyn Fn(&[u8]) -> Vec<AsideFile>,
+) -> BoxFuture<'a, Result<Vec<Finding>, Error>> {
+    Box::pin(async move {
+        let mut findings = Vec::new();
+        let journals = journals(rt, dir).await?;
+        for id in &journals {
+            let journal = read_journal(rt, dir, *id, &|_| false, &|_| ()).await?;
+            journal_findings(&journal, &mut findings);
+        }
+        let restored = look(rt, dir, &journals, &|_| ()).await?;
+        for group in restored.groups() {
+            for corruption in &group.corruption {
+                findings.push(Finding {
+                    path: folder(dir, group.topic, group.partition),
+                    bytes: 0..0,
+                    group: Some(group.group),
+                    offsets: Some(corruption.base_offset..corruption.next_offset),
+                    what: format!(
+                        "entries {} to {} are lost",
+                        corruption.first, corruption.last
+                    ),
+                });
+            }
+        }
+        for group in restored.without_record() {
             findings.push(Finding {
-                path: folder(dir, group.topic, group.partition),
+                path: dir.join("journal"),
                 bytes: 0..0,
-                group: Some(group.group),
-                offsets: Some(corruption.base_offset..corruption.next_offset),
-                what: format!(
-                    "entries {} to {} are lost",
-                    corruption.first, corruption.last
-                ),
+                group: Some(*group),
+                offsets: None,
+                what: "the record of a group is lost, and with it what was not in segments yet"
+                    .into(),
             });
         }
-    }
-    for group in restored.without_record() {
-        findings.push(Finding {
-            path: dir.join("journal"),
-            bytes: 0..0,
-            group: Some(*group),
-            offsets: None,
-            what: "the record of a group is lost, and with it what was not in segments yet".into(),
-        });
-    }
-    let logs = restored.folders(dir);
-    let logs: BTreeMap<PathBuf, Offset> = logs.map(|(g, f)| (f, g.start.offset)).collect();
-    // A log that is to take another one's place counts instead of that one.
-    let snapshots: Vec<&PathBuf> = logs.keys().filter(|folder| is_beside(folder)).collect();
-    for folder in folders(rt, dir).await? {
-        let counts = match is_beside(&folder) {
-            true => snapshots.contains(&&folder),
-            false => !snapshots.contains(&&beside(&folder)),
-        };
-        if counts {
-            let start = logs.get(&folder).copied();
-            check_folder(rt, &folder, start, &mut findings).await?;
+        let logs = restored.folders(dir);
+        let logs: BTreeMap<PathBuf, Offset> = logs.map(|(g, f)| (f, g.start.offset)).collect();
+        // A log that is to take another one's place counts instead of that one.
+        let snapshots: Vec<&PathBuf> = logs.keys().filter(|folder| is_beside(folder)).collect();
+        for folder in folders(rt, dir).await? {
+            let counts = match is_beside(&folder) {
+                true => snapshots.contains(&&folder),
+                false => !snapshots.contains(&&beside(&folder)),
+            };
+            if counts {
+                let start = logs.get(&folder).copied();
+                check_folder(rt, &folder, start, &mut findings).await?;
+            }
         }
-    }
-    findings.extend(check_named(rt, dir, &restored, named).await?);
-    let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
-    let starts: BTreeMap<GroupId, Offset> = starts.collect();
-    for finding in &mut findings {
-        let start = finding.group.and_then(|group| starts.get(&group));
-        finding.leave_out_below(start.copied().unwrap_or_default());
-    }
-    Ok(findings)
+        findings.extend(check_named(rt, dir, &restored, named).await?);
+        let starts = restored.groups().iter().map(|g| (g.group, g.start.offset));
+        let starts: BTreeMap<GroupId, Offset> = starts.collect();
+        for finding in &mut findings {
+            let start = finding.group.and_then(|group| starts.get(&group));
+            finding.leave_out_below(start.copied().unwrap_or_default());
+        }
+        Ok(findings)
+    })
 }
 
 impl Finding {
@@ -129,7 +132,7 @@ impl Finding {
 }
 
 /// The journals that are there, whatever the placement says.
-pub(crate) async fn journals<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<JournalId>, Error> {
+pub(crate) async fn journals(rt: &Runtime, dir: &Path) -> Result<Vec<JournalId>, Error> {
     let entries = list(rt, &dir.join("journal")).await?;
     let names = entries.iter().filter_map(|e| e.name.to_str());
     Ok(names
@@ -144,7 +147,7 @@ fn is_beside(folder: &Path) -> bool {
 }
 
 /// Every partition's folder, and those of logs that are to take a partition's place.
-async fn folders<R: Runtime>(rt: &R, dir: &Path) -> Result<Vec<PathBuf>, Error> {
+async fn folders(rt: &Runtime, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let topics = dir.join("topics");
     let mut found = Vec::new();
     for topic in list(rt, &topics).await? {
@@ -209,8 +212,8 @@ fn gap_of(file: &FoundFile, sequence: u64) -> Option<Range<u64>> {
     Some(gap.clone())
 }
 
-async fn check_folder<R: Runtime>(
-    rt: &R,
+async fn check_folder(
+    rt: &Runtime,
     folder: &Path,
     start: Option<Offset>,
     findings: &mut Vec<Finding>,
@@ -265,7 +268,7 @@ async fn check_folder<R: Runtime>(
 }
 
 /// Empty if the disk gives nothing of it.
-async fn read_map<R: Runtime>(rt: &R, path: &Path) -> Result<Vec<u8>, Error> {
+async fn read_map(rt: &Runtime, path: &Path) -> Result<Vec<u8>, Error> {
     match read_map_file(rt, path).await {
         Err(error) if is_lost(&error) => Ok(Vec::new()),
         read => read.map_err(|e| Error::io("read segment map", path, e)),
@@ -291,8 +294,8 @@ impl Check<'_> {
     }
 }
 
-async fn check_segment<R: Runtime>(
-    rt: &R,
+async fn check_segment(
+    rt: &Runtime,
     folder: &Path,
     map: &SegmentMap,
     findings: &mut Vec<Finding>,
@@ -410,56 +413,58 @@ impl Walk {
 ///
 /// # Errors
 /// `Io` if a file cannot be read at all.
-pub async fn dump<R: Runtime>(
-    rt: &R,
-    dir: &Path,
-    line: &mut dyn FnMut(String),
-) -> Result<(), Error> {
-    for id in journals(rt, dir).await? {
-        let journal = read_journal(rt, dir, id, &|_| false, &|_| ()).await?;
-        let verdict = &journal.verdict;
-        line(format!(
-            "journal {:016x}: live from {}, flushed through {}, last {}",
-            id.0, verdict.live_from, verdict.flushed_through, verdict.last
-        ));
-        for file in &journal.files {
-            for (at, h) in &file.frames {
+pub fn dump<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    line: &'a mut dyn FnMut(String),
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        for id in journals(rt, dir).await? {
+            let journal = read_journal(rt, dir, id, &|_| false, &|_| ()).await?;
+            let verdict = &journal.verdict;
+            line(format!(
+                "journal {:016x}: live from {}, flushed through {}, last {}",
+                id.0, verdict.live_from, verdict.flushed_through, verdict.last
+            ));
+            for file in &journal.files {
+                for (at, h) in &file.frames {
+                    line(format!(
+                        "frame {} at {at} of {:08}.journal: {} bytes, {} entries, {} groups",
+                        h.sequence, file.number, h.bytes, h.entries, h.rows
+                    ));
+                }
+            }
+        }
+        for folder in folders(rt, dir).await? {
+            let entries = list(rt, &folder).await?;
+            let gone = look_at_compacted(rt, &folder, &entries).await?.gone;
+            for (base_offset, _) in numbers(&entries, ".map") {
+                let path = map_path(&folder, base_offset);
+                if gone.contains(&path) {
+                    line(format!("map {}: replaced by compaction", path.display()));
+                    continue;
+                }
+                let bytes = read_map(rt, &path).await?;
+                let Some(map) = parse_map(&bytes).map else {
+                    line(format!("map {}: no sound record", path.display()));
+                    continue;
+                };
                 line(format!(
-                    "frame {} at {at} of {:08}.journal: {} bytes, {} entries, {} groups",
-                    h.sequence, file.number, h.bytes, h.entries, h.rows
+                    "segment {}: group {}, {} bytes, offsets {}..{}, {} runs, {}",
+                    segment_path(&folder, base_offset, map.generation).display(),
+                    map.group,
+                    map.whole,
+                    map.base_offset,
+                    map.settled.next_offset,
+                    map.runs.len(),
+                    match (map.sealed, map.generation) {
+                        (false, _) => "open".to_owned(),
+                        (true, 0) => "sealed".to_owned(),
+                        (true, _) => format!("compacted, clean below {}", map.clean),
+                    },
                 ));
             }
         }
-    }
-    for folder in folders(rt, dir).await? {
-        let entries = list(rt, &folder).await?;
-        let gone = look_at_compacted(rt, &folder, &entries).await?.gone;
-        for (base_offset, _) in numbers(&entries, ".map") {
-            let path = map_path(&folder, base_offset);
-            if gone.contains(&path) {
-                line(format!("map {}: replaced by compaction", path.display()));
-                continue;
-            }
-            let bytes = read_map(rt, &path).await?;
-            let Some(map) = parse_map(&bytes).map else {
-                line(format!("map {}: no sound record", path.display()));
-                continue;
-            };
-            line(format!(
-                "segment {}: group {}, {} bytes, offsets {}..{}, {} runs, {}",
-                segment_path(&folder, base_offset, map.generation).display(),
-                map.group,
-                map.whole,
-                map.base_offset,
-                map.settled.next_offset,
-                map.runs.len(),
-                match (map.sealed, map.generation) {
-                    (false, _) => "open".to_owned(),
-                    (true, 0) => "sealed".to_owned(),
-                    (true, _) => format!("compacted, clean below {}", map.clean),
-                },
-            ));
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }

@@ -1,12 +1,11 @@
 //! The calls by which the broker appends and commits entries.
 
 use corelog_base::{Entry, GroupId, HardState, Key, LogIndex};
-use corelog_rt::Runtime;
 
 use super::owned_entries::own;
 use crate::{Error, Kind, Log};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether an append of `bytes` would be taken now: ask before proposing.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use corelog_base::GroupId;
-use corelog_rt::{AlignedBuf, File, Notify, OpenMode, Runtime, Shared};
+use corelog_rt::{AlignedBuf, File, Notify, OpenMode, Shared};
 
 use super::run_layout::lay_out;
 use crate::Log;
@@ -30,7 +30,7 @@ struct Flight {
 }
 
 /// Gives groups their turns until the log closes.
-pub(crate) async fn write_bulk<R: Runtime>(log: Log<R>) {
+pub(crate) async fn write_bulk(log: Log) {
     while !log.with(|c| c.disk.is_stopping()) {
         let now = log.rt.now();
         while let Some((group, notify)) = log.with(|c| c.begin_turn(now)) {
@@ -42,7 +42,7 @@ pub(crate) async fn write_bulk<R: Runtime>(log: Log<R>) {
     log.wake.write.notify();
 }
 
-async fn take_turn<R: Runtime>(log: Log<R>, group: GroupId, notify: Notify) {
+async fn take_turn(log: Log, group: GroupId, notify: Notify) {
     match open_segment(&log, group).await {
         Ok(file) => write_runs(&log, group, file, &notify).await,
         Err(error) => fail(&log, group, &error),
@@ -61,7 +61,7 @@ async fn take_turn<R: Runtime>(log: Log<R>, group: GroupId, notify: Notify) {
 
 /// Runs count in their order, whichever the disk has done first: nothing refers to one behind a run that failed. When
 /// this returns nothing is under way, so that whoever writes to the segment next is alone.
-async fn write_runs<R: Runtime>(log: &Log<R>, group: GroupId, file: R::File, notify: &Notify) {
+async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
     let mut flights: VecDeque<Flight> = VecDeque::new();
     let mut course = Course::Begins;
     loop {
@@ -89,13 +89,7 @@ async fn write_runs<R: Runtime>(log: &Log<R>, group: GroupId, file: R::File, not
 }
 
 /// Starts to write a run. None if the group has gone back to the journal.
-fn take_off<R: Runtime>(
-    log: &Log<R>,
-    group: GroupId,
-    run: Run,
-    file: &R::File,
-    notify: &Notify,
-) -> Option<Flight> {
+fn take_off(log: &Log, group: GroupId, run: Run, file: &File, notify: &Notify) -> Option<Flight> {
     let block = log.with(|c| u64::from(c.block.max(file.alignment())));
     let position = run.chain.position - count(run.chain.tail.len());
     if position != round_down(run.chain.position, block) {
@@ -108,7 +102,7 @@ fn take_off<R: Runtime>(
     let mut buf = log.with(|c| c.buffers.take(data + index(block)));
     let (placed, end) = lay_out(&run, &mut buf, block);
     log.with(|c| c.run_started(group, end));
-    #[cfg(feature = "planted")]
+    #[cfg(debug_assertions)]
     let placed = if crate::planted::is_awake(crate::planted::Bug::RefersEarly) {
         log.with(|c| c.run_done(group, &run, placed, log.rt.now()));
         log.wake.write.notify();
@@ -132,7 +126,7 @@ fn take_off<R: Runtime>(
 }
 
 /// The disk has answered.
-fn land<R: Runtime>(log: &Log<R>, group: GroupId, flight: Flight, (result, buf): Written) {
+fn land(log: &Log, group: GroupId, flight: Flight, (result, buf): Written) {
     let bytes = count(buf.len());
     log.with(|c| c.buffers.give(buf));
     if let Err(error) = result {
@@ -149,7 +143,7 @@ fn land<R: Runtime>(log: &Log<R>, group: GroupId, flight: Flight, (result, buf):
     log.wake.write.notify();
 }
 
-fn fail<R: Runtime>(log: &Log<R>, group: GroupId, error: &io::Error) {
+fn fail(log: &Log, group: GroupId, error: &io::Error) {
     log.with(|c| c.run_failed(group, error));
     log.wake.write.notify();
     log.wake.events.notify();
@@ -157,7 +151,7 @@ fn fail<R: Runtime>(log: &Log<R>, group: GroupId, error: &io::Error) {
 
 /// The group's newest segment. During the group's turn nobody else opens it: the cycles that settle what was placed
 /// write maps only.
-async fn open_segment<R: Runtime>(log: &Log<R>, group: GroupId) -> io::Result<R::File> {
+async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
     let found = log.with(|c| {
         let state = c.groups.get(&group)?;
         let id = state.segments.newest.as_ref()?.id();

@@ -1,11 +1,9 @@
 //! Whether the disk takes anything at present.
 
-use corelog_rt::Runtime;
-
 use crate::Log;
 use crate::journal::state::HANGS_AFTER;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether the disk takes nothing at present: it is full, it hangs, or a batch has found no room for seconds. Called
     /// again and again, it finds out even if nobody writes: an empty frame goes to the journal now and then.
     pub fn is_stuck(&self) -> bool {

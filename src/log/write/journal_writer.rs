@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use corelog_rt::{File, Runtime, timeout};
+use corelog_rt::timeout;
 
 use crate::codec::count;
 use crate::journal::file_io::{create, write_once, write_zeros};
@@ -18,7 +18,7 @@ const CLOSE_AFTER: Duration = Duration::from_secs(3);
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
 /// Writes frames until the log is closed or fenced.
-pub(crate) async fn write_frames<R: Runtime>(log: Log<R>) {
+pub(crate) async fn write_frames(log: Log) {
     loop {
         if log.with(|c| c.disk.is_fenced()) {
             end(&log);
@@ -69,7 +69,7 @@ pub(crate) async fn write_frames<R: Runtime>(log: Log<R>) {
 }
 
 /// The other tasks of the journal end with the one that writes it.
-fn end<R: Runtime>(log: &Log<R>) {
+fn end(log: &Log) {
     log.wake.grow.notify();
     log.wake.release.notify();
     log.wake.monitor.notify();
@@ -77,7 +77,7 @@ fn end<R: Runtime>(log: &Log<R>) {
 
 /// Room comes by growth or release. A log that is closing waits for it as long as somebody makes
 /// some; on a disk that stays full it gives up.
-async fn wait_for_room<R: Runtime>(log: &Log<R>) {
+async fn wait_for_room(log: &Log) {
     loop {
         let room = log.wake.write.notified();
         if !log.with(|c| c.disk.is_closing()) {
@@ -86,9 +86,8 @@ async fn wait_for_room<R: Runtime>(log: &Log<R>) {
         if timeout(&log.rt, CLOSE_AFTER, room).await.is_ok() {
             return;
         }
-        let makes_room = |c: &mut Core<R::File>| {
-            c.journal.is_growing() || c.is_any_held() && !c.disk.is_settle_stalled()
-        };
+        let makes_room =
+            |c: &mut Core| c.journal.is_growing() || c.is_any_held() && !c.disk.is_settle_stalled();
         if !log.with(makes_room) {
             log.with(|c| c.fence("closed while the journal had no room".into()));
             log.wake.events.notify();
@@ -97,7 +96,7 @@ async fn wait_for_room<R: Runtime>(log: &Log<R>) {
     }
 }
 
-async fn write<R: Runtime>(log: &Log<R>, mut frame: Frame<R::File>) {
+async fn write(log: &Log, mut frame: Frame) {
     let mut buf = frame.buf.take().expect("a frame has its buffer");
     let (result, buf) = loop {
         let (result, back) = write_once(&frame, buf).await;
@@ -130,7 +129,7 @@ async fn write<R: Runtime>(log: &Log<R>, mut frame: Frame<R::File>) {
 }
 
 /// The disk has no room for a longer file. False unless the frame has found a place in another file.
-async fn relocate<R: Runtime>(log: &Log<R>, frame: &mut Frame<R::File>, bytes: u64) -> bool {
+async fn relocate(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
     let Some((left, length)) = log.with(|c| c.journal.relocate(frame, bytes)) else {
         return false;
     };
@@ -145,7 +144,7 @@ async fn relocate<R: Runtime>(log: &Log<R>, frame: &mut Frame<R::File>, bytes: u
 }
 
 /// A frame did not get its room on the disk: back-pressure. False if nobody should wait any longer.
-async fn wait_for_disk<R: Runtime>(log: &Log<R>, error: &io::Error) -> bool {
+async fn wait_for_disk(log: &Log, error: &io::Error) -> bool {
     let closing = log.with(|c| {
         if !c.disk.is_full() {
             let dir = c.options.dir.display();
@@ -162,7 +161,7 @@ async fn wait_for_disk<R: Runtime>(log: &Log<R>, error: &io::Error) -> bool {
 }
 
 /// Prewrites journal files ahead of use until the log is closed or fenced.
-pub(crate) async fn grow_files<R: Runtime>(log: Log<R>) {
+pub(crate) async fn grow_files(log: Log) {
     loop {
         let next = log.with(|c| {
             if c.disk.is_fenced() || c.journal.is_closed() {

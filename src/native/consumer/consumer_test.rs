@@ -299,6 +299,7 @@ async fn new_partitions_are_read_from_their_beginning() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 async fn a_broker_that_is_gone_is_told_in_time() {
     let fake = Fake::start(1, 1).await;
     let time = Duration::from_millis(200);

@@ -231,6 +231,7 @@ async fn what_was_handed_over_is_sent_when_the_producer_is_dropped() {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 async fn time_that_is_up_is_an_error_that_says_why() {
     let fake = Fake::start(1, 1).await;
     let producer = fake.client().await.producer(TOPIC);

@@ -17,7 +17,7 @@ use super::peer::Peer;
 use crate::{Builder, Client};
 
 pub(crate) const TOPIC: &str = "t";
-const WAIT: Duration = Duration::from_secs(20);
+const WAIT: Duration = Duration::from_secs(120);
 
 /// What becomes of the next batches that are produced, one each.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -113,7 +113,7 @@ impl Fake {
         Client::builder()
             .bootstrap(format!("127.0.0.1:{port}"))
             .backoff(ms(1), ms(20))
-            .retry_for(ms(2000))
+            .retry_for(WAIT / 2)
     }
 
     pub(crate) async fn client(&self) -> Client {

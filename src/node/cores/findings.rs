@@ -1,7 +1,6 @@
 //! The channel by which the housekeeping thread tells `corelog cluster health` something.
 
 use corelog_broker::{Broker, Finding, FindingKind, Subject};
-use corelog_rt::Runtime;
 
 /// Changes that wait for core 0. They gather while it starts or hangs.
 const CHANGES_MAX: usize = 1024;
@@ -31,7 +30,7 @@ impl Reporter {
     }
 
     /// Runs on core 0 until it ends.
-    pub(crate) fn forward<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(crate) fn forward(&self, broker: &Broker) {
         let (changes, told) = (self.receiver.clone(), broker.clone());
         broker.runtime().spawn(async move {
             while let Ok((kind, subject, finding)) = changes.recv_async().await {

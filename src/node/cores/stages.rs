@@ -107,22 +107,22 @@ pub(crate) struct Channels {
 }
 
 /// How far a core has come.
-enum Stage<R: Runtime> {
+enum Stage {
     Idle,
-    Opened(Opened<R>, Option<Transport<R>>, Scanned),
-    Started(Broker<R>, Option<Transport<R>>),
-    Serving(Broker<R>, Option<Transport<R>>, Listeners<R>),
+    Opened(Opened, Option<Transport>, Scanned),
+    Started(Broker, Option<Transport>),
+    Serving(Broker, Option<Transport>, Listeners),
 }
 
 /// Of one core.
-struct Listeners<R: Runtime> {
+struct Listeners {
     /// One for each listener.
-    kafka: Vec<Door<R>>,
-    native: Option<Door<R>>,
+    kafka: Vec<Door>,
+    native: Option<Door>,
 }
 
-impl<R: Runtime> Listeners<R> {
-    async fn open(broker: &Broker<R>, plan: &Plan) -> Result<Self, String> {
+impl Listeners {
+    async fn open(broker: &Broker, plan: &Plan) -> Result<Self, String> {
         let options = |kind, name: &str| corelog_front::Options {
             tls: plan.tls.of(kind, name),
             sasl: plan.logins.of(kind, name),
@@ -150,7 +150,7 @@ impl<R: Runtime> Listeners<R> {
         Ok(listeners)
     }
 
-    fn stats(&self, broker: &Broker<R>, awaits_repair: bool) -> CoreStats {
+    fn stats(&self, broker: &Broker, awaits_repair: bool) -> CoreStats {
         let native = self.native.as_ref().map(Door::counters);
         CoreStats {
             broker: broker.stats(),
@@ -181,7 +181,7 @@ impl<R: Runtime> Listeners<R> {
     }
 }
 
-impl<R: Runtime> Clone for Listeners<R> {
+impl Clone for Listeners {
     fn clone(&self) -> Self {
         Self {
             kafka: self.kafka.clone(),
@@ -190,7 +190,7 @@ impl<R: Runtime> Clone for Listeners<R> {
     }
 }
 
-pub(crate) async fn run<R: Runtime>(rt: R, plan: Arc<Plan>, channels: Channels) {
+pub(crate) async fn run(rt: Runtime, plan: Arc<Plan>, channels: Channels) {
     let mut stage = Stage::Idle;
     while let Ok(order) = channels.orders.recv_async().await {
         let stop = matches!(order, Order::Stop);
@@ -207,13 +207,13 @@ pub(crate) async fn run<R: Runtime>(rt: R, plan: Arc<Plan>, channels: Channels) 
     }
 }
 
-async fn execute<R: Runtime>(
-    rt: &R,
+async fn execute(
+    rt: &Runtime,
     plan: &Arc<Plan>,
-    stage: Stage<R>,
+    stage: Stage,
     order: Order,
     channels: &Channels,
-) -> Result<(Stage<R>, Report), String> {
+) -> Result<(Stage, Report), String> {
     match (order, stage) {
         (Order::Scan { journals }, stage) => {
             let read = |bytes| {
@@ -274,11 +274,11 @@ async fn execute<R: Runtime>(
 }
 
 /// Until the broker can serve.
-async fn await_metadata<R: Runtime>(
-    rt: &R,
+async fn await_metadata(
+    rt: &Runtime,
     plan: &Arc<Plan>,
-    broker: &Broker<R>,
-    transport: Option<&Transport<R>>,
+    broker: &Broker,
+    transport: Option<&Transport>,
     scanned: Scanned,
 ) -> Result<(), String> {
     if let Some(transport) = transport {
@@ -308,12 +308,12 @@ async fn await_metadata<R: Runtime>(
 }
 
 /// All cores have started their replicas.
-async fn serve<R: Runtime>(
-    broker: &Broker<R>,
-    transport: Option<&Transport<R>>,
+async fn serve(
+    broker: &Broker,
+    transport: Option<&Transport>,
     plan: &Arc<Plan>,
     channels: &Channels,
-) -> Result<Listeners<R>, String> {
+) -> Result<Listeners, String> {
     if let Some(keeper) = transport.and_then(Transport::age_keeper) {
         keeper.hand_to_logs().await;
     }
@@ -328,7 +328,7 @@ async fn serve<R: Runtime>(
 }
 
 /// Opens the transport to other nodes, if there are any.
-async fn transport<R: Runtime>(rt: &R, plan: &Plan) -> Result<Option<Transport<R>>, String> {
+async fn transport(rt: &Runtime, plan: &Plan) -> Result<Option<Transport>, String> {
     let Some(transport_plan) = &plan.transport_plan else {
         return Ok(None);
     };
@@ -339,12 +339,12 @@ async fn transport<R: Runtime>(rt: &R, plan: &Plan) -> Result<Option<Transport<R
         .map_err(|e| format!("listen for other nodes on {listen}: {e}; see peers.listen"))
 }
 
-fn setup<R: Runtime>(
+fn setup(
     plan: &Plan,
     share: Share,
     scanned: Scanned,
     lanes: Lanes,
-    transport: Option<&Transport<R>>,
+    transport: Option<&Transport>,
 ) -> Setup {
     Setup {
         node: plan.node.id,
@@ -370,7 +370,7 @@ fn setup<R: Runtime>(
 
 /// Writes who this node is into the metadata, if it is not there just so. Where others decide with this node,
 /// their majority may be gone at any time, and comes back.
-async fn register<R: Runtime>(broker: &Broker<R>, plan: &Plan) -> Result<(), String> {
+async fn register(broker: &Broker, plan: &Plan) -> Result<(), String> {
     let request = AdminRequest::RegisterNode {
         cluster: plan.cluster,
         node: plan.node.clone(),
@@ -395,7 +395,7 @@ async fn register<R: Runtime>(broker: &Broker<R>, plan: &Plan) -> Result<(), Str
 }
 
 /// Makes this core refuse writes, now or once the node has a rival.
-fn fence_on_split_brain<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
+fn fence_on_split_brain(broker: &Broker, plan: &Arc<Plan>) {
     if let Some(why) = plan.split_brain.get() {
         return broker.refuse_writes(why);
     }
@@ -411,11 +411,7 @@ fn fence_on_split_brain<R: Runtime>(broker: &Broker<R>, plan: &Arc<Plan>) {
 }
 
 /// Sends this core's statistics to the supervisor, at once and then once a second: no core ever serves HTTP.
-async fn publish_stats<R: Runtime>(
-    broker: &Broker<R>,
-    listeners: &Listeners<R>,
-    channels: &Channels,
-) {
+async fn publish_stats(broker: &Broker, listeners: &Listeners, channels: &Channels) {
     let rt = broker.runtime();
     // Consensus has a turn to say which of the replicas that have just started have lost their state.
     rt.yield_now().await;
@@ -445,21 +441,21 @@ async fn publish_stats<R: Runtime>(
     });
 }
 
-async fn hand_over<R: Runtime>(stage: Stage<R>) -> Stage<R> {
+async fn hand_over(stage: Stage) -> Stage {
     if let Stage::Started(broker, _) | Stage::Serving(broker, ..) = &stage {
         broker.hand_over().await;
     }
     stage
 }
 
-async fn linger<R: Runtime>(stage: Stage<R>) -> Stage<R> {
+async fn linger(stage: Stage) -> Stage {
     if let Stage::Serving(broker, _, listeners) = &stage {
         corelog_front::linger(broker, &listeners.kafka).await;
     }
     stage
 }
 
-async fn stop<R: Runtime>(stage: Stage<R>) -> Result<(), String> {
+async fn stop(stage: Stage) -> Result<(), String> {
     let (broker, transport) = match stage {
         Stage::Idle | Stage::Opened(..) => return Ok(()),
         Stage::Started(broker, transport) => (broker, transport),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId};
 use corelog_log::{JournalId, Scan, is_full};
-use corelog_rt::{CorePlan, Cores, Heartbeats, Runtime, RuntimeKind};
+use corelog_rt::{CorePlan, Cores, Heartbeats, RuntimeKind};
 
 use crate::cores::plan::Plan;
 use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
@@ -73,7 +73,7 @@ impl Supervisor {
         });
         let plans: Vec<CorePlan> = plans.collect();
         let shared = Arc::clone(&plan);
-        let started = corelog_rt::any::start(runtime, plans, options, move |rt| {
+        let started = corelog_rt::start(runtime, plans, options, move |rt| {
             let channels = ends[usize::from(rt.core().0)].clone();
             crate::cores::stages::run(rt, Arc::clone(&shared), channels)
         });

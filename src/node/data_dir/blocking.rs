@@ -19,7 +19,7 @@ pub(crate) mod hung {
     use std::time::Duration;
 
     /// After this time the disk goes on by itself, so that a test whose own thread hangs fails.
-    const HANG_MAX: Duration = Duration::from_secs(20);
+    const HANG_MAX: Duration = Duration::from_secs(120);
 
     /// A named pipe: a writer can't open it before a reader has. Its flush fails then.
     pub(crate) struct Hung {

@@ -6,7 +6,6 @@ use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
 use corelog_broker::sample::{CoreSample, GroupsSample};
 use corelog_front::{Meter, RequestsSample};
-use corelog_rt::Runtime;
 
 /// All cores take their samples at the same multiples of this, so that their intervals are the same.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
@@ -34,13 +33,13 @@ pub(crate) struct Interval {
 }
 
 /// A sample is dropped if the housekeeping thread doesn't take it in time. That happens only while the node starts or stops.
-pub(crate) fn spawn_samplers<R: Runtime>(broker: &Broker<R>, meter: Meter, samples: &Samples) {
+pub(crate) fn spawn_samplers(broker: &Broker, meter: Meter, samples: &Samples) {
     let rt = broker.runtime();
     rt.spawn(sample_core(broker.clone(), meter, samples.clone()));
     rt.spawn(sample_groups(broker.clone(), samples.clone()));
 }
 
-async fn sample_core<R: Runtime>(broker: Broker<R>, meter: Meter, samples: Samples) {
+async fn sample_core(broker: Broker, meter: Meter, samples: Samples) {
     let rt = broker.runtime();
     let every = u64::try_from(SAMPLE_EVERY.as_nanos()).expect("it is short");
     let mut last = (rt.now(), rt.busy());
@@ -62,7 +61,7 @@ async fn sample_core<R: Runtime>(broker: Broker<R>, meter: Meter, samples: Sampl
     }
 }
 
-async fn sample_groups<R: Runtime>(broker: Broker<R>, samples: Samples) {
+async fn sample_groups(broker: Broker, samples: Samples) {
     while !samples.is_disconnected() {
         let sample = broker.sample_groups().await;
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

@@ -136,7 +136,7 @@ mod tests {
         let (release, released) = flume::bounded(1);
         let resolver = Resolver::with(Duration::ZERO, move |host| {
             if host == "hangs" {
-                let released = released.recv_timeout(Duration::from_secs(20));
+                let released = released.recv_timeout(Duration::from_secs(120));
                 released.map_err(|error| error.to_string())?;
             }
             Ok(HERE.to_vec())

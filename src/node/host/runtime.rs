@@ -41,7 +41,7 @@ pub(crate) fn commit_mode(settings: &Settings) -> Result<CommitMode, String> {
         _ if settings.runtime() == RuntimeKind::Epoll => return Ok(CommitMode::Dsync),
         _ => {}
     }
-    let found = corelog_rt::ring::probe_commit(&settings.data);
+    let found = corelog_rt::probe_commit(&settings.data);
     let found = found.map_err(|e| format!("measure {}: {e}", settings.data.display()))?;
     let text = match found {
         CommitMode::LinkedFlush => "linked\n",

@@ -11,7 +11,6 @@ use corelog_cluster::{
     ResourceType,
 };
 use corelog_front::login::stored_credentials;
-use corelog_rt::Runtime;
 use corelog_tls::authority::ADMIN;
 
 /// For one try, and between two.
@@ -43,7 +42,7 @@ impl FirstAdmin {
 
     /// Creates the user unless the cluster has ever had one. The first try ends before this returns, so that the
     /// administrator can usually log in as soon as the node is ready.
-    pub(super) async fn create<R: Runtime>(self, broker: &Broker<R>) {
+    pub(super) async fn create(self, broker: &Broker) {
         let Err(why) = self.try_once(broker).await else {
             return;
         };
@@ -56,7 +55,7 @@ impl FirstAdmin {
         });
     }
 
-    async fn try_once<R: Runtime>(&self, broker: &Broker<R>) -> Result<(), corelog_broker::Error> {
+    async fn try_once(&self, broker: &Broker) -> Result<(), corelog_broker::Error> {
         if broker.image(|image| image.users().has_ever_had_user()) {
             return Ok(());
         }

@@ -10,7 +10,6 @@ use corelog_front::Sasl;
 use corelog_front::audit::Audit;
 use corelog_front::http::Board;
 use corelog_front::login::HttpLogins;
-use corelog_rt::Runtime;
 use corelog_tls::authority::Anchor;
 
 use super::first_admin::FirstAdmin;
@@ -60,7 +59,7 @@ impl Logins {
     }
 
     /// Core 0 calls it once the node is registered, and before the listeners open.
-    pub(crate) async fn run_on_core<R: Runtime>(&self, broker: &Broker<R>, audit: &Audit) {
+    pub(crate) async fn run_on_core(&self, broker: &Broker, audit: &Audit) {
         let (core, rt) = (broker.clone(), broker.runtime());
         if let Some(first_admin) = self.first_admin.clone() {
             first_admin.create(broker).await;
@@ -148,7 +147,7 @@ impl Logins {
     }
 }
 
-async fn warn_without_users<R: Runtime>(broker: Broker<R>) {
+async fn warn_without_users(broker: Broker) {
     broker.runtime().sleep(NO_USER_WAIT).await;
     if !broker.image(|image| image.users().has_ever_had_user()) {
         tracing::warn!(

@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_broker::{AdminReply, AdminRequest, Broker};
 use corelog_cluster::{Admission, Image, MetadataReplica};
 use corelog_peers::MemberInfo;
-use corelog_rt::Runtime;
 use tokio::sync::{oneshot, watch};
 
 use crate::data_dir::member::MemberList;
@@ -73,7 +72,7 @@ pub(crate) fn open() -> (CoreEnd, MetadataLink) {
 }
 
 /// Runs on core 0 from when it has the metadata until it ends.
-pub(crate) fn run_on_core<R: Runtime>(broker: &Broker<R>, core_end: &CoreEnd) {
+pub(crate) fn run_on_core(broker: &Broker, core_end: &CoreEnd) {
     let (look, told) = (broker.clone(), core_end.clone());
     broker.runtime().spawn(async move {
         loop {
@@ -96,7 +95,7 @@ pub(crate) fn run_on_core<R: Runtime>(broker: &Broker<R>, core_end: &CoreEnd) {
     });
 }
 
-async fn admit<R: Runtime>(broker: &Broker<R>, admission: Admission) -> Result<(), String> {
+async fn admit(broker: &Broker, admission: Admission) -> Result<(), String> {
     let asked = broker.admin(AdminRequest::Admit(admission), ADMIT_WAIT_MAX);
     match asked.await.map_err(|error| error.to_string())? {
         AdminReply::Done(parts) => match parts.into_iter().find_map(Result::err) {

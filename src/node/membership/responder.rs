@@ -7,7 +7,7 @@ use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
 use corelog_front::{Housekeeping, SocketListener};
 use corelog_peers::{Credentials, Introduction, Knock, REDIAL_MAX, respond};
-use corelog_rt::{Listener, Stream};
+use corelog_rt::Stream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

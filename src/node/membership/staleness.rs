@@ -53,14 +53,14 @@ impl Staleness {
 ///
 /// # Errors
 /// As [`AgeKeeper::prove`].
-pub(crate) async fn compare<R: Runtime>(
-    rt: &R,
-    transport: &Transport<R>,
+pub(crate) async fn compare(
+    rt: &Runtime,
+    transport: &Transport,
     dir: &Path,
     quorum: Quorum,
     staleness: &Arc<Staleness>,
 ) -> Result<(), String> {
-    let keeper: AgeKeeper<R> = transport.prove_age(dir, quorum).await?;
+    let keeper: AgeKeeper = transport.prove_age(dir, quorum).await?;
     if keeper.was_outdated() {
         tracing::warn!(
             "the data directory is older than what the other nodes have heard from this node, as a backup or a \

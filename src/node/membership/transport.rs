@@ -48,19 +48,19 @@ pub(crate) struct TransportPlan {
 }
 
 /// Clones share the connections.
-pub(crate) struct Transport<R: Runtime> {
-    rt: R,
+pub(crate) struct Transport {
+    rt: Runtime,
     me: NodeId,
-    peers: Peers<R>,
+    peers: Peers,
     resolver: Resolver,
     directories: Directories,
     /// As they were told last.
     nodes: Shared<BTreeMap<NodeId, Node>>,
     /// On core 0, once the start has compared.
-    age_keeper: Shared<Option<AgeKeeper<R>>>,
+    age_keeper: Shared<Option<AgeKeeper>>,
 }
 
-impl<R: Runtime> Clone for Transport<R> {
+impl Clone for Transport {
     fn clone(&self) -> Self {
         Self {
             rt: self.rt.clone(),
@@ -74,13 +74,13 @@ impl<R: Runtime> Clone for Transport<R> {
     }
 }
 
-impl<R: Runtime> Transport<R> {
+impl Transport {
     /// Listens for other nodes, and knows those that were there last.
     ///
     /// # Errors
     /// If this core's address cannot be listened on.
     pub(crate) async fn open(
-        rt: &R,
+        rt: &Runtime,
         transport_plan: &TransportPlan,
         cluster: ClusterId,
         node: &Node,
@@ -193,21 +193,17 @@ impl<R: Runtime> Transport<R> {
     }
 
     /// See [`AgeKeeper::prove`].
-    pub(crate) async fn prove_age(
-        &self,
-        dir: &Path,
-        quorum: Quorum,
-    ) -> Result<AgeKeeper<R>, String> {
+    pub(crate) async fn prove_age(&self, dir: &Path, quorum: Quorum) -> Result<AgeKeeper, String> {
         let keeper = AgeKeeper::prove(&self.peers, dir, quorum).await?;
         Ok(self.age_keeper.with(|slot| slot.insert(keeper).clone()))
     }
 
-    pub(crate) fn age_keeper(&self) -> Option<AgeKeeper<R>> {
+    pub(crate) fn age_keeper(&self) -> Option<AgeKeeper> {
         self.age_keeper.with(|keeper| keeper.clone())
     }
 
     /// From now on the broker hears what comes.
-    pub(crate) fn attach(&self, broker: &Broker<R>) {
+    pub(crate) fn attach(&self, broker: &Broker) {
         self.peers.attach(BrokerReceiver(broker.clone()));
     }
 
@@ -219,7 +215,7 @@ impl<R: Runtime> Transport<R> {
     }
 }
 
-impl<R: Runtime> corelog_broker::Peers for Transport<R> {
+impl corelog_broker::Peers for Transport {
     fn send(&self, to: NodeId, core: CoreId, traffic: Traffic, frame: Gathered) -> bool {
         let lane = match traffic {
             Traffic::Urgent => Lane::Urgent,
@@ -262,9 +258,9 @@ fn place(node: &Node, address: SocketAddr) -> Place {
 }
 
 /// What the transport tells.
-struct BrokerReceiver<R: Runtime>(Broker<R>);
+struct BrokerReceiver(Broker);
 
-impl<R: Runtime> Receiver for BrokerReceiver<R> {
+impl Receiver for BrokerReceiver {
     fn receive(&self, frame: Frame) {
         self.0.peer_frame(frame.from, frame.bytes);
     }
@@ -284,7 +280,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use corelog_broker::Peers as _;
-    use corelog_rt::{CorePlan, RuntimeKind, any, timeout};
+    use corelog_rt::{CorePlan, RuntimeKind, timeout};
     use futures_lite::future::{or, pending};
 
     use super::*;
@@ -323,11 +319,11 @@ mod tests {
     fn check<F: Future<Output = ()>>(
         transport_plan: &TransportPlan,
         there: TcpListener,
-        know: impl Fn(Transport<any::AnyRuntime>) -> F + Clone + Send + Sync + 'static,
+        know: impl Fn(Transport) -> F + Clone + Send + Sync + 'static,
     ) {
         let (found, end) = flume::bounded::<()>(1);
         let transport_plan = transport_plan.clone();
-        let main = move |rt: any::AnyRuntime| {
+        let main = move |rt: Runtime| {
             let (transport_plan, end, know) = (transport_plan.clone(), end.clone(), know.clone());
             async move {
                 let transport =
@@ -352,7 +348,7 @@ mod tests {
             cpu: None,
         };
         let options = corelog_rt::Options::default();
-        let cores = any::start(RuntimeKind::Ring, vec![plan], options, main).unwrap();
+        let cores = corelog_rt::start(RuntimeKind::Ring, vec![plan], options, main).unwrap();
         std::thread::spawn(move || {
             there.accept().unwrap();
             found.send(()).unwrap();

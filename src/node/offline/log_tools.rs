@@ -6,8 +6,7 @@ use std::sync::mpsc;
 
 use corelog_base::CoreId;
 use corelog_log::{Finding, Salvaged};
-use corelog_rt::any::{self, AnyRuntime};
-use corelog_rt::{CorePlan, Options, choose_runtime};
+use corelog_rt::{CorePlan, Options, Runtime, choose_runtime};
 
 use crate::offline::inspection::inspect;
 
@@ -71,7 +70,7 @@ pub fn salvage(dir: &Path, out: &Path) -> Result<Vec<Salvaged>, String> {
 }
 
 pub(crate) fn on_core<T: Send + 'static>(
-    work: impl Fn(AnyRuntime) -> Work<T> + Send + Sync + 'static,
+    work: impl Fn(Runtime) -> Work<T> + Send + Sync + 'static,
 ) -> Result<T, String> {
     let (sender, receiver) = mpsc::channel();
     let plan = CorePlan {
@@ -79,7 +78,7 @@ pub(crate) fn on_core<T: Send + 'static>(
         cpu: None,
     };
     let runtime = choose_runtime(None).map_err(|missing| missing.to_string())?;
-    let cores = any::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
+    let cores = corelog_rt::start(runtime.kind(), vec![plan], Options::default(), move |rt| {
         let (work, sender) = (work(rt), sender.clone());
         async move {
             // The receiver waits for it.

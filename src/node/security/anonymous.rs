@@ -8,7 +8,6 @@ use corelog_broker::Broker;
 use corelog_cluster::{
     Acl, AclOperation, CLUSTER_RESOURCE, PatternType, Permission, PolicyRequest, ResourceType,
 };
-use corelog_rt::Runtime;
 
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -45,7 +44,7 @@ impl AnonymousAcls {
     }
 
     /// Runs on core 0 from when it has the metadata until it ends.
-    pub(crate) fn run_on_core<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(crate) fn run_on_core(&self, broker: &Broker) {
         let (this, core) = (self.clone(), broker.clone());
         broker.runtime().spawn(async move {
             while let Ok(attempt) = this.receiver.recv_async().await {

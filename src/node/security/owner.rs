@@ -60,6 +60,10 @@ mod tests {
                 std::os::unix::fs::chown(dir.path(), Some(54321), Some(group)).unwrap();
                 assert_eq!(inside(), (54321, expected));
             }
+        } else {
+            // Past the capture of `cargo test`. The gate fails for this word.
+            let line = b"\nbecoming the owner of a directory: SKIPPED: needs root\n";
+            std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
         }
         assert_eq!(identity(), own);
     }

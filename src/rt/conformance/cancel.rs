@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
 use super::{Harness, Tally, beside, loopback, pair, pattern, receive, soon, until};
-use crate::{AlignedBuf, File, Listener, OpenMode, Runtime, Stream};
+use corelog_rt::{AlignedBuf, OpenMode, Stream};
 
-pub fn a_dropped_receive_harms_nobody<H: Harness>(harness: &H) {
+pub(crate) fn a_dropped_receive_harms_nobody<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (a, b) = pair(&rt).await;
         for round in 0..2000u32 {
@@ -62,7 +62,7 @@ impl AsRef<[u8]> for Watched {
     }
 }
 
-pub fn a_dropped_send_gives_its_parts_back<H: Harness>(harness: &H) {
+pub(crate) fn a_dropped_send_gives_its_parts_back<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let freed = Tally::new();
         let part = |bytes| Bytes::from_owner(Watched(vec![1; bytes], freed.guard()));
@@ -87,7 +87,7 @@ pub fn a_dropped_send_gives_its_parts_back<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_dropped_accept_loses_no_connection<H: Harness>(harness: &H) {
+pub(crate) fn a_dropped_accept_loses_no_connection<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -110,7 +110,7 @@ pub fn a_dropped_accept_loses_no_connection<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_dropped_listener_frees_its_port<H: Harness>(harness: &H) {
+pub(crate) fn a_dropped_listener_frees_its_port<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -143,7 +143,7 @@ pub fn a_dropped_listener_frees_its_port<H: Harness>(harness: &H) {
     });
 }
 
-pub fn dropped_file_operations_harm_nobody<H: Harness>(harness: &H) {
+pub(crate) fn dropped_file_operations_harm_nobody<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.clone();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use corelog_base::CoreId;
 
 use super::{Counted, Harness, Tally, soon, until};
-use crate::mesh::{self, Mesh, MeshEnd};
-use crate::{Notify, Runtime};
+use corelog_rt::Notify;
+use corelog_rt::mesh::{self, Mesh, MeshEnd};
 
 /// The mesh's ends, one for each core to take.
 struct Ends<M>(Mutex<Vec<MeshEnd<M>>>);
@@ -26,7 +26,7 @@ impl<M: Send + 'static> Ends<M> {
     }
 }
 
-pub fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &H) {
+pub(crate) fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &H) {
     const CORES: u16 = 3;
     const MESSAGES: u32 = 20_000;
     let ends = Ends::<u32>::new(CORES, 1);
@@ -77,7 +77,7 @@ pub fn a_narrow_mesh_keeps_order_and_loses_nothing<H: Harness>(harness: &H) {
     });
 }
 
-pub fn cores_wake_each_other<H: Harness>(harness: &H) {
+pub(crate) fn cores_wake_each_other<H: Harness>(harness: &H) {
     const TRIPS: u32 = 2000;
     let ends = Ends::<u32>::new(2, 1);
     let complete = Tally::new();
@@ -114,7 +114,7 @@ pub fn cores_wake_each_other<H: Harness>(harness: &H) {
     });
 }
 
-pub fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &H) {
+pub(crate) fn messages_to_a_core_that_is_gone_are_dropped<H: Harness>(harness: &H) {
     let ends = Ends::<Counted>::new(2, 1);
     let (posted, dropped) = (Tally::new(), Tally::new());
     let (posted2, dropped2) = (posted.clone(), dropped.clone());

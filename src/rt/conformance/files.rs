@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use super::{Harness, beside, pattern, soon};
-use crate::{AlignedBuf, DirEntry, File, OpenMode, Runtime};
+use corelog_rt::{AlignedBuf, DirEntry, File, OpenMode};
 
 /// A buffer with these bytes, padded with zeros to whole blocks.
 fn filled(bytes: &[u8], alignment: u32) -> AlignedBuf {
@@ -14,18 +14,18 @@ fn filled(bytes: &[u8], alignment: u32) -> AlignedBuf {
     buf
 }
 
-async fn written<F: File>(file: &F, bytes: &[u8], position: u64) {
+async fn written(file: &File, bytes: &[u8], position: u64) {
     let (result, _) = file.write(filled(bytes, file.alignment()), position).await;
     result.unwrap();
 }
 
-async fn content<F: File>(file: &F, position: u64, room: usize) -> Vec<u8> {
+async fn content(file: &File, position: u64, room: usize) -> Vec<u8> {
     let (result, buf) = file.read(AlignedBuf::with_capacity(room), position).await;
     assert_eq!(result.unwrap() as usize, buf.len());
     buf.to_vec()
 }
 
-pub fn files_keep_what_is_written<H: Harness>(harness: &H) {
+pub(crate) fn files_keep_what_is_written<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let path = folder.join("kept");
@@ -59,7 +59,7 @@ pub fn files_keep_what_is_written<H: Harness>(harness: &H) {
     });
 }
 
-pub fn reads_end_at_the_end_of_the_file<H: Harness>(harness: &H) {
+pub(crate) fn reads_end_at_the_end_of_the_file<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.clone();
@@ -82,7 +82,7 @@ pub fn reads_end_at_the_end_of_the_file<H: Harness>(harness: &H) {
     });
 }
 
-pub fn files_change_their_length<H: Harness>(harness: &H) {
+pub(crate) fn files_change_their_length<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.clone();
@@ -109,7 +109,7 @@ pub fn files_change_their_length<H: Harness>(harness: &H) {
     });
 }
 
-pub fn opening_keeps_its_promises<H: Harness>(harness: &H) {
+pub(crate) fn opening_keeps_its_promises<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.clone();
@@ -140,7 +140,7 @@ pub fn opening_keeps_its_promises<H: Harness>(harness: &H) {
     });
 }
 
-pub fn names_come_and_go<H: Harness>(harness: &H) {
+pub(crate) fn names_come_and_go<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let root = folder.join("names");
@@ -194,7 +194,7 @@ pub fn names_come_and_go<H: Harness>(harness: &H) {
     });
 }
 
-pub fn small_files_are_replaced<H: Harness>(harness: &H) {
+pub(crate) fn small_files_are_replaced<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.join("small");
@@ -217,7 +217,7 @@ pub fn small_files_are_replaced<H: Harness>(harness: &H) {
     });
 }
 
-pub fn many_file_operations_at_once<H: Harness>(harness: &H) {
+pub(crate) fn many_file_operations_at_once<H: Harness>(harness: &H) {
     const COUNT: u64 = 600;
     let folder = harness.folder();
     harness.run(1, move |rt| {

@@ -1,7 +1,7 @@
 //! What every runtime behind the seam must do, as test cases over a [`Harness`].
 //!
 //! A runtime's room writes a harness and one line, `conformance_tests!(MyHarness::new())`, which
-//! makes a test of each case. The simulator's runtime passes the same cases.
+//! makes a test of each case. The simulator includes this folder, and passes the same cases.
 //!
 //! Limits of time are generous: they turn a lost wake-up into a failure, and measure nothing.
 
@@ -24,39 +24,36 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::FutureExt;
 
-use crate::{Listener, Runtime, Stream, oneshot, timeout};
+use corelog_rt::{Runtime, Stream, TcpStream, oneshot, timeout};
 
-pub use cancel::*;
-pub use cross::*;
-pub use files::*;
-pub use real::*;
-pub use sockets::*;
-pub use tasks::*;
+pub(crate) use cancel::*;
+pub(crate) use cross::*;
+pub(crate) use files::*;
+pub(crate) use real::*;
+pub(crate) use sockets::*;
+pub(crate) use tasks::*;
 
 /// How the suite runs a runtime.
-pub trait Harness {
-    type Runtime: Runtime;
-
+pub(crate) trait Harness {
     /// Runs `main` on each of `cores` cores until every one has ended and has shut down. A panic
     /// in `main` is a panic of this call.
     fn run<F, Fut>(&self, cores: u16, main: F)
     where
-        F: Fn(Self::Runtime) -> Fut + Send + Sync + 'static,
+        F: Fn(Runtime) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + 'static;
 
     /// A folder for this harness alone. A case creates it if it is not there.
     fn folder(&self) -> PathBuf;
 
     /// While the result lives, no further descriptor can be had: connect, listen and accept fail.
-    fn exhaust_descriptors(rt: &Self::Runtime) -> Box<dyn Any>;
+    fn exhaust_descriptors(rt: &Runtime) -> Box<dyn Any>;
 }
 
 /// Makes a test of every case that needs nothing but a harness. The expression is evaluated for
 /// each.
-#[macro_export]
 macro_rules! conformance_tests {
     ($harness:expr) => {
-        $crate::conformance_tests! { $harness;
+        $crate::conformance::conformance_tests! { $harness;
             what_is_computed_comes_back_and_others_run_meanwhile
             spawning_polls_nothing
             yielding_lets_every_other_task_run
@@ -101,12 +98,13 @@ macro_rules! conformance_tests {
         )*
     };
 }
+pub(crate) use conformance_tests;
 
 /// Far more than anything here takes on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Waits for what must happen.
-async fn soon<R: Runtime, F: Future>(rt: &R, future: F) -> F::Output {
+async fn soon<F: Future>(rt: &Runtime, future: F) -> F::Output {
     match timeout(rt, PATIENCE, future).await {
         Ok(out) => out,
         Err(_) => panic!("did not happen within {PATIENCE:?}"),
@@ -114,7 +112,7 @@ async fn soon<R: Runtime, F: Future>(rt: &R, future: F) -> F::Output {
 }
 
 /// Waits until a condition holds.
-async fn until<R: Runtime>(rt: &R, condition: impl Fn() -> bool) {
+async fn until(rt: &Runtime, condition: impl Fn() -> bool) {
     soon(rt, async {
         while !condition() {
             rt.sleep(Duration::from_millis(1)).await;
@@ -124,8 +122,8 @@ async fn until<R: Runtime>(rt: &R, condition: impl Fn() -> bool) {
 }
 
 /// Runs a task beside the caller. Its panic is the panic of whoever awaits it.
-fn beside<R: Runtime, T: 'static>(
-    rt: &R,
+fn beside<T: 'static>(
+    rt: &Runtime,
     task: impl Future<Output = T> + 'static,
 ) -> impl Future<Output = T> + 'static {
     let (tx, rx) = oneshot();
@@ -178,7 +176,7 @@ fn loopback() -> SocketAddr {
 }
 
 /// Both ends of a connection.
-async fn pair<R: Runtime>(rt: &R) -> (R::Stream, R::Stream) {
+async fn pair(rt: &Runtime) -> (TcpStream, TcpStream) {
     let listener = rt.listen(loopback()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let connecting = beside(rt, rt.connect(address));

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use super::{Harness, Tally, beside, loopback, pattern, receive, soon};
-use crate::{Listener, Runtime, Stream};
+use corelog_rt::Stream;
 
 /// Wake-ups from threads that are no core, while the core parks.
-pub fn threads_wake_a_core<H: Harness>(harness: &H) {
+pub(crate) fn threads_wake_a_core<H: Harness>(harness: &H) {
     const THREADS: usize = 3;
     const MESSAGES: usize = 5000;
     let done = Tally::new();
@@ -50,7 +50,7 @@ pub fn threads_wake_a_core<H: Harness>(harness: &H) {
 }
 
 /// Wakers that outlive their core are called, and dropped, on other threads.
-pub fn wakers_outlive_their_core<H: Harness>(harness: &H) {
+pub(crate) fn wakers_outlive_their_core<H: Harness>(harness: &H) {
     for _ in 0..20 {
         let (tx, rx) = flume::bounded::<u8>(1);
         let sender = thread::spawn(move || {
@@ -76,7 +76,7 @@ pub fn wakers_outlive_their_core<H: Harness>(harness: &H) {
 
 /// Without descriptors an accept is an error, and the connection is there once they are back.
 /// On a real machine it needs a process of its own.
-pub fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
+pub(crate) fn exhausted_descriptors_are_an_error<H: Harness>(harness: &H) {
     let done = Tally::new();
     let tally = done.clone();
     harness.run(1, move |rt| {

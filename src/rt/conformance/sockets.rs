@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::{Harness, Tally, beside, loopback, pair, pattern, receive, soon, until};
-use crate::{Listener, Runtime, Stream};
+use corelog_rt::Stream;
 
-pub fn bytes_come_back_in_order<H: Harness>(harness: &H) {
+pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (a, b) = pair(&rt).await;
         assert!(b.peer_addr().ip().is_loopback());
@@ -37,7 +37,7 @@ pub fn bytes_come_back_in_order<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_receive_appends<H: Harness>(harness: &H) {
+pub(crate) fn a_receive_appends<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (a, b) = pair(&rt).await;
         soon(&rt, a.send(vec![Bytes::from_static(b"defgh")]))
@@ -58,7 +58,7 @@ pub fn a_receive_appends<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
+pub(crate) fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (a, b) = pair(&rt).await;
         let bytes = pattern(1, 10_000);
@@ -80,7 +80,7 @@ pub fn a_peer_that_closes_ends_the_stream<H: Harness>(harness: &H) {
     });
 }
 
-pub fn close_ends_what_is_pending<H: Harness>(harness: &H) {
+pub(crate) fn close_ends_what_is_pending<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (a, b) = pair(&rt).await;
         let receiving = beside(&rt, a.recv(BytesMut::with_capacity(10)));
@@ -96,7 +96,7 @@ pub fn close_ends_what_is_pending<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
+pub(crate) fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
     // More parts than one gathered send takes, and more bytes than a socket buffers.
     const PARTS: usize = 3000;
     harness.run(1, |rt| async move {
@@ -126,7 +126,7 @@ pub fn a_slow_reader_gets_every_part<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
+pub(crate) fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -143,7 +143,7 @@ pub fn a_refused_connection_is_an_error<H: Harness>(harness: &H) {
     });
 }
 
-pub fn many_connections_at_once<H: Harness>(harness: &H) {
+pub(crate) fn many_connections_at_once<H: Harness>(harness: &H) {
     const CONNECTIONS: u64 = 200;
     harness.run(1, |rt| async move {
         let listener = rt.listen(loopback()).await.unwrap();
@@ -178,7 +178,7 @@ pub fn many_connections_at_once<H: Harness>(harness: &H) {
     });
 }
 
-pub fn cores_share_a_port<H: Harness>(harness: &H) {
+pub(crate) fn cores_share_a_port<H: Harness>(harness: &H) {
     const CONNECTIONS: usize = 50;
     let port = Arc::new(Mutex::new(None));
     let (listening, served) = (Tally::new(), Tally::new());

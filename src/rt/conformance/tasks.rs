@@ -9,9 +9,9 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
 use super::{Harness, PATIENCE, Tally, beside, loopback, pair, receive, soon, until};
-use crate::{AlignedBuf, Elapsed, File, Listener, OpenMode, Runtime, Stream, oneshot, timeout};
+use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout};
 
-pub fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
+pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
     const TASKS: usize = 100;
     harness.run(1, |rt| async move {
         let started = Rc::new(Cell::new(0));
@@ -31,7 +31,7 @@ pub fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
     });
 }
 
-pub fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(harness: &H) {
+pub(crate) fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (told, hears) = std::sync::mpsc::channel();
         rt.spawn(async move { told.send(()).unwrap() });
@@ -43,7 +43,7 @@ pub fn what_is_computed_comes_back_and_others_run_meanwhile<H: Harness>(harness:
     });
 }
 
-pub fn spawning_polls_nothing<H: Harness>(harness: &H) {
+pub(crate) fn spawning_polls_nothing<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let polled = Rc::new(Cell::new(false));
         let seen = polled.clone();
@@ -53,7 +53,7 @@ pub fn spawning_polls_nothing<H: Harness>(harness: &H) {
     });
 }
 
-pub fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
+pub(crate) fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let ended = Rc::new(RefCell::new(Vec::new()));
         let tasks: Vec<_> = [60u64, 0, 20, 40, 20]
@@ -77,7 +77,7 @@ pub fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
     });
 }
 
-pub fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
+pub(crate) fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         for _ in 0..20 {
             let mut sleeps: Vec<_> = (0..1000u64)
@@ -96,7 +96,7 @@ pub fn dropped_sleeps_leave_nothing<H: Harness>(harness: &H) {
     });
 }
 
-pub fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harness>(harness: &H) {
+pub(crate) fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harness>(harness: &H) {
     let folder = harness.folder();
     harness.run(1, move |rt| {
         let folder = folder.clone();
@@ -138,7 +138,7 @@ pub fn a_busy_core_starves_neither_timers_nor_sockets_nor_files<H: Harness>(harn
     });
 }
 
-pub fn shutdown_drops_every_task<H: Harness>(harness: &H) {
+pub(crate) fn shutdown_drops_every_task<H: Harness>(harness: &H) {
     let dropped = Tally::new();
     let tally = dropped.clone();
     harness.run(2, move |rt| {
@@ -174,13 +174,13 @@ pub fn shutdown_drops_every_task<H: Harness>(harness: &H) {
 }
 
 /// Wakes another task and spawns a third when it is dropped.
-struct Troublemaker<R: Runtime> {
-    rt: R,
-    wake: Option<crate::local::Sender<u8>>,
+struct Troublemaker {
+    rt: Runtime,
+    wake: Option<corelog_rt::local::Sender<u8>>,
     tally: Tally,
 }
 
-impl<R: Runtime> Drop for Troublemaker<R> {
+impl Drop for Troublemaker {
     fn drop(&mut self) {
         if let Some(wake) = self.wake.take() {
             // The other task may be gone already.
@@ -195,7 +195,7 @@ impl<R: Runtime> Drop for Troublemaker<R> {
     }
 }
 
-pub fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harness: &H) {
+pub(crate) fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harness: &H) {
     let dropped = Tally::new();
     let tally = dropped.clone();
     harness.run(1, move |rt| {
@@ -225,7 +225,7 @@ pub fn shutdown_outlives_destructors_that_spawn_and_wake<H: Harness>(harness: &H
     assert_eq!(dropped.count(), 3 * 20);
 }
 
-pub fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
+pub(crate) fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
     let dropped = Tally::new();
     let tally = dropped.clone();
     let folder = harness.folder();
@@ -265,7 +265,7 @@ pub fn shutdown_ends_operations_in_flight<H: Harness>(harness: &H) {
     assert_eq!(dropped.count(), 5);
 }
 
-pub fn a_timeout_drops_what_it_waited_for<H: Harness>(harness: &H) {
+pub(crate) fn a_timeout_drops_what_it_waited_for<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let tally = Tally::new();
         let guard = tally.guard();

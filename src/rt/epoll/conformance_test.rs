@@ -2,10 +2,8 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::future::Future;
 use std::io::Write;
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,84 +11,48 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::future::poll_once;
 
 use super::pool::{Pool, THREADS_MAX};
-use super::{EpollFile, EpollRuntime, EpollStream, start};
-use crate::conformance::{self, Harness};
-use crate::real_host::{self, Panics};
-use crate::{
-    AlignedBuf, CommitMode, File, Listener, OpenMode, Options, Runtime, Stream, conformance_tests,
-};
+use super::runtime::EpollRuntime;
+use crate::conformance::{self, Harness, conformance_tests};
+use crate::real_host::{self, RealHost};
+use crate::{AlignedBuf, CommitMode, File, OpenMode, Options, Runtime, RuntimeKind, Stream};
 
-struct Epoll {
-    options: Options,
-    _folder: tempfile::TempDir,
-    files: PathBuf,
+fn epoll(spin: bool, commit: CommitMode) -> RealHost {
+    RealHost::new(RuntimeKind::Epoll, Options { spin, commit })
 }
 
-impl Epoll {
-    fn new(spin: bool, commit: CommitMode) -> Self {
-        let (folder, files) = real_host::folder();
-        Self {
-            options: Options { spin, commit },
-            _folder: folder,
-            files,
-        }
-    }
-
-    fn parked() -> Self {
-        Self::new(false, CommitMode::Dsync)
-    }
+fn parked() -> RealHost {
+    epoll(false, CommitMode::Dsync)
 }
 
-impl Harness for Epoll {
-    type Runtime = EpollRuntime;
-
-    fn run<F, Fut>(&self, cores: u16, main: F)
-    where
-        F: Fn(EpollRuntime) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = ()> + 'static,
-    {
-        let panics = Panics::default();
-        let caught = panics.clone();
-        let main = move |rt| caught.clone().catch(main(rt));
-        let cores = start(real_host::plans(cores), self.options, main).unwrap();
-        cores.join();
-        panics.throw();
-    }
-
-    fn folder(&self) -> PathBuf {
-        self.files.clone()
-    }
-
-    fn exhaust_descriptors(_: &EpollRuntime) -> Box<dyn Any> {
-        real_host::exhaust_descriptors()
-    }
+fn backend(rt: &Runtime) -> &EpollRuntime {
+    rt.backend().unwrap()
 }
 
 mod parked {
     use super::*;
-    conformance_tests!(Epoll::parked());
+    conformance_tests!(parked());
 }
 
 mod spinning {
     use super::*;
-    conformance_tests!(Epoll::new(true, CommitMode::LinkedFlush));
+    conformance_tests!(epoll(true, CommitMode::LinkedFlush));
 }
 
 #[test]
 fn threads_wake_a_core() {
-    conformance::threads_wake_a_core(&Epoll::parked());
+    conformance::threads_wake_a_core(&parked());
 }
 
 #[test]
 fn wakers_outlive_their_core() {
-    conformance::wakers_outlive_their_core(&Epoll::parked());
+    conformance::wakers_outlive_their_core(&parked());
 }
 
 #[test]
 fn exhausted_descriptors_are_an_error() {
     let name = "epoll::conformance_test::exhausted_descriptors_are_an_error";
     real_host::alone(name, || {
-        conformance::exhausted_descriptors_are_an_error(&Epoll::parked());
+        conformance::exhausted_descriptors_are_an_error(&parked());
     });
 }
 
@@ -99,13 +61,13 @@ fn a_short_write_is_continued_and_its_failure_told() {
     let name = "epoll::conformance_test::a_short_write_is_continued_and_its_failure_told";
     real_host::alone(name, || {
         for commit in [CommitMode::LinkedFlush, CommitMode::Dsync] {
-            real_host::a_short_write_is_continued_and_its_failure_told(&Epoll::new(false, commit));
+            real_host::a_short_write_is_continued_and_its_failure_told(&epoll(false, commit));
         }
     });
 }
 
 /// A plain socket, and the core's end of its connection.
-async fn connection(rt: &EpollRuntime) -> (TcpStream, EpollStream) {
+async fn connection(rt: &Runtime) -> (TcpStream, crate::TcpStream) {
     let listener = rt.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     (peer, listener.accept().await.unwrap())
@@ -118,7 +80,7 @@ fn hang(pool: &Pool) -> impl Any {
     (release, (0..THREADS_MAX).map(job).collect::<Vec<_>>())
 }
 
-fn block(file: &EpollFile) -> AlignedBuf {
+fn block(file: &File) -> AlignedBuf {
     let mut buf = AlignedBuf::with_capacity(file.alignment() as usize);
     buf.set_len(buf.capacity());
     buf
@@ -128,11 +90,11 @@ fn block(file: &EpollFile) -> AlignedBuf {
 fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
     let folder = real_host::scratch();
     let path = folder.path().join("file");
-    Epoll::parked().run(1, move |rt| {
+    parked().run(1, move |rt| {
         let path = path.clone();
         async move {
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
-            let disk = &rt.0.reactor().disk;
+            let disk = &backend(&rt).0.reactor().disk;
             let others = (hang(&disk.reads), hang(&disk.writes));
             // Commits have threads of their own.
             file.commit(block(&file), 0).await.0.unwrap();
@@ -163,14 +125,14 @@ fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
 fn a_removed_file_is_closed_by_a_disk_thread() {
     let folder = real_host::scratch();
     let path = folder.path().join("removed");
-    Epoll::parked().run(1, move |rt| {
+    parked().run(1, move |rt| {
         let path = path.clone();
         async move {
             let file = rt.open(&path, OpenMode::CreateNew).await.unwrap();
             // The file is locked for as long as it is open for writing.
             let witness = std::fs::File::open(&path).unwrap();
             rt.remove_file(&path).await.unwrap();
-            let writes = hang(&rt.0.reactor().disk.writes);
+            let writes = hang(&backend(&rt).0.reactor().disk.writes);
             drop(file);
             assert!(witness.try_lock().is_err());
             drop(writes);
@@ -182,7 +144,7 @@ fn a_removed_file_is_closed_by_a_disk_thread() {
 #[test]
 fn a_socket_that_is_always_ready_lets_other_tasks_run() {
     const CALLS: usize = 100;
-    Epoll::parked().run(1, |rt| async move {
+    parked().run(1, |rt| async move {
         let (mut peer, stream) = connection(&rt).await;
         peer.write_all(&[1; CALLS]).unwrap();
         let turns = Rc::new(Cell::new(0));
@@ -207,7 +169,7 @@ fn a_socket_that_is_always_ready_lets_other_tasks_run() {
 /// One event tells of both, and the receive that takes the bytes is short.
 #[test]
 fn an_end_that_came_with_the_last_bytes_is_seen() {
-    Epoll::parked().run(1, |rt| async move {
+    parked().run(1, |rt| async move {
         let (mut peer, stream) = connection(&rt).await;
         peer.write_all(b"last").unwrap();
         drop(peer);
@@ -217,14 +179,15 @@ fn an_end_that_came_with_the_last_bytes_is_seen() {
             assert_eq!(received.unwrap(), expected);
         }
         drop(stream);
-        assert_eq!(rt.0.reactor().poller.socket_count(), 0);
+        assert_eq!(backend(&rt).0.reactor().poller.socket_count(), 0);
     });
 }
 
 /// Other processes may take the CPU at any time, so one of many tries has to show it.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_sleep_is_not_rounded_up_to_a_millisecond() {
-    Epoll::parked().run(1, |rt| async move {
+    parked().run(1, |rt| async move {
         for _ in 0..5000 {
             let begin = rt.now();
             rt.sleep(Duration::from_micros(200)).await;

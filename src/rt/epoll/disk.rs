@@ -23,7 +23,7 @@ pub(super) struct Disk {
 }
 
 /// The core's share of an open file. Each job has another.
-pub struct OpenFile {
+pub(crate) struct OpenFile {
     disk: Rc<Disk>,
     /// None only while it is dropped.
     file: Option<Arc<File>>,

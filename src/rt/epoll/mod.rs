@@ -17,5 +17,4 @@ mod socket;
 mod source;
 mod syscalls;
 
-pub use runtime::{EpollFile, EpollRuntime, start};
-pub use socket::{EpollListener, EpollStream};
+pub(crate) use runtime::start;

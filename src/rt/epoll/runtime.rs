@@ -19,15 +19,15 @@ use crate::executor::{
 use crate::{AlignedBuf, CorePlan, Cores, Options, sys};
 
 /// One core of the epoll runtime.
-pub type EpollRuntime = Executor<Epoll>;
+pub(crate) type EpollRuntime = Executor<Epoll>;
 /// A file open for direct I/O on the disk threads.
-pub type EpollFile = DirectFile<Epoll>;
+pub(crate) type EpollFile = DirectFile<Epoll>;
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
 /// The process may have no more threads or descriptors.
-pub fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(EpollRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -35,7 +35,7 @@ where
     executor::start(plans, options, main)
 }
 
-pub struct Epoll {
+pub(crate) struct Epoll {
     pub(super) poller: Rc<Poller>,
     pub(super) disk: Rc<Disk>,
 }

@@ -11,8 +11,9 @@ use bytes::{Bytes, BytesMut};
 use super::poller::Poller;
 use super::source::Source;
 use super::syscalls;
+use crate::backend::ListenerBackend;
 use crate::parts::Parts;
-use crate::{Listener, Stream, sys};
+use crate::{Stream, sys};
 
 /// Receives and sends of one connection per turn, as on the ring. What gathers meanwhile goes in one call.
 const TRANSFERS_MAX: u32 = 1;
@@ -23,7 +24,7 @@ const SLICES_MAX: usize = 1024;
 
 /// A connected socket on epoll.
 #[derive(Clone)]
-pub struct EpollStream(Rc<Connection>);
+pub(crate) struct EpollStream(Rc<Connection>);
 
 struct Connection {
     source: Source<TcpStream>,
@@ -31,7 +32,7 @@ struct Connection {
 }
 
 /// A listening socket on epoll. One accept at a time.
-pub struct EpollListener(Rc<Source<TcpListener>>);
+pub(crate) struct EpollListener(Rc<Source<TcpListener>>);
 
 impl EpollStream {
     fn new(poller: &Rc<Poller>, socket: TcpStream, peer: SocketAddr) -> io::Result<Self> {
@@ -123,7 +124,7 @@ impl EpollListener {
     }
 }
 
-impl Listener for EpollListener {
+impl ListenerBackend for EpollListener {
     type Stream = EpollStream;
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

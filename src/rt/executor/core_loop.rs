@@ -37,7 +37,7 @@ const PARK_MAX: Duration = if cfg!(test) {
 };
 
 /// One core: its tasks, reactor and timers.
-pub struct Core<R: Reactor> {
+pub(crate) struct Core<R: Reactor> {
     id: CoreId,
     options: Options,
     remote: Arc<Remote<R>>,

@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use corelog_base::CoreId;
 use futures_lite::future::poll_once;
 
-use crate::any::{self, AnyRuntime};
+use crate::backend::{ListenerBackend, RuntimeBackend};
 use crate::ring::{RingRuntime, start};
-use crate::{CorePlan, Listener, Options, Runtime, RuntimeKind, Stream};
+use crate::{CorePlan, Options, Runtime, RuntimeKind, Stream};
 
 fn on_a_core<Fut: Future<Output = ()> + 'static>(
     main: impl Fn(RingRuntime) -> Fut + Send + Sync + 'static,
@@ -55,6 +55,7 @@ fn dropped_operations_leave_the_slab_empty() {
 
 /// Other processes may take the CPU at any time, so one of many tries has to show each of the two.
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
     const SPAN: Duration = Duration::from_millis(20);
     let kinds = [RuntimeKind::Ring, RuntimeKind::Epoll];
@@ -70,7 +71,7 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             spin,
             ..Options::default()
         };
-        let main = |rt: AnyRuntime| async move {
+        let main = |rt: Runtime| async move {
             let (mut least_idle, mut most_working) = (Duration::MAX, Duration::ZERO);
             for _ in 0..500 {
                 let before = rt.busy();
@@ -85,6 +86,8 @@ fn work_counts_as_busy_and_neither_parking_nor_spinning_does() {
             }
             panic!("idle {least_idle:?}, working {most_working:?}");
         };
-        any::start(kind, vec![plan], options, main).unwrap().join();
+        crate::start(kind, vec![plan], options, main)
+            .unwrap()
+            .join();
     }
 }

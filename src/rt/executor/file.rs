@@ -7,10 +7,11 @@ use std::rc::Rc;
 
 use super::core_loop::Core;
 use super::reactor::{At, Flush, Goal, Reactor, Step};
-use crate::{AlignedBuf, CommitMode, File, sys};
+use crate::backend::FileBackend;
+use crate::{AlignedBuf, CommitMode, sys};
 
 /// A file open for direct I/O.
-pub struct DirectFile<R: Reactor> {
+pub(crate) struct DirectFile<R: Reactor> {
     core: Rc<Core<R>>,
     file: R::Descriptor,
     /// In bytes, a power of two.
@@ -133,7 +134,7 @@ impl<R: Reactor> DirectFile<R> {
     }
 }
 
-impl<R: Reactor> File for DirectFile<R> {
+impl<R: Reactor> FileBackend for DirectFile<R> {
     fn alignment(&self) -> u32 {
         self.alignment
     }

@@ -12,18 +12,19 @@ use std::time::Duration;
 use super::core_loop::{Core, Current};
 use super::file::DirectFile;
 use super::remote::Remote;
-use crate::{AlignedBuf, CommitMode, Listener, Stream};
+use crate::backend::ListenerBackend;
+use crate::{AlignedBuf, CommitMode, Stream};
 
 /// One core's way to sockets, to files, and to waiting for both.
 ///
 /// An operation on a file owns its buffer and keeps its file open until the kernel is done with them, even if its
 /// future is dropped.
-pub trait Reactor: Sized + 'static {
+pub(crate) trait Reactor: Sized + 'static {
     /// What other threads need to end a park.
     type Bell: Send + Sync + 'static;
     /// An open file. Clones share it.
     type Descriptor: Clone + AsFd + 'static;
-    type Listener: Listener<Stream = Self::Stream>;
+    type Listener: ListenerBackend<Stream = Self::Stream>;
     type Stream: Stream;
 
     /// Called on the thread of the core.
@@ -73,7 +74,7 @@ pub trait Reactor: Sized + 'static {
 
 /// Where an operation on a file starts, in the buffer and in the file.
 #[derive(Clone, Copy)]
-pub struct At {
+pub(crate) struct At {
     /// Bytes of the buffer that earlier operations dealt with.
     pub(crate) skip: usize,
     pub(crate) position: u64,
@@ -81,13 +82,13 @@ pub struct At {
 
 /// How the bytes of a write are to be left.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Goal {
+pub(crate) enum Goal {
     Written,
     Durable(CommitMode),
 }
 
 /// What became of one write of the rest of a buffer, and of how many bytes.
-pub enum Step {
+pub(crate) enum Step {
     Written(u32),
     /// Written and durable.
     Durable(u32),
@@ -95,7 +96,7 @@ pub enum Step {
 
 /// What of a file a flush covers.
 #[derive(Clone, Copy)]
-pub enum Flush {
+pub(crate) enum Flush {
     Data,
     All,
 }

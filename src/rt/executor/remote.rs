@@ -13,7 +13,7 @@ use crossbeam_queue::SegQueue;
 
 use super::reactor::Reactor;
 
-pub struct Remote<R: Reactor> {
+pub(crate) struct Remote<R: Reactor> {
     /// Each task is in it at most once, so the tasks of the core bound it.
     queue: SegQueue<Runnable>,
     parked: AtomicBool,

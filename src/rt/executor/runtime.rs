@@ -1,10 +1,9 @@
-//! The seam's [`Runtime`] on a core of our executor.
+//! A [`RuntimeBackend`] on a core of our executor.
 
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
@@ -14,12 +13,13 @@ use corelog_base::{CoreId, Monotonic, TimestampMs};
 use super::core_loop::{Core, Sleep};
 use super::file::DirectFile;
 use super::reactor::Reactor;
+use crate::backend::{Boxed, RuntimeBackend};
 use crate::blocking::Blocking;
 use crate::cores::{self, CorePlan, Cores};
-use crate::{DirEntry, OpenMode, Options, Runtime, Space, cold, sys};
+use crate::{DirEntry, OpenMode, Options, Space, cold, sys};
 
 /// A handle to one core.
-pub struct Executor<R: Reactor>(pub(crate) Rc<Core<R>>);
+pub(crate) struct Executor<R: Reactor>(pub(crate) Rc<Core<R>>);
 
 impl<R: Reactor> Clone for Executor<R> {
     fn clone(&self) -> Self {
@@ -58,12 +58,8 @@ where
 }
 
 impl<R: Reactor> Executor<R> {
-    pub(crate) fn blocking(&self) -> &Blocking {
+    fn blocking(&self) -> &Blocking {
         self.0.blocking()
-    }
-
-    pub(crate) fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
-        self.0.spawn(task);
     }
 
     fn cold<T: Send + 'static>(
@@ -74,7 +70,7 @@ impl<R: Reactor> Executor<R> {
     }
 }
 
-impl<R: Reactor> Runtime for Executor<R> {
+impl<R: Reactor> RuntimeBackend for Executor<R> {
     type File = DirectFile<R>;
     type Listener = R::Listener;
     type Stream = R::Stream;
@@ -99,8 +95,8 @@ impl<R: Reactor> Runtime for Executor<R> {
         self.0.random()
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.spawn_boxed(Box::pin(task));
+    fn spawn(&self, task: Boxed<()>) {
+        self.0.spawn(task);
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {

@@ -1,75 +1,35 @@
 //! The glommio runtime under the suite.
 
-use std::any::Any;
-use std::future::Future;
-use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use corelog_base::CoreId;
 
-use super::{GlommioRuntime, start};
-use crate::conformance::{self, Harness};
-use crate::real_host::{self, Panics};
-use crate::{CorePlan, Options, Runtime, conformance_tests};
+use crate::conformance::{self, Harness, conformance_tests};
+use crate::real_host::{self, RealHost};
+use crate::{CorePlan, Options, RuntimeKind, start};
 
-struct Glommio {
-    _folder: tempfile::TempDir,
-    files: PathBuf,
+fn glommio() -> RealHost {
+    RealHost::new(RuntimeKind::Glommio, Options::default())
 }
 
-impl Glommio {
-    fn new() -> Self {
-        let (folder, files) = real_host::folder();
-        Self {
-            _folder: folder,
-            files,
-        }
-    }
-}
-
-impl Harness for Glommio {
-    type Runtime = GlommioRuntime;
-
-    fn run<F, Fut>(&self, cores: u16, main: F)
-    where
-        F: Fn(GlommioRuntime) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = ()> + 'static,
-    {
-        let panics = Panics::default();
-        let caught = panics.clone();
-        let main = move |rt| caught.clone().catch(main(rt));
-        let cores = start(real_host::plans(cores), Options::default(), main).unwrap();
-        cores.join();
-        panics.throw();
-    }
-
-    fn folder(&self) -> PathBuf {
-        self.files.clone()
-    }
-
-    fn exhaust_descriptors(_: &GlommioRuntime) -> Box<dyn Any> {
-        real_host::exhaust_descriptors()
-    }
-}
-
-conformance_tests!(Glommio::new());
+conformance_tests!(glommio());
 
 #[test]
 fn threads_wake_a_core() {
-    conformance::threads_wake_a_core(&Glommio::new());
+    conformance::threads_wake_a_core(&glommio());
 }
 
 #[test]
 fn wakers_outlive_their_core() {
-    conformance::wakers_outlive_their_core(&Glommio::new());
+    conformance::wakers_outlive_their_core(&glommio());
 }
 
 #[test]
 fn exhausted_descriptors_are_an_error() {
     let name = "glommio::conformance_test::exhausted_descriptors_are_an_error";
     real_host::alone(name, || {
-        conformance::exhausted_descriptors_are_an_error(&Glommio::new());
+        conformance::exhausted_descriptors_are_an_error(&glommio());
     });
 }
 
@@ -84,7 +44,7 @@ fn idle_share(spin: bool) -> u64 {
         ..Options::default()
     };
     let (sender, receiver) = mpsc::channel();
-    let cores = start(vec![plan], options, move |rt| {
+    let cores = start(RuntimeKind::Glommio, vec![plan], options, move |rt| {
         let sender = sender.clone();
         async move {
             let (before, begin) = (ran_ns(), rt.now());
@@ -106,6 +66,7 @@ fn ran_ns() -> u64 {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_core_that_spins_does_not_park() {
     let (parked, spinning) = (idle_share(false), idle_share(true));
     assert!(spinning > 3 * parked, "{spinning} beside {parked}");
@@ -115,7 +76,7 @@ fn a_core_that_spins_does_not_park() {
 fn a_panic_in_a_task_ends_the_process() {
     let name = "glommio::conformance_test::a_panic_in_a_task_ends_the_process";
     real_host::aborts(name, || {
-        Glommio::new().run(1, |rt| async move {
+        glommio().run(1, |rt| async move {
             rt.spawn(async { panic!("on purpose") });
             rt.sleep(Duration::from_secs(60)).await;
         });

@@ -12,11 +12,12 @@ use std::sync::Arc;
 use ::glommio::io::{DmaFile, OpenOptions};
 
 use super::runtime::Core;
-use crate::{AlignedBuf, File, OpenMode, cold};
+use crate::backend::FileBackend;
+use crate::{AlignedBuf, OpenMode, cold};
 
 /// A file open for direct I/O on glommio.
 #[derive(Clone)]
-pub struct GlommioFile {
+pub(crate) struct GlommioFile {
     core: Rc<Core>,
     direct: Rc<DmaFile>,
     /// For what glommio has no call: fsync, any length.
@@ -162,7 +163,7 @@ impl GlommioFile {
 
 type Outcome<T> = (io::Result<T>, AlignedBuf);
 
-impl File for GlommioFile {
+impl FileBackend for GlommioFile {
     fn alignment(&self) -> u32 {
         self.alignment
     }

@@ -19,6 +19,6 @@ mod file;
 mod runtime;
 mod socket;
 
-pub use file::GlommioFile;
-pub use runtime::{GlommioRuntime, start};
-pub use socket::{GlommioListener, GlommioStream};
+#[cfg(test)]
+pub(crate) use runtime::GlommioRuntime;
+pub(crate) use runtime::start;

@@ -1,4 +1,4 @@
-//! The seam's [`Runtime`] on a glommio executor.
+//! A [`RuntimeBackend`] on a glommio executor.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -18,11 +18,10 @@ use slab::Slab;
 
 use super::file::{self, GlommioFile};
 use super::socket::{GlommioListener, GlommioStream};
+use crate::backend::{Boxed, RuntimeBackend};
 use crate::blocking::Blocking;
 use crate::cores::{self, CorePlan, Cores, Pulse};
-use crate::{
-    DirEntry, Gate, OpenMode, Options, Runtime, RuntimeKind, Space, cold, oneshot, probe, sys,
-};
+use crate::{DirEntry, Gate, OpenMode, Options, RuntimeKind, Space, cold, oneshot, probe, sys};
 
 /// How long glommio may sleep on tasks that it has overlooked.
 const TICK: Duration = Duration::from_millis(10);
@@ -34,7 +33,7 @@ const SPIN: Duration = Duration::from_secs(1);
 
 /// One core of the glommio runtime.
 #[derive(Clone)]
-pub struct GlommioRuntime(pub(super) Rc<Core>);
+pub(crate) struct GlommioRuntime(pub(super) Rc<Core>);
 
 pub(super) struct Core {
     id: CoreId,
@@ -56,7 +55,7 @@ pub(super) struct Core {
 ///
 /// # Errors
 /// The host does not allow it, or a thread could not be made.
-pub fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(GlommioRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,
@@ -111,12 +110,12 @@ where
     Fut: Future<Output = ()> + 'static,
 {
     let rt2 = rt.clone();
-    rt.spawn(async move {
+    rt.spawn(Box::pin(async move {
         loop {
             pulse.beat();
             rt2.sleep(TICK).await;
         }
-    });
+    }));
     main(rt.clone()).await;
     rt.0.shutdown().await;
 }
@@ -180,12 +179,8 @@ impl Core {
 }
 
 impl GlommioRuntime {
-    pub(crate) fn blocking(&self) -> &Blocking {
-        &self.0.blocking
-    }
-
     /// In a box, so that what ends it at the shutdown is compiled once.
-    pub(crate) fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
+    fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()>>>) {
         if self.0.closing.get() {
             return;
         }
@@ -245,7 +240,7 @@ impl Drop for Listed {
     }
 }
 
-impl Runtime for GlommioRuntime {
+impl RuntimeBackend for GlommioRuntime {
     type File = GlommioFile;
     type Listener = GlommioListener;
     type Stream = GlommioStream;
@@ -274,8 +269,8 @@ impl Runtime for GlommioRuntime {
         self.0.random.borrow_mut().next_u64()
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.spawn_boxed(Box::pin(task));
+    fn spawn(&self, task: Boxed<()>) {
+        self.spawn_boxed(task);
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {

@@ -18,8 +18,9 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::runtime::Core;
+use crate::backend::ListenerBackend;
 use crate::parts::Parts;
-use crate::{Listener, Stream, sys};
+use crate::{Stream, sys};
 
 /// The most that one call receives, in bytes: the room for it is zeroed before.
 const RECEIVE_BYTES_MAX: usize = 64 * 1024;
@@ -28,7 +29,7 @@ const SLICES_MAX: usize = 64;
 
 /// A connected socket on glommio.
 #[derive(Clone)]
-pub struct GlommioStream {
+pub(crate) struct GlommioStream {
     /// Borrowed within a poll only.
     socket: Rc<RefCell<TcpStream>>,
     peer: SocketAddr,
@@ -113,7 +114,7 @@ impl Stream for GlommioStream {
 type Accepting = Pin<Box<dyn Future<Output = ::glommio::Result<AcceptedTcpStream, ()>>>>;
 
 /// A listening socket on glommio. One accept at a time.
-pub struct GlommioListener(Rc<Listening>);
+pub(crate) struct GlommioListener(Rc<Listening>);
 
 struct Listening {
     core: Rc<Core>,
@@ -167,7 +168,7 @@ impl Drop for Listening {
     }
 }
 
-impl Listener for GlommioListener {
+impl ListenerBackend for GlommioListener {
     type Stream = GlommioStream;
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -24,14 +24,14 @@ use crate::executor::Remote;
 use crate::sys;
 
 /// One core's ring.
-pub struct Driver {
+pub(crate) struct Driver {
     state: RefCell<State>,
     /// Kept between reaps so that waking allocates nothing.
     woken: RefCell<Vec<Waker>>,
 }
 
 /// How other threads end the park of a ring.
-pub struct Bell {
+pub(crate) struct Bell {
     /// A second descriptor of the ring, so that the number stays right for as long as anybody may send to it.
     ring: OwnedFd,
     event: OwnedFd,

@@ -11,11 +11,12 @@ use std::task::{Context, Poll};
 use super::driver::Driver;
 use super::slot::Ticket;
 use super::socket::RingStream;
+use crate::backend::ListenerBackend;
 use crate::executor::Core;
-use crate::{Listener, sys};
+use crate::sys;
 
 /// A listening socket on a ring. One accept at a time.
-pub struct RingListener(Rc<Listening>);
+pub(crate) struct RingListener(Rc<Listening>);
 
 struct Listening {
     core: Rc<Core<Driver>>,
@@ -69,7 +70,7 @@ impl Drop for Listening {
     }
 }
 
-impl Listener for RingListener {
+impl ListenerBackend for RingListener {
     type Stream = RingStream;
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

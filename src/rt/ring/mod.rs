@@ -18,8 +18,7 @@ mod slot;
 mod socket;
 mod state;
 
-pub use listener::RingListener;
 pub use probe::probe_commit;
-pub use runtime::{RingFile, RingRuntime, start};
-pub use socket::RingStream;
+pub(crate) use runtime::{RingFile, RingRuntime, start};
+pub(crate) use socket::RingStream;
 pub(crate) use state::build;

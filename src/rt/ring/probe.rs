@@ -8,7 +8,8 @@ use std::time::Duration;
 use corelog_base::CoreId;
 
 use super::runtime::{RingFile, RingRuntime, start};
-use crate::{AlignedBuf, CommitMode, CorePlan, File, OpenMode, Options, Runtime};
+use crate::backend::{FileBackend, RuntimeBackend};
+use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, Options};
 
 /// How long it measures, without the making of its file.
 const MEASURE: Duration = Duration::from_millis(20);

@@ -20,15 +20,15 @@ use crate::executor::{
 use crate::{AlignedBuf, CommitMode, CorePlan, Cores, Options};
 
 /// One core of the ring runtime.
-pub type RingRuntime = Executor<Driver>;
+pub(crate) type RingRuntime = Executor<Driver>;
 /// A file open for direct I/O on a ring.
-pub type RingFile = DirectFile<Driver>;
+pub(crate) type RingFile = DirectFile<Driver>;
 
 /// Starts a core for each plan and runs `main` on each. All of them start, or none.
 ///
 /// # Errors
 /// A thread or a ring could not be made; [`probe`](fn@crate::probe) says why in plain words.
-pub fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
+pub(crate) fn start<F, Fut>(plans: Vec<CorePlan>, options: Options, main: F) -> io::Result<Cores>
 where
     F: Fn(RingRuntime) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = ()> + 'static,

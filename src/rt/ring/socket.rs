@@ -16,7 +16,7 @@ use crate::{Stream, sys};
 
 /// A connected socket on a ring.
 #[derive(Clone)]
-pub struct RingStream(Rc<Socket>);
+pub(crate) struct RingStream(Rc<Socket>);
 
 struct Socket {
     core: Rc<Core<Driver>>,

@@ -4,8 +4,8 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use corelog_base::TopicId;
+use corelog_fuzz::time;
 use corelog_wire::kafka::{Encoder, PartitionProduceData, ProduceRequest, TopicProduceData};
-use criterion::{Criterion, criterion_group, criterion_main};
 
 fn body(version: i16) -> Vec<u8> {
     let request = ProduceRequest {
@@ -28,27 +28,22 @@ fn body(version: i16) -> Vec<u8> {
     encoder.finish().expect("it can be said").concat()
 }
 
-fn benches(criterion: &mut Criterion) {
+fn main() {
     for version in [8, 9, 13] {
         let body = body(version);
-        criterion.bench_function(&format!("produce {version}: decode"), |bencher| {
-            bencher.iter(|| ProduceRequest::decode(version, black_box(&body)).map(|r| r.acks));
+        time(&format!("produce {version}: decode"), || {
+            ProduceRequest::decode(version, black_box(&body)).map(|r| r.acks)
         });
-        criterion.bench_function(&format!("produce {version}: decode and walk"), |bencher| {
-            bencher.iter(|| {
-                let request = ProduceRequest::decode(version, black_box(&body))?;
-                let mut sum = 0;
-                for topic in &request.topic_data {
-                    for partition in &topic.partition_data {
-                        let range = partition.records.range().unwrap_or_default();
-                        sum += range.start + range.len() + topic.name.len();
-                    }
+        time(&format!("produce {version}: decode and walk"), || {
+            let request = ProduceRequest::decode(version, black_box(&body))?;
+            let mut sum = 0;
+            for topic in &request.topic_data {
+                for partition in &topic.partition_data {
+                    let range = partition.records.range().unwrap_or_default();
+                    sum += range.start + range.len() + topic.name.len();
                 }
-                Ok::<_, corelog_wire::Error>(sum)
-            });
+            }
+            Ok::<_, corelog_wire::Error>(sum)
         });
     }
 }
-
-criterion_group!(group, benches);
-criterion_main!(group);

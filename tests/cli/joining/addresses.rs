@@ -106,6 +106,7 @@ fn a_member_that_waits_says_where_it_listens_and_lets_no_client_in() {
     while began.elapsed() < Duration::from_secs(5) {
         assert_eq!(crate::run(&nodes[0].kafka(), &["cluster", "info"], "").0, 3);
         assert!(TcpStream::connect(nodes[0].kafka()).is_err());
+        corelog_faults::poll_pause();
     }
 }
 

@@ -1,6 +1,6 @@
 //! The harness itself: bugs that were put into a build on purpose must be found.
 //!
-//! `BINARY` is a build of all packages, whose features include `planted`. The environment of its
+//! `BINARY` is a debug build: no other has them. The environment of its
 //! processes wakes one bug at a time.
 
 use crate::{Name, Run};

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use corelog_base::Offset;
 use corelog_partition::Aborted;
-use corelog_rt::Runtime;
 
 use crate::api::{Fetched, Isolation};
 use crate::core::core::Core;
@@ -13,7 +12,7 @@ use crate::job::AsideJob;
 use crate::replica::{Named, ReadAside};
 use crate::{Error, Result};
 
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: AsideJob) {
+pub(crate) async fn run(here: &Rc<Core>, job: AsideJob) {
     let AsideJob {
         group,
         put,
@@ -47,8 +46,8 @@ pub(super) enum Listed {
 
 /// Adds the aborted transactions that reach into what was read, and reads the files that tell of them. The log was
 /// compacted up to `compacted` when the batches were read.
-pub(super) async fn name_aborted<R: Runtime>(
-    here: &Rc<Core<R>>,
+pub(super) async fn name_aborted(
+    here: &Rc<Core>,
     item: &FetchItem,
     isolation: Isolation,
     (mut fetched, compacted): (Fetched, Offset),

@@ -12,7 +12,6 @@ use corelog_base::{Offset, PartitionIndex};
 use corelog_cluster::{Image, Kind, TopicSpec};
 use corelog_coordinator::Event;
 use corelog_coordinator::shares::{DeadLetter, DeadLetters, Key};
-use corelog_rt::Runtime;
 
 use super::markers::report;
 use crate::admin::{AdminReply, AdminRequest};
@@ -41,7 +40,7 @@ enum Plan {
     Drop(Option<String>),
 }
 
-pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: DeadLettersJob) {
+pub(super) async fn run(here: &Rc<Core>, job: DeadLettersJob) {
     let DeadLetters {
         key,
         letters,
@@ -63,7 +62,7 @@ pub(super) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: DeadLettersJob) {
 }
 
 /// Takes the letters that are done with from the front of `left`.
-async fn write<R: Runtime>(here: &Rc<Core<R>>, key: &Key, left: &mut &[DeadLetter]) -> Result<()> {
+async fn write(here: &Rc<Core>, key: &Key, left: &mut &[DeadLetter]) -> Result<()> {
     let (to, copies) = match prepare(here, key).await? {
         Plan::Write { to, copies } => (to, copies),
         Plan::Create(_) => return Err(Error::UnknownPartition),
@@ -105,7 +104,7 @@ async fn write<R: Runtime>(here: &Rc<Core<R>>, key: &Key, left: &mut &[DeadLette
 }
 
 /// Creates the topic if that is permitted. The plan is `Create` only if this node doesn't have the new topic yet.
-async fn prepare<R: Runtime>(here: &Rc<Core<R>>, key: &Key) -> Result<Plan> {
+async fn prepare(here: &Rc<Core>, key: &Key) -> Result<Plan> {
     let look = || here.view(|view| plan(view.image, key));
     if let found @ Plan::Write { .. } = look() {
         return Ok(found);
@@ -150,11 +149,7 @@ fn plan(image: &Image, key: &Key) -> Plan {
 }
 
 /// The source from `offset` on. A letter whose original will never be read again goes without it.
-async fn read<R: Runtime>(
-    here: &Rc<Core<R>>,
-    source: PartitionKey,
-    offset: Offset,
-) -> Result<Originals> {
+async fn read(here: &Rc<Core>, source: PartitionKey, offset: Offset) -> Result<Originals> {
     let read = match ask_leader(here, source, |group| Forwarded::Read(group, offset)).await? {
         Answer::Records(read) => read,
         _ => Err(Error::TimedOut),
@@ -172,7 +167,7 @@ async fn read<R: Runtime>(
     }
 }
 
-async fn append<R: Runtime>(here: &Rc<Core<R>>, to: PartitionKey, batch: BytesMut) -> Result<()> {
+async fn append(here: &Rc<Core>, to: PartitionKey, batch: BytesMut) -> Result<()> {
     let header = corelog_record::BatchHeader::parse(&batch).expect("it was built here");
     match ask_leader(here, to, |group| Forwarded::Append(group, header, batch)).await? {
         Answer::Produced(mut outcomes) => outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop),
@@ -187,17 +182,12 @@ fn source(key: &Key) -> PartitionKey {
     }
 }
 
-fn name<R: Runtime>(here: &Core<R>, key: &Key) -> String {
+fn name(here: &Core, key: &Key) -> String {
     here.view(|view| label(view.image, source(key)))
 }
 
 /// So many of these letters are dropped.
-fn tell_dropped<R: Runtime>(
-    here: &Core<R>,
-    key: &Key,
-    (count, among): (usize, &[DeadLetter]),
-    why: &str,
-) {
+fn tell_dropped(here: &Core, key: &Key, (count, among): (usize, &[DeadLetter]), why: &str) {
     let offset = |letter: Option<&DeadLetter>| letter.map(|letter| letter.offset.0);
     tracing::error!(
         group = key.group,

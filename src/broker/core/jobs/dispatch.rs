@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 
 use super::{aside, dead_letters, load, markers, reads, rescue};
 use crate::core::controller::catch_up_metadata;
@@ -22,7 +22,7 @@ pub(crate) const REPLICATION_TURNS: u64 = 16;
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Runs a job as a task of this core, inside the gate, so that shutdown waits for it.
-pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
+pub(crate) fn spawn(here: &Rc<Core>, job: Job) {
     let Some(pass) = here.gate.enter() else {
         return refuse(here, job);
     };
@@ -53,7 +53,7 @@ pub(crate) fn spawn<R: Runtime>(here: &Rc<Core<R>>, job: Job) {
 }
 
 /// This node stops. The request that waits for a job is told so.
-fn refuse<R: Runtime>(here: &Core<R>, job: Job) {
+fn refuse(here: &Core, job: Job) {
     let (to, reply) = match job {
         Job::Fetch(job) => {
             let (outcomes, armed) = (stopping(job.items.len()), job.armed);
@@ -76,7 +76,7 @@ fn stopping<T>(parts: usize) -> Outcomes<T> {
     (0..parts).map(|_| Err(Error::Stopping)).collect()
 }
 
-async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {
+async fn hear_of_ids(here: &Rc<Core>, job: IdsJob) {
     let are_known = catch_up_metadata(here).await;
     here.run(|shard, fx| {
         shard.with(job.group, fx, |replica, cx| {
@@ -85,7 +85,7 @@ async fn hear_of_ids<R: Runtime>(here: &Rc<Core<R>>, job: IdsJob) {
     });
 }
 
-async fn flush<R: Runtime>(here: &Rc<Core<R>>, job: FlushJob) {
+async fn flush(here: &Rc<Core>, job: FlushJob) {
     let FlushJob { to, flushed } = job;
     let flushing = here.log.flush();
     let is_flushed = match here.other_nodes().is_empty() {

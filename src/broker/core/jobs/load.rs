@@ -7,7 +7,6 @@ use bytes::Bytes;
 use corelog_base::Offset;
 use corelog_log::{Log, Read};
 use corelog_record::{BatchHeader, batches};
-use corelog_rt::Runtime;
 
 use super::rescue::{self, READ_BYTES_MAX};
 use crate::core::core::Core;
@@ -34,7 +33,7 @@ enum Next {
 }
 
 /// Until the coordinator is loaded or dropped.
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: LoadJob) {
+pub(crate) async fn run(here: &Rc<Core>, mut job: LoadJob) {
     if job.is_again {
         here.rt.sleep(RETRY).await;
     }
@@ -77,12 +76,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, mut job: LoadJob) {
 
 /// One read. It brings at least one batch, however large, if there is one below `upto`: an empty one
 /// says that compaction has left nothing there, and only that range is done with.
-async fn load<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &mut LoadJob,
-    read: Read,
-    upto: Offset,
-) -> Result<(), String> {
+async fn load(here: &Rc<Core>, job: &mut LoadJob, read: Read, upto: Offset) -> Result<(), String> {
     let found = match read {
         Read::Ready(found) => found,
         Read::Disk(plan) => plan.run(&here.log).await.map_err(|e| e.to_string())?,
@@ -94,11 +88,7 @@ async fn load<R: Runtime>(
     replay(here, job, &found).await
 }
 
-async fn replay<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &mut LoadJob,
-    found: &[Bytes],
-) -> Result<(), String> {
+async fn replay(here: &Rc<Core>, job: &mut LoadJob, found: &[Bytes]) -> Result<(), String> {
     let mut bytes = 0;
     for chunk in found {
         for batch in batches(chunk) {
@@ -115,12 +105,7 @@ async fn replay<R: Runtime>(
     Ok(())
 }
 
-fn next<R: Runtime>(
-    shard: &mut Shard<R>,
-    log: &Log<R>,
-    job: &mut LoadJob,
-    fx: &mut Effects,
-) -> Next {
+fn next(shard: &mut Shard, log: &Log, job: &mut LoadJob, fx: &mut Effects) -> Next {
     let Some(from) = goes_on(shard, job) else {
         return Next::Over;
     };
@@ -145,7 +130,7 @@ fn next<R: Runtime>(
 }
 
 /// Where a load goes on; None if it is over.
-fn goes_on<R: Runtime>(shard: &mut Shard<R>, job: &LoadJob) -> Option<Offset> {
+fn goes_on(shard: &mut Shard, job: &LoadJob) -> Option<Offset> {
     let hosted = shard.coordinators_mut().current(job.group, job.instance);
     hosted.filter(|hosted| hosted.is_loading())?;
     let replica = shard.view().replicas.get(&job.group)?;
@@ -153,8 +138,8 @@ fn goes_on<R: Runtime>(shard: &mut Shard<R>, job: &LoadJob) -> Option<Offset> {
 }
 
 /// Gives a batch of the log to the coordinator that loads.
-fn give<R: Runtime>(
-    shard: &mut Shard<R>,
+fn give(
+    shard: &mut Shard,
     job: &LoadJob,
     (header, batch): (&BatchHeader, &[u8]),
     fx: &mut Effects,

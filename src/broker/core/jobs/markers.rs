@@ -7,7 +7,6 @@ use std::time::Duration;
 use corelog_base::GroupId;
 use corelog_coordinator::Event;
 use corelog_coordinator::transactions::Marked;
-use corelog_rt::Runtime;
 
 use crate::Error;
 use crate::api::{MarkerPart, PartitionKey};
@@ -26,7 +25,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Until all partitions have it, or another instance of the coordinator sees to it.
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
+pub(crate) async fn run(here: &Rc<Core>, job: MarkJob) {
     let is_current = || {
         here.shard.with(|shard| {
             let hosted = shard.coordinators_mut().current(job.group, job.instance);
@@ -50,11 +49,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: MarkJob) {
 /// A transaction knows its topics by name, and this node may not have heard that a name belongs to a new topic. Then the
 /// marker goes to the old topic, whose leader refuses it, or takes it because it is late too. So names are looked up
 /// again for each try, and once more after this node has caught up with the metadata.
-async fn mark_all<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &MarkJob,
-    is_current: impl Fn() -> bool,
-) -> bool {
+async fn mark_all(here: &Rc<Core>, job: &MarkJob, is_current: impl Fn() -> bool) -> bool {
     let id = &job.mark.id;
     let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
     let (mut wait, mut told) = (RETRY_MIN, false);
@@ -94,10 +89,7 @@ async fn mark_all<R: Runtime>(
 ///
 /// Only the controller quorum can say that a partition is deleted. But while each name leads to a partition, transactions
 /// don't wait for a controller that can't be reached.
-pub(crate) async fn known_parts<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &MarkJob,
-) -> Option<Vec<MarkerPart>> {
+pub(crate) async fn known_parts(here: &Rc<Core>, job: &MarkJob) -> Option<Vec<MarkerPart>> {
     let all: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
     let known = || here.view(|view| marker_parts(view.image, job));
     let has_controller = || {
@@ -120,8 +112,8 @@ pub(crate) async fn known_parts<R: Runtime>(
 
 /// The partitions whose marker has still to be written, and why. None if a newer coordinator has
 /// written to one.
-fn unmarked<R: Runtime>(
-    here: &Core<R>,
+fn unmarked(
+    here: &Core,
     id: &str,
     parts: Vec<MarkerPart>,
     outcomes: Vec<Result<(), Error>>,
@@ -157,13 +149,13 @@ fn unmarked<R: Runtime>(
 
 /// Tells a coordinator how its job has ended, if it is still the one that asked. Waits until there is room for what the
 /// coordinator would store.
-pub(super) async fn report<R: Runtime>(
-    here: &Rc<Core<R>>,
+pub(super) async fn report(
+    here: &Rc<Core>,
     group: GroupId,
     instance: u64,
     event: impl Fn() -> Event,
 ) {
-    let tell = |shard: &mut Shard<R>, fx: &mut Effects| {
+    let tell = |shard: &mut Shard, fx: &mut Effects| {
         let room = shard.check_room(group, fx);
         let Some(hosted) = shard.coordinators_mut().current(group, instance) else {
             return true;

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset};
-use corelog_rt::Runtime;
 
 use super::aside;
 use crate::api::{Fetched, Isolation, OffsetFound};
@@ -20,7 +19,7 @@ use crate::{Error, Result};
 /// answer is known. A request takes a turn per partition, so one with thousands of partitions lets others in between.
 pub(crate) const DISK_TURNS: u64 = 32;
 
-pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
+pub(super) async fn fetch(here: &Rc<Core>, job: FetchJob) {
     let mut outcomes = Vec::new();
     for (item, part) in job.items.iter().zip(job.parts) {
         outcomes.push(read_part(here, (job.reply_to, item), job.isolation, part).await);
@@ -40,7 +39,7 @@ pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
                 bytes_max: job.bytes_max,
                 is_first: true,
             };
-            let read = |shard: &mut Shard<R>| requests::read(shard, item, share);
+            let read = |shard: &mut Shard| requests::read(shard, item, share);
             *outcome = read_part(
                 here,
                 (job.reply_to, item),
@@ -55,8 +54,8 @@ pub(super) async fn fetch<R: Runtime>(here: &Rc<Core<R>>, job: FetchJob) {
     here.deliver(job.reply_to, Reply::Fetch(FetchReply { outcomes, armed }));
 }
 
-async fn read_part<R: Runtime>(
-    here: &Rc<Core<R>>,
+async fn read_part(
+    here: &Rc<Core>,
     (to, item): (ReplyTo, &FetchItem),
     isolation: Isolation,
     part: Part,
@@ -96,7 +95,7 @@ async fn read_part<R: Runtime>(
     }
 }
 
-pub(super) async fn offsets<R: Runtime>(here: &Rc<Core<R>>, job: OffsetsJob) {
+pub(super) async fn offsets(here: &Rc<Core>, job: OffsetsJob) {
     let mut outcomes = Vec::new();
     for sought in job.sought {
         outcomes.push(seek(here, job.reply_to, sought).await);
@@ -104,7 +103,7 @@ pub(super) async fn offsets<R: Runtime>(here: &Rc<Core<R>>, job: OffsetsJob) {
     here.deliver(job.reply_to, Reply::Offsets(outcomes));
 }
 
-async fn seek<R: Runtime>(here: &Core<R>, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
+async fn seek(here: &Core, to: ReplyTo, sought: Sought) -> Result<OffsetFound> {
     let (group, time, end) = match sought {
         Sought::Known(outcome) => return outcome,
         Sought::AtTime { group, time, end } => (group, Some(time), end),
@@ -127,11 +126,7 @@ async fn seek<R: Runtime>(here: &Core<R>, to: ReplyTo, sought: Sought) -> Result
 }
 
 /// Waits for a turn at the disk. `TimedOut` if the client has gone meanwhile.
-async fn turn<R: Runtime>(
-    here: &Core<R>,
-    to: ReplyTo,
-    group: GroupId,
-) -> Result<Turn<'_, GroupId>> {
+async fn turn(here: &Core, to: ReplyTo, group: GroupId) -> Result<Turn<'_, GroupId>> {
     let turn = here.disk_turns.take(group).await;
     match here.is_abandoned(to) {
         true => Err(Error::TimedOut),
@@ -140,8 +135,8 @@ async fn turn<R: Runtime>(
 }
 
 /// What a failed read is to its reader: meanwhile the partition may have gone.
-fn read_failed<R: Runtime>(
-    shard: &Shard<R>,
+fn read_failed(
+    shard: &Shard,
     id: GroupId,
     from: Option<Offset>,
     error: &corelog_log::Error,

@@ -9,7 +9,6 @@ use bytes::BytesMut;
 use corelog_base::{GroupId, Offset, Term};
 use corelog_log::{Kind, Read};
 use corelog_record::BatchHeader;
-use corelog_rt::Runtime;
 
 use crate::coordinators::{Saved, Sound};
 use crate::core::core::Core;
@@ -28,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Until what is sound is in a new log's hands.
-pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: RescueJob) {
+pub(crate) async fn run(here: &Rc<Core>, job: RescueJob) {
     let mut told = String::new();
     while !here.view(|view| view.boot.is_ready()) {
         if here.stopping() {
@@ -50,7 +49,7 @@ pub(crate) async fn run<R: Runtime>(here: &Rc<Core<R>>, job: RescueJob) {
     }
 }
 
-async fn rescue<R: Runtime>(here: &Rc<Core<R>>, job: &RescueJob) -> Result<(), String> {
+async fn rescue(here: &Rc<Core>, job: &RescueJob) -> Result<(), String> {
     let id = job.group;
     let Some((path, term)) = here.shard.with(|shard| place_of(shard, id)) else {
         return Ok(());
@@ -85,7 +84,7 @@ async fn rescue<R: Runtime>(here: &Rc<Core<R>>, job: &RescueJob) -> Result<(), S
 }
 
 /// Unless the node stops: the next start finds the file.
-async fn renew_now<R: Runtime>(here: &Rc<Core<R>>, id: GroupId, term: Term) -> Result<(), String> {
+async fn renew_now(here: &Rc<Core>, id: GroupId, term: Term) -> Result<(), String> {
     match here.stopping() {
         true => Ok(()),
         false => renew(here, id, term).await,
@@ -93,7 +92,7 @@ async fn renew_now<R: Runtime>(here: &Rc<Core<R>>, id: GroupId, term: Term) -> R
 }
 
 /// None without such a file.
-async fn read<R: Runtime>(here: &Rc<Core<R>>, path: &Path) -> Result<Option<Saved>, String> {
+async fn read(here: &Rc<Core>, path: &Path) -> Result<Option<Saved>, String> {
     let bytes = match here.rt.read_small(path).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -105,13 +104,10 @@ async fn read<R: Runtime>(here: &Rc<Core<R>>, path: &Path) -> Result<Option<Save
 }
 
 /// None if the node stops before all is read.
-async fn read_sound<R: Runtime>(
-    here: &Rc<Core<R>>,
-    job: &RescueJob,
-) -> Result<Option<Sound>, String> {
+async fn read_sound(here: &Rc<Core>, job: &RescueJob) -> Result<Option<Sound>, String> {
     let id = job.group;
     let mut sound = Sound::default();
-    let ends = |shard: &mut Shard<R>| {
+    let ends = |shard: &mut Shard| {
         let partition = shard
             .view()
             .replicas
@@ -177,11 +173,7 @@ async fn read_sound<R: Runtime>(
 }
 
 /// Replaces the log by an empty one. Its coordinator finds the file.
-pub(crate) async fn renew<R: Runtime>(
-    here: &Rc<Core<R>>,
-    id: GroupId,
-    term: Term,
-) -> Result<(), String> {
+pub(crate) async fn renew(here: &Rc<Core>, id: GroupId, term: Term) -> Result<(), String> {
     let Some(key) = here.run(|shard, fx| abandon(shard, id, fx)) else {
         return Ok(());
     };
@@ -193,9 +185,9 @@ pub(crate) async fn renew<R: Runtime>(
 
 /// Appends what was rescued, if the coordinator's log is a new one. False if the load
 /// is over: another one follows.
-pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Result<bool, String> {
+pub(crate) async fn restore(here: &Rc<Core>, job: &LoadJob) -> Result<bool, String> {
     let id = job.group;
-    let expects = |shard: &mut Shard<R>| shard.coordinators_mut().rescues.may_have_file(id);
+    let expects = |shard: &mut Shard| shard.coordinators_mut().rescues.may_have_file(id);
     if !here.shard.with(expects) {
         return Ok(true);
     }
@@ -221,7 +213,7 @@ pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Re
         });
     }
     loop {
-        let stored = |shard: &mut Shard<R>| {
+        let stored = |shard: &mut Shard| {
             let hosted = shard.coordinators_mut().current(id, job.instance)?;
             Some(hosted.is_stored())
         };
@@ -253,7 +245,7 @@ pub(crate) async fn restore<R: Runtime>(here: &Rc<Core<R>>, job: &LoadJob) -> Re
 }
 
 /// Removes a file for good: after a crash it is not there again.
-async fn forget<R: Runtime>(here: &Rc<Core<R>>, path: &Path) -> io::Result<()> {
+async fn forget(here: &Rc<Core>, path: &Path) -> io::Result<()> {
     match here.rt.remove_file(path).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         // It may have gone in a try before, and its folder was not flushed.

@@ -7,6 +7,7 @@ use corelog_coordinator::groups::{
 };
 use corelog_coordinator::{Kind as Coordinates, Reply as Answer, Request as Asked};
 use corelog_log::{Event, GroupConfig};
+use corelog_sim::Simulated;
 
 use super::*;
 use crate::Broker;
@@ -100,7 +101,7 @@ fn groups_keep_their_offsets_where_a_log_is_damaged_after_it_was_read() {
     check(1, |bench| async move {
         let (key, group, expected) = damaged(&bench).await;
         tell(&bench, group);
-        let serves = |shard: &mut Shard<_>| shard.coordinators_mut().serves(group);
+        let serves = |shard: &mut Shard| shard.coordinators_mut().serves(group);
         assert!(!bench.here.shard.with(serves));
         for (id, expected) in (0..).zip(expected) {
             assert_eq!(ask(&bench, key, fetch(id)).await, expected, "group {id}");
@@ -169,7 +170,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         let expected = ask(&bench, key, fetch(7)).await;
         bench.hear([Fresh::Records(vec![grows()])]);
         here.rt.sleep(Duration::from_secs(2)).await;
-        let members = |shard: &mut Shard<_>| {
+        let members = |shard: &mut Shard| {
             let configuration = shard.view().consensus.configuration(group);
             configuration.map(|configuration| configuration.members().len())
         };

@@ -10,7 +10,6 @@ use corelog_broker::{
 };
 use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
-use corelog_rt::Runtime;
 
 use crate::node::{Node, check};
 

@@ -8,7 +8,6 @@ use corelog_cluster::{
     Acl, AclFilter, AclOperation, Acls, POLICY_PARTS_MAX, PatternFilter, PatternType, Permission,
     PolicyRequest, ResourceType,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AclCreation, AclCreationResult, AclDescription, CreateAclsRequest, CreateAclsResponse,
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
@@ -25,7 +24,7 @@ const ANY: i8 = 1;
 /// As a filter's pattern type: the ACLs that apply to a name.
 const MATCH: i8 = 2;
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeAclsRequest::decode(call.version, call.body())?;
     let acls = match stored(call) {
         Ok(acls) => acls,
@@ -68,7 +67,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     Ok(call.reply(&response).holding(credit))
 }
 
-pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     let request = CreateAclsRequest::decode(call.version, call.body())?;
     let count = request.creations.len();
     let outcomes = match stored(call).and(check_count(count)) {
@@ -91,7 +90,7 @@ pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply
 
 /// The filters are matched here, and the controller deletes exactly what they have matched. So a deletion that is sent
 /// again after an election deletes nothing more.
-pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteAclsRequest::decode(call.version, call.body())?;
     let count = request.filters.len();
     let matched = match_filters(call, &request).await;
@@ -122,8 +121,8 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// The ACLs of each filter.
-async fn match_filters<R: Runtime>(
-    call: &Call<R>,
+async fn match_filters(
+    call: &Call,
     request: &DeleteAclsRequest<'_>,
 ) -> Result<Vec<Result<Vec<Acl>, Fault>>, Fault> {
     stored(call).and(check_count(request.filters.len()))?;
@@ -150,7 +149,7 @@ async fn match_filters<R: Runtime>(
 
 /// A cluster that is being secured needs its ACLs before any node enforces them. So they can also be managed once it
 /// has had a user or an ACL.
-fn stored<R: Runtime>(call: &Call<R>) -> Result<Arc<Acls>, Fault> {
+fn stored(call: &Call) -> Result<Arc<Acls>, Fault> {
     call.context.broker.image(|image| {
         let is_begun = image.users().has_ever_had_user() || image.acls().revision() > 0;
         if is_begun || call.context.access.is_enforced() {

@@ -4,7 +4,6 @@ use corelog_coordinator::Producer;
 use corelog_coordinator::transactions::{
     Add, Partitions, Protocol, Reply as Answer, Request, Verify,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult, Array,
@@ -22,7 +21,7 @@ const BATCHED_VERSION_MIN: i16 = 4;
 
 type Topics<'a> = Array<'a, AddPartitionsToTxnTopic<'a>>;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AddPartitionsToTxnRequest::decode(call.version, call.body())?;
     if call.version < BATCHED_VERSION_MIN {
         let id = request.v3_and_below_transactional_id;
@@ -75,12 +74,7 @@ fn each<'a>(topics: &Topics<'a>) -> Vec<(&'a str, i32)> {
 }
 
 /// One code a partition. All of them join, or none.
-async fn add<R: Runtime>(
-    call: &Call<R>,
-    id: &str,
-    producer: Producer,
-    topics: &Topics<'_>,
-) -> Vec<ErrorCode> {
+async fn add(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
     let rights = match call.version {
         BATCHED_VERSION_MIN.. => call.rights().needing(Needs::NOTHING),
         _ => call.rights(),
@@ -123,12 +117,7 @@ async fn add<R: Runtime>(
     vec![code; there.len()]
 }
 
-async fn verify<R: Runtime>(
-    call: &Call<R>,
-    id: &str,
-    producer: Producer,
-    topics: &Topics<'_>,
-) -> Vec<ErrorCode> {
+async fn verify(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> Vec<ErrorCode> {
     let asked = each(topics)
         .into_iter()
         .map(|(topic, index)| (topic.to_owned(), index));

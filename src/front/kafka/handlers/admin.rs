@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Outcomes};
-use corelog_rt::Runtime;
 
 use super::super::call::Call;
 pub(super) use crate::operation::done;
@@ -19,8 +18,8 @@ pub(super) fn limit(timeout_ms: i32) -> Duration {
 }
 
 /// [`crate::operation::admin`], of a call.
-pub(super) async fn admin<R: Runtime, T>(
-    call: &Call<R>,
+pub(super) async fn admin<T>(
+    call: &Call,
     request: AdminRequest,
     limit: Duration,
     count: usize,

@@ -7,7 +7,6 @@ use corelog_broker::AdminRequest;
 use corelog_cluster::{
     AclOperation, ConfigChange, ConfigOperation, ConfigResource, DEAD_LETTER_TOPIC, repeated,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, Array, ErrorCode,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -35,7 +34,7 @@ struct Asked<'a> {
     changes: Result<Vec<ConfigChange>, Fault>,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterConfigsRequest::decode(call.version, call.body())?;
     let asked = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| ConfigChange {
@@ -57,9 +56,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-pub(in super::super) async fn handle_incremental<R: Runtime>(
-    call: &Call<R>,
-) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_incremental(call: &Call) -> Result<Reply, Malformed> {
     let request = IncrementalAlterConfigsRequest::decode(call.version, call.body())?;
     let asked = request.resources.iter().map(|resource| {
         let changes = resource.configs.iter().map(|config| {
@@ -117,8 +114,8 @@ fn operation(number: i8) -> Result<ConfigOperation, Fault> {
     }
 }
 
-async fn alter<R: Runtime>(
-    call: &Call<R>,
+async fn alter(
+    call: &Call,
     asked: &[Asked<'_>],
     replace: bool,
     validate_only: bool,
@@ -155,11 +152,7 @@ async fn alter<R: Runtime>(
     asked.iter().filter_map(outcome).collect()
 }
 
-fn change_level<R: Runtime>(
-    call: &Call<R>,
-    asked: &Asked<'_>,
-    validate_only: bool,
-) -> Result<(), Fault> {
+fn change_level(call: &Call, asked: &Asked<'_>, validate_only: bool) -> Result<(), Fault> {
     authorize(call, asked.kind, asked.name)?;
     check_node(asked.name, call.context.broker.node())?;
     let changes = asked.changes.clone()?;
@@ -175,7 +168,7 @@ fn change_level<R: Runtime>(
 }
 
 /// The broker writes to a group's dead-letter topic, and may create it. So the client that names it must be allowed both.
-fn check_dead_letters<R: Runtime>(call: &Call<R>, changes: &[ConfigChange]) -> Checked {
+fn check_dead_letters(call: &Call, changes: &[ConfigChange]) -> Checked {
     let set = changes.iter().filter(|change| {
         change.name == DEAD_LETTER_TOPIC && change.operation != ConfigOperation::Delete
     });
@@ -194,8 +187,8 @@ fn check_dead_letters<R: Runtime>(call: &Call<R>, changes: &[ConfigChange]) -> C
 }
 
 /// Only a broker itself knows its data directory. Kafka's admin client sends a broker's settings to that broker.
-fn check_cordon<R: Runtime>(
-    call: &Call<R>,
+fn check_cordon(
+    call: &Call,
     resource: &ConfigResource,
     changes: &[ConfigChange],
 ) -> Result<(), Fault> {
@@ -232,7 +225,7 @@ fn check_cordon<R: Runtime>(
     Ok(())
 }
 
-fn resource<R: Runtime>(call: &Call<R>, asked: &Asked<'_>) -> Result<ConfigResource, Fault> {
+fn resource(call: &Call, asked: &Asked<'_>) -> Result<ConfigResource, Fault> {
     match (asked.kind, asked.name) {
         (TOPIC, name) => Ok(ConfigResource::Topic(name.to_owned())),
         (BROKER, "") => Ok(ConfigResource::Brokers),

@@ -5,7 +5,6 @@
 use std::path::Path;
 
 use corelog_base::PartitionIndex;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, ErrorCode,
@@ -15,7 +14,7 @@ use super::super::call::{Call, Malformed};
 use super::describe_log_dirs::directory;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterReplicaLogDirsRequest::decode(call.version, call.body())?;
     let own = directory(call);
     let mut results = Vec::new();
@@ -43,7 +42,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn has_replica<R: Runtime>(call: &Call<R>, topic: &str, index: i32) -> bool {
+fn has_replica(call: &Call, topic: &str, index: i32) -> bool {
     let broker = &call.context.broker;
     broker.image(|image| {
         let topic = image.topic_named(topic);

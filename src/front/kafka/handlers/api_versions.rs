@@ -2,7 +2,6 @@
 
 use corelog_base::NodeId;
 use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, LEVELS};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -20,7 +19,7 @@ struct Feature {
     finalized: i16,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ApiVersionsRequest::decode(call.version, call.body())?;
     let broker = &call.context.broker;
     let (cluster, level) = broker.image(|image| (image.cluster_id(), image.level()));

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use corelog_cluster::{PolicyRequest, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterClientQuotasEntry, AlterClientQuotasRequest, AlterClientQuotasResponse,
     AlterClientQuotasResult, ClientQuotaEntity, ClientQuotaEntry, ClientQuotaValue,
@@ -19,7 +18,7 @@ const IP: &str = "ip";
 /// By entity type, the name that an entity must have. None is any name, or the default.
 type Filter<'a> = BTreeMap<&'a str, Option<QuotaName>>;
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeClientQuotasRequest::decode(call.version, call.body())?;
     let filter = match filter(&request) {
         Ok(filter) => filter,
@@ -61,7 +60,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     Ok(call.reply(&response).holding(credit))
 }
 
-pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterClientQuotasRequest::decode(call.version, call.body())?;
     let (count, validate_only) = (request.entries.len(), request.validate_only);
     let outcomes = match check_count(count) {

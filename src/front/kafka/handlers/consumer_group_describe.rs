@@ -3,7 +3,6 @@
 use corelog_coordinator::groups::{
     DescribedConsumer, DescribedConsumerMember, Reply as Answer, Request, TopicPartitions,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ConsumerGroupDescribeAssignment, ConsumerGroupDescribeMember, ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse, ConsumerGroupDescribeTopicPartitions, DescribedConsumerGroup,
@@ -15,7 +14,7 @@ use super::groups::ask;
 use super::operations;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupDescribeRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for group in request.group_ids.iter() {

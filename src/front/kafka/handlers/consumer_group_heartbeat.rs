@@ -3,7 +3,6 @@
 use corelog_cluster::Image;
 use corelog_coordinator::Error;
 use corelog_coordinator::groups::{ConsumerHeartbeat, Reply as Answer, Request, Viewer};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, ConsumerGroupHeartbeatTopicPartitions,
@@ -14,7 +13,7 @@ use super::super::error::coordinator_code;
 use super::groups::{admit, client, consult};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupHeartbeatRequest::decode(call.version, call.body())?;
     let named = request.subscribed_topic_names.iter().flatten();
     let group = match admit(call, request.group_id, named) {
@@ -76,10 +75,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn said<R: Runtime>(
-    call: &Call<R>,
-    request: &ConsumerGroupHeartbeatRequest<'_>,
-) -> ConsumerHeartbeat {
+fn said(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics
@@ -104,7 +100,7 @@ fn said<R: Runtime>(
 }
 
 /// None if ACLs are not enforced.
-fn viewer<R: Runtime>(call: &Call<R>) -> Option<Viewer> {
+fn viewer(call: &Call) -> Option<Viewer> {
     let revision = call.rights().revision()?;
     let viewer = call.session.viewer();
     Some(Viewer {

@@ -3,7 +3,6 @@
 use corelog_base::NodeId;
 use corelog_broker::AdminRequest;
 use corelog_cluster::{NewPartitions, repeated};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult, ErrorCode,
@@ -15,7 +14,7 @@ use super::mutations;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = CreatePartitionsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
     let mut parts: Vec<Result<NewPartitions, Fault>> = request

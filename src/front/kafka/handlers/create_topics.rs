@@ -3,7 +3,6 @@
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, CreatedTopic};
 use corelog_cluster::{AclOperation, DescribedConfig, ResourceType, TopicSpec, repeated};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs,
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
@@ -17,7 +16,7 @@ use crate::access::Needs;
 use crate::connection::Reply;
 use crate::operation::source_number;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = CreateTopicsRequest::decode(call.version, call.body())?;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name));
     let mut parts: Vec<Result<TopicSpec, Fault>> = request
@@ -81,17 +80,14 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn sees_configs<R: Runtime>(call: &Call<R>, name: &str) -> bool {
+fn sees_configs(call: &Call, name: &str) -> bool {
     let needs = Needs::on_topic(AclOperation::DescribeConfigs);
     let (rights, broker) = (call.rights().needing(needs), &call.context.broker);
     broker.image(|image| rights.sees(image, ResourceType::Topic, name))
 }
 
 /// What the topic obeys, or would if it were created.
-fn describe<R: Runtime>(
-    call: &Call<R>,
-    outcome: &Result<CreatedTopic, Fault>,
-) -> Vec<DescribedConfig> {
+fn describe(call: &Call, outcome: &Result<CreatedTopic, Fault>) -> Vec<DescribedConfig> {
     let described = outcome.as_ref().ok().map(|created| {
         let broker = &call.context.broker;
         broker.image(|image| image.describe_topic_of(&created.configs))

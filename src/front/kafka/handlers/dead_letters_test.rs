@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_base::{TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec, Header, batches, records};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::describe_configs::{BROKER, GROUP};

@@ -1,7 +1,6 @@
 //! DeleteGroups: groups without members, and all their offsets.
 
 use corelog_coordinator::groups::Request;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode,
 };
@@ -12,7 +11,7 @@ use super::share_group::described;
 use super::share_offsets::forget;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteGroupsRequest::decode(call.version, call.body())?;
     let mut results = Vec::new();
     for group_id in request.groups_names.iter() {
@@ -33,7 +32,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// Of a share group without members, its places in partitions.
-async fn forget_places<R: Runtime>(call: &Call<R>, group: &str) -> Result<(), ErrorCode> {
+async fn forget_places(call: &Call, group: &str) -> Result<(), ErrorCode> {
     let described = match described(call, group).await {
         // A group of another kind, or none: deleting it will say.
         Err(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(()),

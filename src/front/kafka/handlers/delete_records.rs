@@ -3,7 +3,6 @@
 use corelog_base::Offset;
 use corelog_broker::{Error, TrimPart};
 use corelog_cluster::is_internal;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult, ErrorCode,
@@ -16,7 +15,7 @@ use crate::connection::Reply;
 /// Kafka's name for everything up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteRecordsRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {
@@ -46,7 +45,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// What the broker lives on, and the last value of each key, is nobody's to delete.
-fn permitted<R: Runtime>(call: &Call<R>, topic: &str) -> Result<(), ErrorCode> {
+fn permitted(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     call.rights().topic(topic)?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -61,11 +60,7 @@ fn permitted<R: Runtime>(call: &Call<R>, topic: &str) -> Result<(), ErrorCode> {
     }
 }
 
-fn part<R: Runtime>(
-    call: &Call<R>,
-    topic: &str,
-    partition: &DeleteRecordsPartition,
-) -> Result<TrimPart, Fault> {
+fn part(call: &Call, topic: &str, partition: &DeleteRecordsPartition) -> Result<TrimPart, Fault> {
     permitted(call, topic)?;
     Ok(TrimPart {
         key: key_of(call, topic, partition.partition_index).map_err(Fault::from)?,

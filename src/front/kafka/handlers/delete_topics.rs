@@ -3,7 +3,6 @@
 use corelog_base::TopicId;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::repeated;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
 };
@@ -14,7 +13,7 @@ use super::mutations;
 use super::parts::{good, merge};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteTopicsRequest::decode(call.version, call.body())?;
     // Up to version 5 there are names alone.
     let topics: Vec<DeleteTopicState<'_>> = match call.version {
@@ -78,7 +77,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn find<R: Runtime>(call: &Call<R>, topic: &DeleteTopicState<'_>) -> Result<TopicId, Fault> {
+fn find(call: &Call, topic: &DeleteTopicState<'_>) -> Result<TopicId, Fault> {
     let broker = &call.context.broker;
     match topic.name {
         Some(_) if topic.topic_id != TopicId::ZERO => Err(Fault::new(

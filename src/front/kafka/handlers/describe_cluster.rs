@@ -3,7 +3,6 @@
 use corelog_base::NodeId;
 use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
-use corelog_rt::Runtime;
 use corelog_status::Detail;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
@@ -20,7 +19,7 @@ use crate::status::Refusal;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeClusterRequest::decode(call.version, call.body())?;
     let endpoint_type = match call.version {
         0 => BROKERS,
@@ -83,11 +82,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// Every client may know the brokers. Only corelog's own questions need an ACL.
-fn check<R: Runtime>(
-    call: &Call<R>,
-    request: &DescribeClusterRequest,
-    endpoint_type: i8,
-) -> Result<(), Fault> {
+fn check(call: &Call, request: &DescribeClusterRequest, endpoint_type: i8) -> Result<(), Fault> {
     if request.corelog_health || request.corelog_may_stop >= 0 || request.corelog_status != 0 {
         call.rights().cluster()?;
     }
@@ -109,7 +104,7 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
 }
 
 /// The answer to `corelog top`. It has none of Kafka's fields.
-async fn status<R: Runtime>(call: &Call<R>, detail: Detail) -> Reply {
+async fn status(call: &Call, detail: Detail) -> Reply {
     let status = match &call.context.desk {
         Some(desk) => {
             desk.inquire(call.context.broker.runtime(), call.session.viewer(), detail)
@@ -133,10 +128,7 @@ async fn status<R: Runtime>(call: &Call<R>, detail: Detail) -> Reply {
     })
 }
 
-async fn cluster_health<R: Runtime>(
-    call: &Call<R>,
-    request: &DescribeClusterRequest,
-) -> HealthVerdict {
+async fn cluster_health(call: &Call, request: &DescribeClusterRequest) -> HealthVerdict {
     let mut verdict = call.context.broker.cluster_health().await;
     let mut findings = verdict.findings.iter();
     // Clients before 0.2.0 read no findings. This count is the only way to make them say "not healthy".
@@ -148,7 +140,7 @@ async fn cluster_health<R: Runtime>(
 
 /// None if there is no such node, or if some node runs a version that can't say how it is. The client then judges by
 /// the metadata, so that a rolling upgrade can go on.
-async fn may_stop<R: Runtime>(call: &Call<R>, node: NodeId) -> Option<StopVerdict> {
+async fn may_stop(call: &Call, node: NodeId) -> Option<StopVerdict> {
     let broker = &call.context.broker;
     let can_say = broker.image(|image| {
         image.node(node).is_some()

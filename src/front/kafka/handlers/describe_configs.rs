@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use corelog_base::NodeId;
 use corelog_cluster::{ConfigType, DescribedConfig, Image};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,
@@ -31,7 +30,7 @@ struct Detail {
     documentation: bool,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeConfigsRequest::decode(call.version, call.body())?;
     let detail = Detail {
         synonyms: request.include_synonyms,
@@ -88,7 +87,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// The configs of all but topics and groups are the cluster's.
-pub(super) fn authorize<R: Runtime>(call: &Call<R>, kind: i8, name: &str) -> Checked {
+pub(super) fn authorize(call: &Call, kind: i8, name: &str) -> Checked {
     match kind {
         TOPIC => call.rights().topic(name),
         GROUP => call.rights().group(name),

@@ -1,7 +1,6 @@
 //! DescribeGroups: classic groups.
 
 use corelog_coordinator::groups::{Described, Reply as Answer, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ErrorCode,
 };
@@ -11,7 +10,7 @@ use super::groups::ask;
 use super::operations;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeGroupsRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for group in request.groups.iter() {

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use corelog_base::TopicId;
 use corelog_broker::PartitionSize;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
@@ -15,7 +14,7 @@ use super::super::call::{Call, Malformed};
 use super::super::error::code;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeLogDirsRequest::decode(call.version, call.body())?;
     let mut wanted: Option<BTreeSet<(&str, i32)>> = None;
     if let Some(topics) = &request.topics {
@@ -82,7 +81,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// As the node's own configuration tells it.
-pub(super) fn directory<R: Runtime>(call: &Call<R>) -> String {
+pub(super) fn directory(call: &Call) -> String {
     let node = call.context.broker.node();
     let configs = call
         .context
@@ -95,7 +94,7 @@ pub(super) fn directory<R: Runtime>(call: &Call<R>) -> String {
     named("log.dirs").or(named("log.dir")).unwrap_or_default()
 }
 
-fn names<R: Runtime>(call: &Call<R>, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
+fn names(call: &Call, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
     let ids: BTreeSet<TopicId> = sizes.iter().map(|size| size.key.topic).collect();
     call.context.broker.image(|image| {
         let named = |id: TopicId| Some((id, image.topic(id)?.name.clone()));

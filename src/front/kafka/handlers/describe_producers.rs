@@ -1,7 +1,6 @@
 //! DescribeProducers: which producers partitions remember.
 
 use corelog_broker::ProducerInfo;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
     DescribeProducersTopicResponse, ProducerState,
@@ -11,7 +10,7 @@ use super::super::call::{Call, Fault, Malformed};
 use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeProducersRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {

@@ -2,7 +2,6 @@
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::Quorum;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode, QuorumListener, QuorumNode,
     QuorumPartition, QuorumReplica, QuorumTopic,
@@ -16,7 +15,7 @@ const METADATA: &str = "__cluster_metadata";
 /// Of the listener that answers this.
 const LISTENER: &str = "PLAINTEXT";
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeQuorumRequest::decode(call.version, call.body())?;
     let quorum = call.context.broker.quorum().await;
     let ends = match &quorum {

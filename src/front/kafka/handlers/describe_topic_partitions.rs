@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use corelog_base::PartitionIndex;
 use corelog_broker::{PartitionKey, Route};
 use corelog_cluster::{ResourceType, Topic, check_topic_name, is_internal};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, ErrorCode,
@@ -27,7 +26,7 @@ struct Page {
     routes: Vec<Route>,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeTopicPartitionsRequest::decode(call.version, call.body())?;
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let limit = limit.clamp(1, PARTITIONS_MAX);
@@ -69,7 +68,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// In order, from the cursor's topic on; every topic that the client may see if none is named.
-fn names<R: Runtime>(call: &Call<R>, asked: &BTreeSet<&str>, from: &str) -> Vec<String> {
+fn names(call: &Call, asked: &BTreeSet<&str>, from: &str) -> Vec<String> {
     if !asked.is_empty() {
         return asked.range(from..).map(|name| (*name).to_owned()).collect();
     }
@@ -84,8 +83,8 @@ fn names<R: Runtime>(call: &Call<R>, asked: &BTreeSet<&str>, from: &str) -> Vec<
 }
 
 /// As much of these topics as fits one page, and where the next begins.
-fn pages<'n, R: Runtime>(
-    call: &Call<R>,
+fn pages<'n>(
+    call: &Call,
     names: &'n [String],
     cursor: Option<(&str, usize)>,
     limit: usize,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_base::{Monotonic, NodeId, PartitionIndex, TopicId};
 use corelog_broker::{Error, Leaderless, PartitionKey, RemainingReplica};
 use corelog_cluster::Kind;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ErrorCode, Prospect,
     ReplicaElectionResult,
@@ -57,7 +56,7 @@ impl<F: Into<Fault>> From<F> for Outcome {
     }
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ElectLeadersRequest::decode(call.version, call.body())?;
     let kind = request.election_type;
     if !matches!(kind, PREFERRED | UNCLEAN | LOOKS | EMPTY) {
@@ -112,8 +111,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// Of all partitions those that need an election; as Kafka does, the others are left out.
-async fn without_leader<R: Runtime>(
-    call: &Call<R>,
+async fn without_leader(
+    call: &Call,
     kind: i8,
     limits: Limits,
 ) -> Vec<(String, Vec<(i32, Outcome)>)> {
@@ -140,7 +139,7 @@ async fn without_leader<R: Runtime>(
 }
 
 /// What becomes of an election. The preferred replica is waited for as long as it lacks nothing.
-async fn elect<R: Runtime>(call: &Call<R>, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
+async fn elect(call: &Call, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
     let broker = &call.context.broker;
     let preferred = broker.image(|image| {
         let partition = image.topic(key.topic)?.partition(key.partition)?;
@@ -176,12 +175,7 @@ async fn elect<R: Runtime>(call: &Call<R>, key: PartitionKey, kind: i8, limits: 
 }
 
 /// Without a quorum, the replica with most leads alone, and all others are given up.
-async fn elect_unclean<R: Runtime>(
-    call: &Call<R>,
-    key: PartitionKey,
-    kind: i8,
-    limits: Limits,
-) -> Outcome {
+async fn elect_unclean(call: &Call, key: PartitionKey, kind: i8, limits: Limits) -> Outcome {
     let broker = &call.context.broker;
     let before = broker.leadership(key);
     let left = match broker.leaderless(key).await {
@@ -235,8 +229,8 @@ async fn elect_unclean<R: Runtime>(
 }
 
 /// Tells the controller to go on with one replica, or with none.
-async fn force<R: Runtime>(
-    call: &Call<R>,
+async fn force(
+    call: &Call,
     key: PartitionKey,
     copy: Option<&RemainingReplica>,
     left: &Leaderless,
@@ -269,8 +263,8 @@ async fn force<R: Runtime>(
 
 /// The replica that was chosen reads all that it has. That, and the time that it takes, must not change what is given
 /// up.
-async fn read<R: Runtime>(
-    call: &Call<R>,
+async fn read(
+    call: &Call,
     key: PartitionKey,
     (left, copy): (&Leaderless, &RemainingReplica),
     limits: Limits,

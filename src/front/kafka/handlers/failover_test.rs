@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex, TopicId};
 use corelog_broker::{Error, LEADER_WAIT_MAX, PartitionKey};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, FetchRequest, FetchResponse, FetchTopic, FindCoordinatorRequest,
     FindCoordinatorResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use corelog_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, Principal, TopicId};
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Outcomes, PartitionKey, Source};
 use corelog_record::{Codec, batches};
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::kafka::{
     self, AbortedTransaction, Array, ErrorCode, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, PartitionData, Records,
@@ -31,7 +31,7 @@ const FOLLOWERS_VERSION_MIN: i16 = 11;
 /// The replica id of `kafka-replica-verification`.
 const DEBUGGING_REPLICA: i32 = -2;
 
-pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
+pub(in super::super) fn start(call: Call) -> Task<Started> {
     Box::pin(async move {
         let credit = call.admit().await;
         let reply = handle(&call, credit).await;
@@ -39,7 +39,7 @@ pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
     })
 }
 
-async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malformed> {
+async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
     let context = &call.context;
     let rt = context.broker.runtime();
@@ -98,10 +98,10 @@ async fn handle<R: Runtime>(call: &Call<R>, work: Credit) -> Result<Reply, Malfo
 }
 
 /// Reads, and stops waiting for records once an urgent request stands behind this one.
-async fn poll<R: Runtime>(
-    call: &Call<R>,
+async fn poll(
+    call: &Call,
     read: &mut Read,
-    memory: &Memory<'_, R>,
+    memory: &Memory<'_>,
     wait_limit: Duration,
 ) -> (Outcomes<Fetched>, Option<Credit>) {
     loop {
@@ -142,8 +142,8 @@ struct Found {
 }
 
 impl Found {
-    fn new<R: Runtime>(
-        context: &Context<R>,
+    fn new(
+        context: &Context,
         part: &Result<FetchPart, Error>,
         outcome: Result<Fetched, Error>,
         redirect: Option<Redirect>,
@@ -223,8 +223,8 @@ fn want(partition: &kafka::FetchPartition) -> Wanted {
 
 /// A session's partitions are judged in each request, so it outlives no ACL. A client that claims to be a replica is
 /// served as any other, and needs more.
-fn parts<R: Runtime>(
-    call: &Call<R>,
+fn parts(
+    call: &Call,
     request: &kafka::FetchRequest<'_>,
     plan: &Plan,
 ) -> Vec<Result<FetchPart, Error>> {
@@ -245,7 +245,7 @@ fn parts<R: Runtime>(
 }
 
 /// A partition as the broker knows it.
-fn part<R: Runtime>(context: &Context<R>, key: &Key, wanted: &Wanted) -> Result<FetchPart, Error> {
+fn part(context: &Context, key: &Key, wanted: &Wanted) -> Result<FetchPart, Error> {
     let topic = match &key.topic {
         TopicRef::Id(id) => *id,
         TopicRef::Name(name) => context
@@ -264,12 +264,7 @@ fn part<R: Runtime>(context: &Context<R>, key: &Key, wanted: &Wanted) -> Result<
     })
 }
 
-fn answer<R: Runtime>(
-    call: &Call<R>,
-    plan: &Plan,
-    found: Vec<Found>,
-    isolation: Isolation,
-) -> Reply {
+fn answer(call: &Call, plan: &Plan, found: Vec<Found>, isolation: Isolation) -> Reply {
     let mut topics: Vec<(&TopicRef, Vec<PartitionData<'_>>)> = Vec::new();
     for ((key, _), found) in plan.parts.iter().zip(&found) {
         let (outcome, preferred) = (&found.outcome, found.preferred);

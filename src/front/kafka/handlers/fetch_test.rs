@@ -3,7 +3,6 @@ use std::time::Duration;
 use corelog_base::{Offset, TopicId};
 use corelog_record::BatchBuilder;
 use corelog_record::Codec;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DeleteTopicState, DeleteTopicsRequest, ErrorCode, FetchPartition, FetchRequest, FetchResponse,
     FetchTopic, ForgottenTopic, ProduceRequest,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, FetchPartition, FetchRequest, FetchResponse};
 
 use super::fetch_test::{filled, partition, request, told};

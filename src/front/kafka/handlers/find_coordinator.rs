@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use corelog_broker::PartitionKey;
 use corelog_coordinator::Kind;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Coordinator, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
 };
@@ -15,7 +14,7 @@ use super::super::error::coordinator_code;
 use crate::connection::Reply;
 use crate::operation::await_leaders;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = FindCoordinatorRequest::decode(call.version, call.body())?;
     let kind = kind(request.key_type, call.version);
     let keys: Vec<&str> = match call.version {
@@ -57,11 +56,7 @@ fn kind(key_type: i8, version: i16) -> Option<Kind> {
     }
 }
 
-async fn partition<R: Runtime>(
-    call: &Call<R>,
-    kind: Option<Kind>,
-    key: &str,
-) -> Result<PartitionKey, ErrorCode> {
+async fn partition(call: &Call, kind: Option<Kind>, key: &str) -> Result<PartitionKey, ErrorCode> {
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
@@ -75,7 +70,7 @@ async fn partition<R: Runtime>(
     found.map_err(coordinator_code)
 }
 
-fn leader<R: Runtime>(call: &Call<R>, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
+fn leader(call: &Call, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {
     let leader = call.context.broker.route(partition).leadership.leader;
     let endpoints = call.context.endpoints_of(leader.into_iter());
     let endpoint = endpoints.into_iter().next();

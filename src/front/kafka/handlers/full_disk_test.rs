@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, ProduceResponse};
 
 use crate::kafka::client::Client;

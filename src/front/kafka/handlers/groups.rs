@@ -5,7 +5,6 @@ use std::time::Duration;
 use corelog_broker::PartitionKey;
 use corelog_coordinator::groups::{Client, Membership, Reply, Request};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::Call;
@@ -21,8 +20,8 @@ const REBALANCE_MAX: Duration = Duration::from_secs(60 * 60);
 pub(super) struct Admitted<'g>(&'g str);
 
 /// Checks the ACLs of a group, and then of the topics that a heartbeat names.
-pub(super) fn admit<'g, 't, R: Runtime>(
-    call: &Call<R>,
+pub(super) fn admit<'g, 't>(
+    call: &Call,
     group: &'g str,
     topics: impl IntoIterator<Item = &'t str>,
 ) -> Result<Admitted<'g>, Denied> {
@@ -32,18 +31,14 @@ pub(super) fn admit<'g, 't, R: Runtime>(
 }
 
 /// Asks the coordinator of a group, if the ACLs allow it.
-pub(super) async fn ask<R: Runtime>(
-    call: &Call<R>,
-    group: &str,
-    request: Request,
-) -> Result<Reply, ErrorCode> {
+pub(super) async fn ask(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     let answer = consult(call, admit(call, group, [])?, request).await;
     answer.map_err(coordinator_code)
 }
 
 /// As [`ask`], for answers that have room for a text.
-pub(super) async fn consult<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn consult(
+    call: &Call,
     Admitted(group): Admitted<'_>,
     request: Request,
 ) -> Result<Reply, Error> {
@@ -65,11 +60,7 @@ pub(super) async fn consult<R: Runtime>(
 }
 
 /// Asks every coordinator of a kind on this node. Gives their answers, and the last error, if any.
-pub(super) async fn ask_all<R: Runtime>(
-    call: &Call<R>,
-    kind: Kind,
-    request: &Asked,
-) -> (Vec<Answer>, ErrorCode) {
+pub(super) async fn ask_all(call: &Call, kind: Kind, request: &Asked) -> (Vec<Answer>, ErrorCode) {
     let broker = &call.context.broker;
     let mut answers = Vec::new();
     let mut failed = ErrorCode::NONE;
@@ -91,7 +82,7 @@ pub(super) async fn ask_all<R: Runtime>(
 
 /// Whether this broker leads the partition, or has a replica that may win its election. Other brokers list what they
 /// have: else one offline partition would hide the groups of all others for as long as it is offline.
-fn may_coordinate<R: Runtime>(call: &Call<R>, key: PartitionKey) -> bool {
+fn may_coordinate(call: &Call, key: PartitionKey) -> bool {
     let broker = &call.context.broker;
     let has_replica = || {
         broker.image(|image| {
@@ -138,7 +129,7 @@ pub(super) fn membership(generation: i32, member: &str, instance: Option<&str>) 
 }
 
 /// The caller, as Kafka shows it: the host with a slash before it.
-pub(super) fn client<R: Runtime>(call: &Call<R>) -> Client {
+pub(super) fn client(call: &Call) -> Client {
     Client {
         id: call.client_id().to_owned(),
         host: format!("/{}", call.peer.ip()),

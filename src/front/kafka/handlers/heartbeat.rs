@@ -1,14 +1,13 @@
 //! Heartbeat of a member of a classic group.
 
 use corelog_coordinator::groups::{Heartbeat, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{HeartbeatRequest, HeartbeatResponse};
 
 use super::super::call::{Call, Malformed};
 use super::groups::{ask, code, membership};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = HeartbeatRequest::decode(call.version, call.body())?;
     let heartbeat = Heartbeat {
         group: request.group_id.to_owned(),

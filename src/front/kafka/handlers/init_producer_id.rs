@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_coordinator::transactions::{Init, Reply as Answer, Request};
 use corelog_coordinator::{Error, Producer};
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::kafka::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 
 use super::super::call::{Call, Malformed};
@@ -16,7 +16,7 @@ use crate::connection::Reply;
 /// How long a node that is cut off tries to get an id. It may still have some from before.
 const CUT_OFF_WAIT_MAX: Duration = Duration::from_millis(500);
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = InitProducerIdRequest::decode(call.version, call.body())?;
     let failed = |error_code| InitProducerIdResponse {
         error_code,
@@ -65,8 +65,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     Ok(call.reply(&response))
 }
 
-async fn transactional<R: Runtime>(
-    call: &Call<R>,
+async fn transactional(
+    call: &Call,
     id: &str,
     request: &InitProducerIdRequest<'_>,
 ) -> Result<Producer, ErrorCode> {

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use corelog_coordinator::groups::{Abilities, Join, Joined, Reply as Answer, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
 };
@@ -12,7 +11,7 @@ use super::super::call::{Call, Malformed};
 use super::groups::{ask, client};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
     let protocols = request.protocols.iter();
     let protocols = protocols.map(|p| (p.name.to_owned(), Bytes::copy_from_slice(p.metadata)));

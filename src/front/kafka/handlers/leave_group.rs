@@ -1,7 +1,6 @@
 //! LeaveGroup: one member, or since version 3 many.
 
 use corelog_coordinator::groups::{Leave, Leaver, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
 };
@@ -10,7 +9,7 @@ use super::super::call::{Call, Malformed};
 use super::groups::{ask, codes};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = LeaveGroupRequest::decode(call.version, call.body())?;
     let single = [MemberIdentity {
         member_id: request.member_id,

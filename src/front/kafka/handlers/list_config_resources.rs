@@ -1,6 +1,5 @@
 //! ListConfigResources: what DescribeConfigs can be asked about.
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
 };
@@ -12,7 +11,7 @@ use crate::connection::Reply;
 /// Nobody subscribes to metrics of clients here.
 const CLIENT_METRICS: i8 = 16;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListConfigResourcesRequest::decode(call.version, call.body())?;
     let mut kinds: Vec<i8> = request.resource_types.iter().collect();
     if call.version == 0 {

@@ -3,14 +3,13 @@
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{List, Listed, Reply as Answer, Request};
 use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 use super::super::call::{Call, Malformed};
 use super::groups::ask_all;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListGroupsRequest::decode(call.version, call.body())?;
     let list = List {
         states: request.states_filter.iter().map(str::to_owned).collect(),

@@ -3,7 +3,6 @@
 use corelog_base::{LeaderEpoch, TimestampMs};
 use corelog_broker::{Isolation, OffsetFound, OffsetPart, OffsetQuery};
 use corelog_cluster::repeated;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -15,7 +14,7 @@ use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
 use crate::operation::ask_leaders;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ListOffsetsRequest::decode(call.version, call.body())?;
     let isolation = isolation(request.isolation_level);
     let mut named = Vec::new();
@@ -53,8 +52,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn part<R: Runtime>(
-    call: &Call<R>,
+fn part(
+    call: &Call,
     isolation: Isolation,
     topic: &str,
     partition: &ListOffsetsPartition,

@@ -6,7 +6,6 @@ use corelog_coordinator::transactions::{
     Describe, Described, List, Listed, Reply as Answer, Request, STATES,
 };
 use corelog_coordinator::{Kind, Reply as AnyAnswer, Request as Asked};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeTransactionsTopicData,
     DescribeTransactionsTransactionState, ErrorCode, ListTransactionsRequest,
@@ -19,7 +18,7 @@ use super::groups::ask_all;
 use super::transactions::ask;
 use crate::connection::Reply;
 
-pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListTransactionsRequest::decode(call.version, call.body())?;
     let (known, unknown): (Vec<&str>, Vec<&str>) = request
         .state_filters
@@ -63,7 +62,7 @@ pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, 
     }))
 }
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeTransactionsRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for id in request.transactional_ids.iter() {
@@ -76,7 +75,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
 }
 
 /// Without the topics that the client may not see.
-async fn described<R: Runtime>(call: &Call<R>, id: &str) -> Result<Described, ErrorCode> {
+async fn described(call: &Call, id: &str) -> Result<Described, ErrorCode> {
     call.rights().transactional_id(id)?;
     let describe = Request::Describe(Describe { id: id.to_owned() });
     let answer = ask(&call.context, id, describe).await;

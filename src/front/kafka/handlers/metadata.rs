@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, Route};
 use corelog_cluster::{Image, Partition, ResourceType, Topic, check_topic_name, is_internal};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -52,7 +51,7 @@ impl<'a> Found<'a> {
 
 /// Waits for the leaders that the answer would lack. It comes before the request takes memory for its answer, because all
 /// clients of a dead node ask at the same time.
-pub(in super::super) async fn await_elections<R: Runtime>(call: &Call<R>) {
+pub(in super::super) async fn await_elections(call: &Call) {
     let broker = &call.context.broker;
     if broker.image(|image| image.nodes().nth(1).is_none()) {
         return;
@@ -74,7 +73,7 @@ pub(in super::super) async fn await_elections<R: Runtime>(call: &Call<R>) {
 }
 
 /// The topics that the request asks for, that exist, and that the client may see. Nothing goes to the audit log.
-fn visible_topics<R: Runtime>(call: &Call<R>) -> BTreeSet<TopicId> {
+fn visible_topics(call: &Call) -> BTreeSet<TopicId> {
     let Ok(request) = MetadataRequest::decode(call.version, call.body()) else {
         return BTreeSet::new();
     };
@@ -103,7 +102,7 @@ fn asked<'r, 'a>(
     topics.filter(|topics| version > 0 || !topics.is_empty())
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = MetadataRequest::decode(call.version, call.body())?;
     let context = &call.context;
     let asked = asked(&request, call.version);
@@ -131,7 +130,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// Those that the client may see.
-fn every_topic<'a, R: Runtime>(call: &Call<R>) -> Vec<Found<'a>> {
+fn every_topic<'a>(call: &Call) -> Vec<Found<'a>> {
     call.context.broker.image(|image| {
         let sees = |topic: &&Topic| call.rights().sees(image, ResourceType::Topic, &topic.name);
         let topics = image.topics().filter(sees);
@@ -139,7 +138,7 @@ fn every_topic<'a, R: Runtime>(call: &Call<R>) -> Vec<Found<'a>> {
     })
 }
 
-fn find<'a, R: Runtime>(call: &Call<R>, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
+fn find<'a>(call: &Call, asked: &MetadataRequestTopic<'a>) -> Found<'a> {
     let (context, version) = (&call.context, call.version);
     let id = asked.topic_id;
     match asked.name {
@@ -171,7 +170,7 @@ fn find<'a, R: Runtime>(call: &Call<R>, asked: &MetadataRequestTopic<'a>) -> Fou
 }
 
 /// Creates the topics that were asked for by name and are not there, if the broker permits it.
-async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
+async fn create_missing(call: &Call, found: &mut [Found<'_>]) {
     let broker = &call.context.broker;
     let missing = found.iter().filter_map(Found::missing);
     let refused = operation::create_missing(&call.rights(), missing).await;
@@ -193,7 +192,7 @@ async fn create_missing<R: Runtime>(call: &Call<R>, found: &mut [Found<'_>]) {
 /// librdkafka drops a broker as soon as an answer leaves it out. If the same answer moves a partition away from that broker,
 /// the partition may lose its new leader too, until the client's next scan a second later. Admin clients name no topics
 /// when they look for the brokers to ask.
-fn brokers<R: Runtime>(context: &Context<R>, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
+fn brokers(context: &Context, request: &MetadataRequest<'_>) -> Vec<Endpoint> {
     let up = context.endpoints();
     let lost = context.broker.lost_within(LOST_LISTED_FOR);
     if lost.is_empty() || request.topics.as_ref().is_none_or(Array::is_empty) {
@@ -204,7 +203,7 @@ fn brokers<R: Runtime>(context: &Context<R>, request: &MetadataRequest<'_>) -> V
     all
 }
 
-fn answer<R: Runtime>(call: &Call<R>, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Reply {
+fn answer(call: &Call, request: &MetadataRequest<'_>, found: &[Found<'_>]) -> Reply {
     let context = &call.context;
     let routes: Vec<Vec<Route>> = found
         .iter()

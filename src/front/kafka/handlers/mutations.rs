@@ -1,17 +1,15 @@
 //! The quota of the requests that create and delete partitions.
 
-use corelog_rt::Runtime;
-
 use super::super::call::{Call, Fault};
 use super::super::quotas::excess;
 use crate::operation::{Excess, Mutation, Mutations};
 
 /// [`Mutations::admit`], of a call. A request that only validates passes `is_trial`.
-pub(super) fn admit<'c, R: Runtime, M: Mutation>(
-    call: &'c Call<R>,
+pub(super) fn admit<'c, M: Mutation>(
+    call: &'c Call,
     parts: &mut [Result<M, Fault>],
     is_trial: bool,
-) -> Mutations<'c, R> {
+) -> Mutations<'c> {
     let excess = match is_trial {
         true => Excess::Free,
         false => excess(call.api.key, call.version),

@@ -4,7 +4,6 @@
 
 use corelog_base::{Member, NodeId};
 use corelog_broker::{Broker, PartitionKey, Route};
-use corelog_rt::Runtime;
 
 /// Where a consumer should read a partition instead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,11 +15,7 @@ pub(super) enum Redirect {
 }
 
 /// `rack` is the consumer's, and empty if it names none.
-pub(super) fn redirect<R: Runtime>(
-    broker: &Broker<R>,
-    rack: &str,
-    key: PartitionKey,
-) -> Option<Redirect> {
+pub(super) fn redirect(broker: &Broker, rack: &str, key: PartitionKey) -> Option<Redirect> {
     if rack.is_empty() {
         return None;
     }

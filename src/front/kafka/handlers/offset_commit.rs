@@ -2,7 +2,6 @@
 
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use corelog_coordinator::groups::{Commit, CommitPartition, CommitTopic, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -19,7 +18,7 @@ struct Part {
     outcomes: Vec<Option<ErrorCode>>,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
     let topics = request.topics.iter();
     let mut parts: Vec<Part> = topics
@@ -63,7 +62,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn part<R: Runtime>(call: &Call<R>, group: &str, asked: &OffsetCommitRequestTopic<'_>) -> Part {
+fn part(call: &Call, group: &str, asked: &OffsetCommitRequestTopic<'_>) -> Part {
     let (by_id, rights) = (call.version >= 10, call.rights());
     let allowed = rights.group(group).and_then(|()| match by_id {
         true => rights.topic_id(asked.topic_id),

@@ -1,7 +1,6 @@
 //! OffsetDelete.
 
 use corelog_coordinator::groups::{DeleteOffsets, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
@@ -11,7 +10,7 @@ use super::super::call::{Call, Malformed};
 use super::groups::{ask, codes};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;
     let rights = call.rights();
     let allowed = request

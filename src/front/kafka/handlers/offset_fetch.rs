@@ -5,7 +5,6 @@ use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{
     Committed, Fetch, FetchedTopic, Membership, Reply as Answer, Request,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, ErrorCode, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -31,7 +30,7 @@ struct Wanted {
     partitions: Vec<i32>,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
     // An offset counts only for the topic that has its name now, and a consumer that is told of none resets its
     // position. Groups go on without a controller, though: then this node's image is all that can be known.
@@ -95,7 +94,7 @@ fn member(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
     })
 }
 
-fn wanted<R: Runtime>(call: &Call<R>, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
+fn wanted(call: &Call, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
     let name = match call.version {
         ..10 => Some(topic.name.to_owned()),
         _ => call
@@ -110,8 +109,8 @@ fn wanted<R: Runtime>(call: &Call<R>, topic: &OffsetFetchRequestTopics<'_>) -> W
     }
 }
 
-async fn fetch<R: Runtime>(
-    call: &Call<R>,
+async fn fetch(
+    call: &Call,
     group: &str,
     member: Option<Membership>,
     wanted: &Option<Vec<Wanted>>,
@@ -176,7 +175,7 @@ async fn fetch<R: Runtime>(
 }
 
 /// Of all topics: those that are there, where they are told by id.
-fn with_id<R: Runtime>(call: &Call<R>, told: Told) -> Option<Told> {
+fn with_id(call: &Call, told: Told) -> Option<Told> {
     if call.version < 10 {
         return Some(told);
     }

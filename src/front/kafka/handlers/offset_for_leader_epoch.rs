@@ -3,7 +3,6 @@
 
 use corelog_base::LeaderEpoch;
 use corelog_broker::EpochPart;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     EpochEndOffset, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
@@ -14,7 +13,7 @@ use super::parts::{good, key_of, merge};
 use crate::connection::Reply;
 use crate::operation::ask_leaders;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetForLeaderEpochRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for topic in request.topics.iter() {

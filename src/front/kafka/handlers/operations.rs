@@ -5,7 +5,6 @@ use corelog_cluster::AclOperation::{
     IdempotentWrite, Read, Write,
 };
 use corelog_cluster::{CLUSTER_RESOURCE, Image, ResourceType};
-use corelog_rt::Runtime;
 
 use super::super::call::Call;
 use crate::access::Want;
@@ -34,7 +33,7 @@ const CLUSTER: &[AclOperation] = &[
 const GROUP: &[AclOperation] = &[Read, Delete, Describe, DescribeConfigs, AlterConfigs];
 
 /// A topic without a name was asked for by an id that is unknown or forbidden.
-pub(super) fn of_topic<R: Runtime>(call: &Call<R>, image: &Image, name: Option<&str>) -> i32 {
+pub(super) fn of_topic(call: &Call, image: &Image, name: Option<&str>) -> i32 {
     if name.is_none() && call.context.access.is_enforced() {
         return NOT_ASKED;
     }
@@ -42,13 +41,13 @@ pub(super) fn of_topic<R: Runtime>(call: &Call<R>, image: &Image, name: Option<&
     allowed(call, image, ResourceType::Topic, name, TOPIC).unwrap_or(NOT_ASKED)
 }
 
-pub(super) fn of_group<R: Runtime>(call: &Call<R>, asked: bool, name: &str) -> i32 {
+pub(super) fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
     let look = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
     let found = asked.then(|| call.context.broker.image(look));
     found.flatten().unwrap_or(NOT_ASKED)
 }
 
-pub(super) fn of_cluster<R: Runtime>(call: &Call<R>, asked: bool) -> i32 {
+pub(super) fn of_cluster(call: &Call, asked: bool) -> i32 {
     let kind = ResourceType::Cluster;
     let look = |image: &Image| allowed(call, image, kind, CLUSTER_RESOURCE, CLUSTER);
     match asked {
@@ -58,8 +57,8 @@ pub(super) fn of_cluster<R: Runtime>(call: &Call<R>, asked: bool) -> i32 {
 }
 
 /// None if the client may not describe the resource.
-fn allowed<R: Runtime>(
-    call: &Call<R>,
+fn allowed(
+    call: &Call,
     image: &Image,
     resource_type: ResourceType,
     name: &str,

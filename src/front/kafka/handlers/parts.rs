@@ -2,7 +2,6 @@
 
 use corelog_base::PartitionIndex;
 use corelog_broker::{Error, PartitionKey};
-use corelog_rt::Runtime;
 
 use super::super::call::Call;
 use crate::operation::Denied;
@@ -11,11 +10,7 @@ use crate::operation::Denied;
 ///
 /// # Errors
 /// `TopicForbidden`, whether it exists or not; `UnknownPartition`. Whether the topic has the partition is for the broker to say.
-pub(super) fn key_of<R: Runtime>(
-    call: &Call<R>,
-    topic: &str,
-    partition: i32,
-) -> Result<PartitionKey, Error> {
+pub(super) fn key_of(call: &Call, topic: &str, partition: i32) -> Result<PartitionKey, Error> {
     call.rights().topic(topic).map_err(Denied::of_topic)?;
     let id = call
         .context

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::{POLICY_PARTS_MAX, PolicyRequest};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::{Call, Fault};
@@ -15,8 +14,8 @@ use super::parts::{good, merge};
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// Asks the controller for the parts that are valid, and gives one outcome per part.
-pub(super) async fn change<R: Runtime, P: Clone>(
-    call: &Call<R>,
+pub(super) async fn change<P: Clone>(
+    call: &Call,
     parts: Vec<Result<P, Fault>>,
     request: impl FnOnce(Vec<P>) -> PolicyRequest,
 ) -> Vec<Result<(), Fault>> {

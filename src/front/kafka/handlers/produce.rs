@@ -8,7 +8,7 @@ use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{
     Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced, SubmittedProduce,
 };
-use corelog_rt::{Credit, Credits, Runtime};
+use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
@@ -45,8 +45,8 @@ enum Outcome {
 }
 
 /// What is left of a request once its batches are on their way.
-struct Pending<R: Runtime> {
-    caller: Caller<R>,
+struct Pending {
+    caller: Caller,
     acks: i16,
     timeout: Duration,
     topics: Vec<TopicAnswer>,
@@ -57,7 +57,7 @@ struct Pending<R: Runtime> {
 /// A topic as the client named it, and its partitions.
 type TopicAnswer = (String, TopicId, Vec<Answer>);
 
-pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
+pub(in super::super) fn start(call: Call) -> Task<Started> {
     Box::pin(async move {
         match submit(call).await {
             Ok((pending, submitted, credit)) => Started::Later(Box::pin(async move {
@@ -76,9 +76,7 @@ pub(in super::super) fn start<R: Runtime>(call: Call<R>) -> Task<Started> {
 }
 
 /// Decodes, checks and submits. When this returns, the batches have their place in the order.
-async fn submit<R: Runtime>(
-    call: Call<R>,
-) -> Result<(Pending<R>, SubmittedProduce<R>, Credit), Reply> {
+async fn submit(call: Call) -> Result<(Pending, SubmittedProduce, Credit), Reply> {
     let mut plan = match Plan::of(&call).await {
         Ok(plan) => plan,
         Err(malformed) => return Err(call.refuse(&malformed)),
@@ -120,7 +118,7 @@ struct Plan {
 
 impl Plan {
     /// Checks each batch. Others have their turn between them where that takes long.
-    async fn of<R: Runtime>(call: &Call<R>) -> Result<Plan, Malformed> {
+    async fn of(call: &Call) -> Result<Plan, Malformed> {
         let request = kafka::ProduceRequest::decode(call.version, call.body())?;
         let mut plan = Plan {
             transactional_id: request.transactional_id.map(str::to_owned),
@@ -174,7 +172,7 @@ impl Plan {
 
     /// Batches in a transaction that is not known to be open where they go: their coordinator is
     /// asked, and those that it does not know of are refused.
-    async fn verify<R: Runtime>(&mut self, call: &Call<R>) {
+    async fn verify(&mut self, call: &Call) {
         // Without an id nobody can be asked: the partition refuses them.
         let Some(id) = self.transactional_id.as_deref() else {
             return;
@@ -250,7 +248,7 @@ impl Plan {
 }
 
 /// The rules of a topic by name, or from version 13 on by id.
-fn rules<R: Runtime>(call: &Call<R>, name: &str, id: TopicId) -> Result<Rules, Refusal> {
+fn rules(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
     let topic = match call.version {
         13.. => TopicRef::Id(id),
         _ => TopicRef::Name(name),
@@ -263,14 +261,14 @@ fn rules<R: Runtime>(call: &Call<R>, name: &str, id: TopicId) -> Result<Rules, R
 }
 
 /// A batch that is in a transaction.
-fn named<R: Runtime>(call: &Call<R>, accepted: &Accepted) -> Option<Batch> {
+fn named(call: &Call, accepted: &Accepted) -> Option<Batch> {
     call.context.broker.image(|image| {
         let topic = image.topic(accepted.key.topic)?;
         Batch::of(accepted.key, &accepted.header, &topic.name)
     })
 }
 
-impl<R: Runtime> Pending<R> {
+impl Pending {
     /// Batches that were refused during an election stay refused, and are told who has won it.
     async fn name_leaders(&self, outcomes: &mut [Result<Produced, Error>]) {
         let broker = &self.caller.context.broker;

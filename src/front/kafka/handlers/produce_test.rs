@@ -3,7 +3,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use corelog_base::{TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, ProduceRequest, ProduceResponse};
 
 use crate::Options;

@@ -10,7 +10,6 @@ use corelog_broker::{PartitionKey, Standing, StandingPart, Verified};
 use corelog_coordinator::transactions::{Add, Partitions, Protocol, Reply, Request, Verify};
 use corelog_coordinator::{Error, Producer};
 use corelog_record::BatchHeader;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ProduceRequest;
 
 use super::super::call::{Call, Fault};
@@ -43,10 +42,7 @@ impl Batch {
 }
 
 /// One forbidden transactional id refuses the whole request.
-pub(super) fn check_transactions<R: Runtime>(
-    call: &Call<R>,
-    request: &ProduceRequest<'_>,
-) -> Checked {
+pub(super) fn check_transactions(call: &Call, request: &ProduceRequest<'_>) -> Checked {
     if !call.context.access.is_enforced() {
         return Ok(());
     }
@@ -60,8 +56,8 @@ pub(super) fn check_transactions<R: Runtime>(
 }
 
 /// What is known of each batch's transaction, or why the batch is refused.
-pub(super) async fn verify<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn verify(
+    call: &Call,
     id: &str,
     batches: &[Batch],
 ) -> Vec<Result<Verified, Fault>> {
@@ -107,8 +103,8 @@ fn known(
     }
 }
 
-async fn ask_about<R: Runtime>(
-    call: &Call<R>,
+async fn ask_about(
+    call: &Call,
     id: &str,
     producer: Producer,
     batches: &[Batch],

@@ -2,7 +2,7 @@
 
 use corelog_base::TopicId;
 use corelog_cluster::QuotaKind;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout;
 use corelog_wire::kafka::*;
 use futures_lite::future::zip;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_broker::AdminRequest;
 use corelog_cluster::{MoveReason, Moving, NodeState, Partition, Reassignment};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -19,7 +18,7 @@ use super::admin::{admin, done, limit};
 use super::replicas;
 use crate::connection::Reply;
 
-pub(in super::super) async fn list<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListPartitionReassignmentsRequest::decode(call.version, call.body())?;
     let is_asked = |name: &str, partition: PartitionIndex| match &request.topics {
         None => true,
@@ -63,7 +62,7 @@ fn ongoing(partition: &Partition, moving: &Moving) -> OngoingPartitionReassignme
     }
 }
 
-pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
     let wait = limit(request.timeout_ms);
     let mut nodes = Vec::new();
@@ -142,11 +141,7 @@ fn code(fault: Option<&Fault>) -> ErrorCode {
     fault.map_or(ErrorCode::NONE, |fault| fault.code)
 }
 
-async fn set_state<R: Runtime>(
-    call: &Call<R>,
-    asked: &ReassignableNode,
-    wait: Duration,
-) -> Result<(), Fault> {
+async fn set_state(call: &Call, asked: &ReassignableNode, wait: Duration) -> Result<(), Fault> {
     let state = match asked.state {
         1 => NodeState::Active,
         2 => NodeState::Draining,

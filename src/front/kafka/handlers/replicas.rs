@@ -3,10 +3,9 @@
 use corelog_base::{Member, TopicId};
 use corelog_broker::{Broker, PartitionKey, Route};
 use corelog_cluster::Partition;
-use corelog_rt::Runtime;
 
 /// The routes of all partitions of a topic, in order. There are none if the topic is gone.
-pub(super) fn routes<R: Runtime>(broker: &Broker<R>, topic: TopicId) -> Vec<Route> {
+pub(super) fn routes(broker: &Broker, topic: TopicId) -> Vec<Route> {
     let indexes: Vec<_> = broker.image(|image| {
         let partitions = image.topic(topic).into_iter().flat_map(|t| t.partitions());
         partitions.map(|partition| partition.index).collect()

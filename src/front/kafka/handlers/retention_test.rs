@@ -6,7 +6,6 @@ use bytes::BytesMut;
 use corelog_base::TimestampMs;
 use corelog_cluster::Local;
 use corelog_record::{BatchBuilder, Codec};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 
 use crate::node::{Node, batch, check, check_with};

@@ -1,7 +1,6 @@
 //! SaslHandshake and SaslAuthenticate where no login is due: on a listener without SASL, or after the login. As in Kafka,
 //! the answer is ILLEGAL_SASL_STATE and the connection goes on. Logins themselves are in `kafka/login.rs`.
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -13,7 +12,7 @@ use crate::connection::Reply;
 pub(in super::super) const NO_LOGIN: &str =
     "no login is due: this listener has no SASL, or the client has logged in already";
 
-pub(in super::super) async fn handshake<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handshake(call: &Call) -> Result<Reply, Malformed> {
     SaslHandshakeRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslHandshakeResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE,
@@ -21,7 +20,7 @@ pub(in super::super) async fn handshake<R: Runtime>(call: &Call<R>) -> Result<Re
     }))
 }
 
-pub(in super::super) async fn authenticate<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn authenticate(call: &Call) -> Result<Reply, Malformed> {
     SaslAuthenticateRequest::decode(call.version, call.body())?;
     Ok(call.reply(&SaslAuthenticateResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE,

@@ -1,6 +1,5 @@
 //! ShareAcknowledge: verdicts of a share consumer on what it was given.
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, ShareAcknowledgePartitionData, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,
@@ -11,7 +10,7 @@ use super::super::share_sessions::{CLOSE, Entry, OPEN, Place};
 use super::shares::{acknowledge, by_topic, close, enter, millis, patience, settings, verdicts};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareAcknowledgeRequest::decode(call.version, call.body())?;
     let refused = |error_code: ErrorCode| ShareAcknowledgeResponse {
         error_code,

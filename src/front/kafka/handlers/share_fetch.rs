@@ -9,7 +9,6 @@ use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
     Acquire, Acquired, ConnectionId, Mode, Next, Reply as Answer, Request,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
     ShareFetchResponse, ShareFetchableTopicResponse,
@@ -88,7 +87,7 @@ impl Wanted<'_> {
     }
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareFetchRequest::decode(call.version, call.body())?;
     let refused = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
@@ -192,8 +191,8 @@ impl<'a> Wanted<'a> {
 }
 
 /// Looks at every partition of the session until there is something, or the time is up.
-async fn fetch<R: Runtime>(
-    call: &Call<R>,
+async fn fetch(
+    call: &Call,
     mut wanted: Wanted<'_>,
     max_wait_ms: i32,
     rows: &mut Vec<(Place, Row)>,
@@ -250,12 +249,7 @@ fn row(rows: &mut Vec<(Place, Row)>, place: Place) -> &mut Row {
 }
 
 /// Waits for new records at the ends, or for a moment.
-async fn pause<R: Runtime>(
-    call: &Call<R>,
-    ends: &[(Place, Offset)],
-    isolation: Isolation,
-    deadline: Monotonic,
-) {
+async fn pause(call: &Call, ends: &[(Place, Offset)], isolation: Isolation, deadline: Monotonic) {
     let broker = &call.context.broker;
     let rt = broker.runtime();
     let wait_max = deadline.since(rt.now()).min(LOOK);
@@ -285,11 +279,7 @@ async fn pause<R: Runtime>(
     }
 }
 
-async fn look<R: Runtime>(
-    call: &Call<R>,
-    place: Place,
-    wanted: &mut Wanted<'_>,
-) -> Result<Found, ErrorCode> {
+async fn look(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<Found, ErrorCode> {
     check(call, place)?;
     let (context, member) = (&call.context, wanted.member);
     let key = key(&member.0, place);
@@ -349,11 +339,7 @@ async fn look<R: Runtime>(
 }
 
 /// Stores where the group starts in a partition. That is for good, and its settings may have changed a moment ago.
-async fn begin<R: Runtime>(
-    call: &Call<R>,
-    place: Place,
-    wanted: &mut Wanted<'_>,
-) -> Result<(), ErrorCode> {
+async fn begin(call: &Call, place: Place, wanted: &mut Wanted<'_>) -> Result<(), ErrorCode> {
     if !call.context.broker.confirm_metadata().await {
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
@@ -367,8 +353,8 @@ async fn begin<R: Runtime>(
     ask(&call.context, &key, begin, None).await.map(drop)
 }
 
-async fn read<R: Runtime>(
-    call: &Call<R>,
+async fn read(
+    call: &Call,
     place: Place,
     offset: Offset,
     wanted: &Wanted<'_>,
@@ -392,7 +378,7 @@ async fn read<R: Runtime>(
     fetched.into_iter().next().unwrap_or(Err(Error::Stopping))
 }
 
-fn answer<R: Runtime>(call: &Call<R>, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
+fn answer(call: &Call, rows: Vec<(Place, Row)>, lock: Duration) -> Reply {
     // The leader is named with the error that sends the member to it (KIP-951).
     let leader = |place: Place, row: &Row| {
         let has_moved = row.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;

@@ -4,7 +4,6 @@ use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
     DescribedShare, DescribedShareMember, Reply as Answer, Request, ShareHeartbeat,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribedShareGroup, ErrorCode, ShareGroupDescribeAssignment, ShareGroupDescribeMember,
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribeTopicPartitions,
@@ -19,7 +18,7 @@ use super::operations;
 use super::shares::{millis, settings};
 use crate::connection::Reply;
 
-pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
     let group = match admit(call, request.group_id, topics.into_iter().flatten()) {
@@ -78,7 +77,7 @@ pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Re
     }))
 }
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareGroupDescribeRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for group in request.group_ids.iter() {
@@ -101,10 +100,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     }))
 }
 
-pub(super) async fn described<R: Runtime>(
-    call: &Call<R>,
-    group: &str,
-) -> Result<DescribedShare, ErrorCode> {
+pub(super) async fn described(call: &Call, group: &str) -> Result<DescribedShare, ErrorCode> {
     match ask(call, group, Request::DescribeShare(group.to_owned())).await? {
         Answer::DescribedShare(described) => Ok(described),
         _ => unreachable!("a group is described"),

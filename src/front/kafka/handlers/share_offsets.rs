@@ -6,7 +6,6 @@ use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::Request as GroupRequest;
 use corelog_coordinator::shares::{Reply as Answer, Request};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -34,7 +33,7 @@ struct Topic {
 }
 
 /// Zero if there is no such topic.
-fn id_of<R: Runtime>(call: &Call<R>, name: &str) -> Result<TopicId, ErrorCode> {
+fn id_of(call: &Call, name: &str) -> Result<TopicId, ErrorCode> {
     call.rights().topic(name)?;
     let broker = &call.context.broker;
     let found = broker.image(|image| image.topic_named(name).map(|topic| topic.id));
@@ -42,11 +41,11 @@ fn id_of<R: Runtime>(call: &Call<R>, name: &str) -> Result<TopicId, ErrorCode> {
 }
 
 /// A place of a topic by name: an id that nobody knows is a name that nobody knows.
-fn check_named<R: Runtime>(call: &Call<R>, place: Place) -> Result<(), ErrorCode> {
+fn check_named(call: &Call, place: Place) -> Result<(), ErrorCode> {
     check(call, place).map_err(|_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeShareGroupOffsetsRequest::decode(call.version, call.body())?;
     let mut groups = Vec::new();
     for group in request.groups.iter() {
@@ -71,8 +70,8 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     }))
 }
 
-async fn describe_one<R: Runtime>(
-    call: &Call<R>,
+async fn describe_one(
+    call: &Call,
     asked: &DescribeShareGroupOffsetsRequestGroup<'_>,
 ) -> Result<Vec<Topic>, ErrorCode> {
     let group = described(call, asked.group_id).await?;
@@ -115,7 +114,7 @@ async fn describe_one<R: Runtime>(
     Ok(topics)
 }
 
-async fn tell<R: Runtime>(call: &Call<R>, group: &str, place: Place) -> Told {
+async fn tell(call: &Call, group: &str, place: Place) -> Told {
     check_named(call, place)?;
     let key = key(group, place);
     let until = Some(patience(&call.context));
@@ -154,10 +153,7 @@ fn row(topic: &Topic) -> DescribeShareGroupOffsetsResponseTopic<'_> {
 
 /// Says that a share group without members has places in these partitions. Makes the group if there is
 /// none.
-async fn begin<R: Runtime>(
-    call: &Call<R>,
-    request: &AlterShareGroupOffsetsRequest<'_>,
-) -> Result<(), ErrorCode> {
+async fn begin(call: &Call, request: &AlterShareGroupOffsetsRequest<'_>) -> Result<(), ErrorCode> {
     call.rights().group(request.group_id)?;
     let mut places = Vec::new();
     for topic in request.topics.iter() {
@@ -174,7 +170,7 @@ async fn begin<R: Runtime>(
     ask_group(call, request.group_id, asked).await.map(drop)
 }
 
-pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterShareGroupOffsetsRequest::decode(call.version, call.body())?;
     if let Err(error_code) = begin(call, &request).await {
         return Ok(call.reply(&AlterShareGroupOffsetsResponse {
@@ -215,12 +211,7 @@ pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply,
     }))
 }
 
-async fn set<R: Runtime>(
-    call: &Call<R>,
-    group: &str,
-    place: Place,
-    start: Offset,
-) -> Result<(), ErrorCode> {
+async fn set(call: &Call, group: &str, place: Place, start: Offset) -> Result<(), ErrorCode> {
     check_named(call, place)?;
     let key = key(group, place);
     let asked = Request::Set {
@@ -231,7 +222,7 @@ async fn set<R: Runtime>(
     ask(&call.context, &key, asked, until).await.map(drop)
 }
 
-pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let request = DeleteShareGroupOffsetsRequest::decode(call.version, call.body())?;
     let refused = |error_code: ErrorCode| DeleteShareGroupOffsetsResponse {
         error_code,
@@ -273,8 +264,8 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// The places first: what the group does not name any more would not be found again.
-pub(super) async fn forget<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn forget(
+    call: &Call,
     group: &str,
     topic: TopicId,
     partitions: &[i32],

@@ -8,7 +8,6 @@ use corelog_broker::{Isolation, OffsetPart, OffsetQuery, PartitionKey};
 use corelog_cluster::{ShareSettings, ShareStart};
 use corelog_coordinator::shares::{Acknowledge, ConnectionId, Key, Reply, Request, Verdicts};
 use corelog_coordinator::{Kind, Reply as Answer, Request as Asked};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{AcknowledgementBatch, Array, ErrorCode};
 
 use super::super::call::Call;
@@ -39,7 +38,7 @@ pub(super) fn partition_key((topic, partition): Place) -> PartitionKey {
 }
 
 /// Until when a request may wait for its coordinators, all in all.
-pub(super) fn patience<R: Runtime>(context: &Context<R>) -> Monotonic {
+pub(super) fn patience(context: &Context) -> Monotonic {
     context.broker.runtime().now() + PATIENCE
 }
 
@@ -55,8 +54,8 @@ pub(super) fn is_coming(code: ErrorCode) -> bool {
 }
 
 /// Asks the coordinator of a share group's place in a partition; once, or until it is there.
-pub(super) async fn ask<R: Runtime>(
-    context: &Context<R>,
+pub(super) async fn ask(
+    context: &Context,
     key: &Key,
     request: Request,
     until: Option<Monotonic>,
@@ -81,8 +80,8 @@ pub(super) async fn ask<R: Runtime>(
 
 /// Takes a request into its member's session. A member that may not read the group any more loses the session, and
 /// others get its records.
-pub(super) async fn enter<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn enter(
+    call: &Call,
     member: &Member,
     entry: &Entry<'_>,
 ) -> Result<ConnectionId, ErrorCode> {
@@ -98,10 +97,7 @@ pub(super) async fn enter<R: Runtime>(
 }
 
 /// Whether the ACLs allow the topic, and the partition is there.
-pub(super) fn check<R: Runtime>(
-    call: &Call<R>,
-    (topic, partition): Place,
-) -> Result<(), ErrorCode> {
+pub(super) fn check(call: &Call, (topic, partition): Place) -> Result<(), ErrorCode> {
     call.rights().topic_id(topic)?;
     call.context.broker.image(|image| {
         let topic = image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
@@ -111,14 +107,14 @@ pub(super) fn check<R: Runtime>(
 }
 
 /// The end of a partition.
-pub(super) async fn end<R: Runtime>(call: &Call<R>, place: Place) -> Result<Offset, ErrorCode> {
+pub(super) async fn end(call: &Call, place: Place) -> Result<Offset, ErrorCode> {
     let end = call.context.broker.end(partition_key(place)).await;
     end.map_err(|error| code(&error))
 }
 
 /// Where a share group begins in a partition.
-pub(super) async fn start<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn start(
+    call: &Call,
     place: Place,
     start: ShareStart,
 ) -> Result<Offset, ErrorCode> {
@@ -139,11 +135,7 @@ pub(super) async fn start<R: Runtime>(
     }
 }
 
-async fn find<R: Runtime>(
-    call: &Call<R>,
-    place: Place,
-    query: OffsetQuery,
-) -> Result<Offset, ErrorCode> {
+async fn find(call: &Call, place: Place, query: OffsetQuery) -> Result<Offset, ErrorCode> {
     let part = OffsetPart {
         key: partition_key(place),
         leader_epoch: None,
@@ -170,8 +162,8 @@ pub(super) fn verdicts(batches: &Array<'_, AcknowledgementBatch<'_>>) -> Vec<Ver
 }
 
 /// A member's verdicts on records of one partition.
-pub(super) async fn acknowledge<R: Runtime>(
-    call: &Call<R>,
+pub(super) async fn acknowledge(
+    call: &Call,
     member: &Member,
     place: Place,
     batches: Vec<Verdicts>,
@@ -195,7 +187,7 @@ pub(super) async fn acknowledge<R: Runtime>(
 }
 
 /// A member has closed its session: what it holds is free.
-pub(super) async fn close<R: Runtime>(call: &Call<R>, member: &Member) {
+pub(super) async fn close(call: &Call, member: &Member) {
     let context = &call.context;
     let places = context
         .shares
@@ -206,7 +198,7 @@ pub(super) async fn close<R: Runtime>(call: &Call<R>, member: &Member) {
 }
 
 /// A connection has ended, and the sessions of its members with it.
-pub(in super::super) async fn leave<R: Runtime>(context: &Context<R>, peer: SocketAddr) {
+pub(in super::super) async fn leave(context: &Context, peer: SocketAddr) {
     let left = context.shares.with(|shares| shares.leave(peer));
     let Some((connection, left)) = left else {
         return;
@@ -217,8 +209,8 @@ pub(in super::super) async fn leave<R: Runtime>(context: &Context<R>, peer: Sock
 }
 
 /// If this fails, the locks end by themselves.
-async fn release<R: Runtime>(
-    context: &Context<R>,
+async fn release(
+    context: &Context,
     member: &Member,
     place: Place,
     connection: Option<ConnectionId>,
@@ -233,7 +225,7 @@ async fn release<R: Runtime>(
 }
 
 /// What a share group obeys.
-pub(super) fn settings<R: Runtime>(call: &Call<R>, group: &str) -> ShareSettings {
+pub(super) fn settings(call: &Call, group: &str) -> ShareSettings {
     let broker = &call.context.broker;
     broker.image(|image| image.group_settings(group).share)
 }

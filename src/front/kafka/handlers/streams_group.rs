@@ -10,7 +10,6 @@ use corelog_coordinator::groups::{
     DescribedStreams, DescribedStreamsMember, EndpointPartitions, InternalTopic, Reply as Answer,
     Request, Status, StreamsBeat, StreamsHeartbeat, Subtopology, Task, Tasks, Topology, task_ids,
 };
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     Array, DescribedStreamsGroup, DescribedStreamsSubtopology, DescribedStreamsTopology, ErrorCode,
     KeyValue, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupDescribeAssignment,
@@ -38,7 +37,7 @@ const OWNED_BYTES_MAX: usize = 8 << 20;
 /// From this version on, clients know each status.
 const STATUSES_VERSION_MIN: i16 = 1;
 
-pub(in super::super) async fn heartbeat<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupHeartbeatRequest::decode(call.version, call.body())?;
     let failed = |error: Error, why: &str| {
         call.reply(&StreamsGroupHeartbeatResponse {
@@ -184,7 +183,7 @@ fn said(request: &StreamsGroupHeartbeatRequest<'_>) -> StreamsHeartbeat {
 
 /// Makes the topics that an application keeps for itself. Gives what is to be said about those that could
 /// not be made.
-async fn create<R: Runtime>(call: &Call<R>, missing: &[InternalTopic]) -> Option<String> {
+async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
     let rights = call.rights().needing(Needs::CREATE);
     let mut forbidden = Vec::new();
     let mut missing: Vec<&InternalTopic> = missing.iter().collect();
@@ -230,7 +229,7 @@ async fn create<R: Runtime>(call: &Call<R>, missing: &[InternalTopic]) -> Option
     (!refused.is_empty()).then(|| format!("; not made: {}", refused.join("; ")))
 }
 
-fn answer<R: Runtime>(call: &Call<R>, told: &StreamsBeat, settings: &StreamsSettings) -> Reply {
+fn answer(call: &Call, told: &StreamsBeat, settings: &StreamsSettings) -> Reply {
     let tasks = told.tasks.as_ref();
     let known =
         |status: &Status| call.version >= STATUSES_VERSION_MIN || *status != Status::Delayed;
@@ -290,7 +289,7 @@ fn endpoint_row(row: &EndpointPartitions) -> StreamsEndpointPartitions<'_> {
     }
 }
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupDescribeRequest::decode(call.version, call.body())?;
     let mut found = Vec::new();
     for group in request.group_ids.iter() {
@@ -324,9 +323,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
 
 /// Kafka stores descriptions only through a plugin, and has none by default. This is its answer without one. Members
 /// send a description only if their heartbeat's answer asks for it, which it never does here.
-pub(in super::super) async fn update_description<R: Runtime>(
-    call: &Call<R>,
-) -> Result<Reply, Malformed> {
+pub(in super::super) async fn update_description(call: &Call) -> Result<Reply, Malformed> {
     let request = StreamsGroupTopologyDescriptionUpdateRequest::decode(call.version, call.body())?;
     if let Err(denied) = call.rights().group(request.group_id) {
         return Ok(call.reply(&StreamsGroupTopologyDescriptionUpdateResponse {

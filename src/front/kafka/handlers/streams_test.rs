@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, KeyValue, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsSubtopology,

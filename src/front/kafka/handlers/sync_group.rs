@@ -2,14 +2,13 @@
 
 use bytes::Bytes;
 use corelog_coordinator::groups::{Reply as Answer, Request, Sync};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use super::super::call::{Call, Malformed};
 use super::groups::{ask, membership};
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = SyncGroupRequest::decode(call.version, call.body())?;
     let named = request.protocol_type.is_some() && request.protocol_name.is_some();
     if call.version >= 5 && !named {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId};
 use corelog_coordinator::transactions::{Add, End, Partitions, Protocol, Reply, Request};
 use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, EndTxnRequest, EndTxnResponse, ErrorCode,
 };
@@ -29,11 +28,7 @@ const EPOCH_MAX: i16 = i16::MAX - 1;
 const EPOCHS_VERSION_MIN: i16 = 5;
 
 /// Asks the coordinator of a transactional id.
-pub(super) async fn ask<R: Runtime>(
-    context: &Context<R>,
-    id: &str,
-    request: Request,
-) -> Result<Reply, Error> {
+pub(super) async fn ask(context: &Context, id: &str, request: Request) -> Result<Reply, Error> {
     if id.is_empty() {
         return Err(Error::InvalidRequest);
     }
@@ -54,10 +49,7 @@ pub(super) fn producer(id: i64, epoch: i16) -> Producer {
 }
 
 /// The partition of `__consumer_offsets` that holds a group's offsets.
-pub(super) async fn offsets_partition<R: Runtime>(
-    context: &Context<R>,
-    group: &str,
-) -> Result<Partitions, Error> {
+pub(super) async fn offsets_partition(context: &Context, group: &str) -> Result<Partitions, Error> {
     if group.is_empty() {
         return Err(Error::InvalidGroupId);
     }
@@ -67,9 +59,7 @@ pub(super) async fn offsets_partition<R: Runtime>(
     Ok([(topic, BTreeSet::from([index]))].into())
 }
 
-pub(in super::super) async fn add_offsets<R: Runtime>(
-    call: &Call<R>,
-) -> Result<Replied, Malformed> {
+pub(in super::super) async fn add_offsets(call: &Call) -> Result<Replied, Malformed> {
     let request = AddOffsetsToTxnRequest::decode(call.version, call.body())?;
     let id = request.transactional_id;
     let rights = call.rights();
@@ -101,7 +91,7 @@ pub(in super::super) async fn add_offsets<R: Runtime>(
     }))
 }
 
-pub(in super::super) async fn end<R: Runtime>(call: &Call<R>) -> Result<Replied, Malformed> {
+pub(in super::super) async fn end(call: &Call) -> Result<Replied, Malformed> {
     let request = EndTxnRequest::decode(call.version, call.body())?;
     let ended = end_of(call, &request).await;
     Ok(call.reply(&match ended {
@@ -118,10 +108,7 @@ pub(in super::super) async fn end<R: Runtime>(call: &Call<R>) -> Result<Replied,
     }))
 }
 
-async fn end_of<R: Runtime>(
-    call: &Call<R>,
-    request: &EndTxnRequest<'_>,
-) -> Result<Producer, ErrorCode> {
+async fn end_of(call: &Call, request: &EndTxnRequest<'_>) -> Result<Producer, ErrorCode> {
     call.rights().transactional_id(request.transactional_id)?;
     let protocol = match call.version {
         EPOCHS_VERSION_MIN.. => Protocol::Epochs,

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use corelog_base::{ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec, ProducerState};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     EndTxnRequest, EndTxnResponse, ErrorCode, InitProducerIdRequest, InitProducerIdResponse,
 };

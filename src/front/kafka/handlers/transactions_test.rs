@@ -6,7 +6,6 @@ use bytes::BytesMut;
 use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{Acks, PartitionKey, ProducePart, ProduceRequest, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic, ErrorCode,
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,

@@ -5,7 +5,6 @@ use corelog_broker::{PartitionKey, Standing, StandingPart, Verified};
 use corelog_coordinator::groups::{Commit, CommitPartition, CommitTopic, TransactionalCommit};
 use corelog_coordinator::transactions::{Add, Protocol, Reply as Answer, Request, Verify};
 use corelog_coordinator::{Kind, Producer};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -30,7 +29,7 @@ struct Joined {
     verified: Verified,
 }
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = TxnOffsetCommitRequest::decode(call.version, call.body())?;
     let rights = call.rights();
     let allowed = rights.transactional_id(request.transactional_id);
@@ -72,10 +71,7 @@ fn refused(
 }
 
 /// Whether the ACLs allow the topic.
-fn check<R: Runtime>(
-    call: &Call<R>,
-    topic: &TxnOffsetCommitRequestTopic<'_>,
-) -> Result<(), ErrorCode> {
+fn check(call: &Call, topic: &TxnOffsetCommitRequestTopic<'_>) -> Result<(), ErrorCode> {
     let allowed = match call.version {
         IDS_VERSION_MIN.. => call.rights().topic_id(topic.topic_id),
         _ => call.rights().topic(topic.name),
@@ -85,8 +81,8 @@ fn check<R: Runtime>(
 
 /// What counts as verified if the transaction's coordinator agrees. The partition is asked before that coordinator, so
 /// that it can tell a marker that comes in between.
-async fn standing<R: Runtime>(
-    call: &Call<R>,
+async fn standing(
+    call: &Call,
     key: PartitionKey,
     producer: Producer,
 ) -> Result<Verified, ErrorCode> {
@@ -107,10 +103,7 @@ async fn standing<R: Runtime>(
 }
 
 /// Asks the transaction's coordinator whether the offsets' partition is in the transaction, or tells it so.
-async fn join<R: Runtime>(
-    call: &Call<R>,
-    request: &TxnOffsetCommitRequest<'_>,
-) -> Result<Joined, ErrorCode> {
+async fn join(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joined, ErrorCode> {
     let producer = producer(request.producer_id, request.producer_epoch);
     let partitions = offsets_partition(&call.context, request.group_id).await;
     let partitions = partitions.map_err(coordinator_code)?;
@@ -153,8 +146,8 @@ async fn join<R: Runtime>(
     }
 }
 
-async fn commit<R: Runtime>(
-    call: &Call<R>,
+async fn commit(
+    call: &Call,
     request: &TxnOffsetCommitRequest<'_>,
     Joined {
         producer,

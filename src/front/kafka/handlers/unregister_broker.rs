@@ -6,7 +6,6 @@ use std::time::Duration;
 use corelog_base::NodeId;
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::NodeState;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use super::super::call::{Call, Fault, Malformed};
@@ -16,7 +15,7 @@ use crate::connection::Reply;
 /// The request has no timeout of its own. Kafka's admin client waits 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = UnregisterBrokerRequest::decode(call.version, call.body())?;
     let fault = remove(call, NodeId(request.broker_id)).await.err();
     Ok(call.reply(&UnregisterBrokerResponse {
@@ -26,7 +25,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-async fn remove<R: Runtime>(call: &Call<R>, node: NodeId) -> Result<(), Fault> {
+async fn remove(call: &Call, node: NodeId) -> Result<(), Fault> {
     let state = NodeState::Leaving;
     let request = AdminRequest::SetNodeState { node, state };
     let outcomes = admin(call, request, WAIT_MAX, 1, done).await;

@@ -2,7 +2,6 @@
 
 use corelog_broker::{AdminRequest, Error};
 use corelog_cluster::{Kind, LEVEL_FEATURE};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
@@ -13,7 +12,7 @@ use super::admin::{admin, done, limit};
 use super::api_versions::finalized;
 use crate::connection::Reply;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = UpdateFeaturesRequest::decode(call.version, call.body())?;
     // As in Kafka, the first refusal is the outcome of the whole request. Only one feature can change, and it comes last.
     let mut updates: Vec<_> = request.feature_updates.iter().collect();
@@ -39,8 +38,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-async fn finalize<R: Runtime>(
-    call: &Call<R>,
+async fn finalize(
+    call: &Call,
     update: &FeatureUpdateKey<'_>,
     request: &UpdateFeaturesRequest<'_>,
 ) -> Result<(), Fault> {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use corelog_auth::Hash;
 use corelog_cluster::{Credential, PolicyRequest, ScramMechanism, UserChange, repeated};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, DescribeUserScramCredentialsRequest,
@@ -19,7 +18,7 @@ use crate::connection::Reply;
 /// About what a user takes in a response, decoded and encoded.
 const USER_BYTES: u64 = 512;
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let request = DescribeUserScramCredentialsRequest::decode(call.version, call.body())?;
     let asked = request.users.unwrap_or_default();
     let (broker, names) = (&call.context.broker, || asked.iter().map(|user| user.name));
@@ -73,7 +72,7 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
     Ok(call.reply(&response).holding(credit))
 }
 
-pub(in super::super) async fn alter<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
     let named = || {
         let deleted = request.deletions.iter().map(|asked| asked.name);

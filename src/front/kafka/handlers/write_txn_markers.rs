@@ -3,7 +3,6 @@
 
 use corelog_base::{ProducerEpoch, ProducerId};
 use corelog_broker::{EndMarker, MarkerEpoch, MarkerPart};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::{
     ErrorCode, WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -16,7 +15,7 @@ use crate::connection::Reply;
 /// From this transaction version on, each transaction has an epoch of its own (KIP-890).
 const EPOCHS_VERSION_MIN: i8 = 2;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = WriteTxnMarkersRequest::decode(call.version, call.body())?;
     let mut parts = Vec::new();
     for marker in request.markers.iter() {
@@ -57,8 +56,8 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
     }))
 }
 
-fn part<R: Runtime>(
-    call: &Call<R>,
+fn part(
+    call: &Call,
     marker: &WritableTxnMarker<'_>,
     topic: &str,
     index: i32,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Outcomes, PartitionKey, Source};
 use corelog_cluster::QuotaKind;
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{Call, Malformed};
@@ -18,7 +18,7 @@ const WORK_TIMES: u64 = 4;
 /// As many as an answer of version 2 holds, at 56 bytes each and some for aborted transactions.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
-pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
@@ -39,7 +39,7 @@ pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Re
     Ok(hold(reply, credit))
 }
 
-pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<v2::FetchRequest>()?;
@@ -62,11 +62,7 @@ pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Re
     Ok(hold(reply, credit))
 }
 
-async fn run<R: Runtime>(
-    call: &Call<R>,
-    mut read: Read,
-    work: Credit,
-) -> (Outcomes<Fetched>, Option<Credit>) {
+async fn run(call: &Call, mut read: Read, work: Credit) -> (Outcomes<Fetched>, Option<Credit>) {
     let patience = Patience::of(call.frame_bytes(), work);
     let memory = call.context.memory();
     let account = call.session.account();

@@ -2,7 +2,6 @@
 //! spoken.
 
 use corelog_cluster::{ResourceType, is_internal};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{HelloRequest, HelloResponse, Range};
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
@@ -16,7 +15,7 @@ use crate::connection::Reply;
 /// What an answer with all topics may take, decoded and encoded.
 const WORK_BYTES: u64 = 2 << 20;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES).await;
     let view = call.view()?;
     let hello = view.read::<HelloRequest>()?;
@@ -48,9 +47,7 @@ pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply
 }
 
 /// A login on a listener without SASL. Logins themselves are in `native/login.rs`.
-pub(in super::super) async fn needless_login<R: Runtime>(
-    call: &Call<R>,
-) -> Result<Reply, Malformed> {
+pub(in super::super) async fn needless_login(call: &Call) -> Result<Reply, Malformed> {
     call.view()?.read::<LoginRequest>()?;
     Ok(call.reply(&no_login()))
 }
@@ -71,7 +68,7 @@ pub(in super::super) fn login_response(error: ErrorCode, message: &str) -> Login
 }
 
 /// Without topics.
-fn answer<R: Runtime>(context: &Context<R>) -> HelloResponse {
+fn answer(context: &Context) -> HelloResponse {
     let broker = &context.broker;
     HelloResponse {
         error: 0,
@@ -100,7 +97,7 @@ pub(in super::super) fn ranges() -> Vec<Range> {
 
 /// The answer to a request of an API or version that is not spoken: a Hello of version 1, which
 /// every client can read, with error 35 and all ranges.
-pub(in super::super) fn unsupported<R: Runtime>(call: &Call<R>) -> Reply {
+pub(in super::super) fn unsupported(call: &Call) -> Reply {
     let (api, version) = (call.header.api, call.header.version);
     let message = match Api::from_number(api).map(Api::range) {
         Some(ApiRange { min, max, .. }) => {

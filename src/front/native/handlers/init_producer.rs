@@ -1,13 +1,12 @@
 //! InitProducer: a fresh id for an idempotent producer.
 
-use corelog_rt::Runtime;
 use corelog_wire::native::v1::{InitProducerRequest, InitProducerResponse};
 
 use super::super::call::{Call, Malformed};
 use crate::connection::Reply;
 use crate::operation::code;
 
-pub(in super::super) async fn handle<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     call.view()?.read::<InitProducerRequest>()?;
     let given = match call.rights().producer_id() {
         Ok(()) => call

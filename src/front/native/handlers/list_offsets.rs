@@ -2,7 +2,6 @@
 
 use corelog_base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{Error, Isolation, OffsetFound, OffsetPart, OffsetQuery, PartitionKey};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{ArchivedListPart, Listed};
 use corelog_wire::native::{v1, v2};
@@ -15,7 +14,7 @@ use crate::operation::{ask_leaders, code};
 /// How many times the frame a request takes, decoded.
 const WORK_TIMES: u64 = 6;
 
-pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<v1::ListOffsetsRequest>()?;
@@ -25,7 +24,7 @@ pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Re
         .holding(credit))
 }
 
-pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<v2::ListOffsetsRequest>()?;
@@ -35,11 +34,7 @@ pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Re
         .holding(credit))
 }
 
-async fn find<R: Runtime>(
-    call: &Call<R>,
-    parts: &[ArchivedListPart],
-    isolation: Isolation,
-) -> Vec<Listed> {
+async fn find(call: &Call, parts: &[ArchivedListPart], isolation: Isolation) -> Vec<Listed> {
     let asked = parts.iter().map(|asked| {
         call.rights().topic_id(TopicId(asked.topic))?;
         part(asked, isolation).ok_or(ErrorCode::INVALID_REQUEST)

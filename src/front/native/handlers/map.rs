@@ -3,7 +3,6 @@
 use corelog_base::TopicId;
 use corelog_broker::Broker;
 use corelog_cluster::PARTITIONS_PER_TOPIC_MAX;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{Node, Topic};
 use corelog_wire::native::{META_BYTES_MAX, v1};
@@ -57,7 +56,7 @@ impl Map {
     }
 
     /// Adds a topic that is there.
-    pub(super) fn add<R: Runtime>(&mut self, broker: &Broker<R>, id: TopicId) {
+    pub(super) fn add(&mut self, broker: &Broker, id: TopicId) {
         match routes::topic(broker, id) {
             Some(topic) => self.push(topic),
             // It was deleted a moment ago.

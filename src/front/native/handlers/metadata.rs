@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use corelog_base::TopicId;
 use corelog_cluster::ResourceType;
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{v1, v2};
 
@@ -24,7 +23,7 @@ struct Asked<'a> {
     create: bool,
 }
 
-pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v1(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
     let view = call.view()?;
     let request = view.read::<v1::MetadataRequest>()?;
@@ -42,7 +41,7 @@ pub(in super::super) async fn handle_v1<R: Runtime>(call: &Call<R>) -> Result<Re
 }
 
 /// Without `watch`: see `watch.rs` for the other kind.
-pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(WORK_BYTES + call.frame_bytes()).await;
     let view = call.view()?;
     let request = view.read::<v2::MetadataRequest>()?;
@@ -61,7 +60,7 @@ pub(in super::super) async fn handle_v2<R: Runtime>(call: &Call<R>) -> Result<Re
     Ok(call.reply(&response).holding(credit))
 }
 
-async fn fill<R: Runtime>(call: &Call<R>, asked: Asked<'_>, map: &mut Map) {
+async fn fill(call: &Call, asked: Asked<'_>, map: &mut Map) {
     let (broker, rights) = (&call.context.broker, call.rights());
     match asked.names {
         None => {

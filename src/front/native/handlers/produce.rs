@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use corelog_base::TopicId;
 use corelog_broker::{Acks, Error, ProduceRequest, Produced};
-use corelog_rt::Runtime;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::ArchivedProducePart;
 use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, v1, v2};
@@ -78,9 +77,9 @@ impl Version for V2 {
     }
 }
 
-pub(in super::super) fn start<R: Runtime, V: Version>(call: Call<R>) -> Task<Started> {
+pub(in super::super) fn start<V: Version>(call: Call) -> Task<Started> {
     Box::pin(async move {
-        let plan = match Plan::of::<R, V>(&call).await {
+        let plan = match Plan::of::<V>(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
@@ -112,7 +111,7 @@ struct Plan {
 }
 
 impl Plan {
-    async fn of<R: Runtime, V: Version>(call: &Call<R>) -> Result<Plan, Malformed> {
+    async fn of<V: Version>(call: &Call) -> Result<Plan, Malformed> {
         let view = call.view()?;
         let asked = V::asked(&view)?;
         let mut plan = Plan::new(&asked);
@@ -159,12 +158,7 @@ impl Plan {
         }
     }
 
-    fn check<R: Runtime>(
-        &mut self,
-        call: &Call<R>,
-        rules: &Result<Rules, Refusal>,
-        part: &ArchivedProducePart,
-    ) {
+    fn check(&mut self, call: &Call, rules: &Result<Rules, Refusal>, part: &ArchivedProducePart) {
         let (payload, records) = (call.payload(), &call.context.budget.records);
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;

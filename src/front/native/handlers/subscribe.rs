@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use corelog_base::Offset;
 use corelog_broker::{Error, FetchPart, Fetched, Isolation, Source};
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::Outbound;
 use corelog_wire::native::v1::{ArchivedFetchPart, CreditRequest, UnsubscribeRequest};
@@ -43,8 +43,8 @@ struct Followed {
     part: FetchPart,
 }
 
-pub(in super::super) fn begin<R: Runtime>(
-    call: &Call<R>,
+pub(in super::super) fn begin(
+    call: &Call,
     version: Version,
     subscriptions: &Subscriptions,
     pushes: Pushes,
@@ -85,8 +85,8 @@ pub(in super::super) fn begin<R: Runtime>(
     Ok(Aside::Stream(Box::pin(stream.run())))
 }
 
-pub(in super::super) fn credit<R: Runtime>(
-    call: &Call<R>,
+pub(in super::super) fn credit(
+    call: &Call,
     subscriptions: &Subscriptions,
 ) -> Result<Aside, Malformed> {
     let view = call.view()?;
@@ -96,8 +96,8 @@ pub(in super::super) fn credit<R: Runtime>(
     Ok(Aside::Nothing)
 }
 
-pub(in super::super) fn end<R: Runtime>(
-    call: &Call<R>,
+pub(in super::super) fn end(
+    call: &Call,
     subscriptions: &Subscriptions,
 ) -> Result<Aside, Malformed> {
     let view = call.view()?;
@@ -107,7 +107,7 @@ pub(in super::super) fn end<R: Runtime>(
 }
 
 impl Asked {
-    fn of<R: Runtime>(call: &Call<R>, version: Version) -> Result<Asked, Malformed> {
+    fn of(call: &Call, version: Version) -> Result<Asked, Malformed> {
         let view = call.view()?;
         Ok(match version {
             Version::V1 => {
@@ -141,15 +141,15 @@ fn followed(parts: &[ArchivedFetchPart]) -> Vec<Followed> {
     .collect()
 }
 
-struct Subscription<R: Runtime> {
-    context: Rc<Context<R>>,
+struct Subscription {
+    context: Rc<Context>,
     session: Session,
     /// Of the Subscribe.
     header: Header,
     /// The revision of the ACLs that allows the parts. None at first, and if ACLs are not enforced.
     judged: Option<u64>,
     pushes: Pushes,
-    pacer: Pacer<R>,
+    pacer: Pacer,
     place: Place,
     version: Version,
     asked: Asked,
@@ -164,7 +164,7 @@ enum Next {
     Unwanted,
 }
 
-impl<R: Runtime> Subscription<R> {
+impl Subscription {
     /// Pushes until every part has ended, or the client wants no more.
     async fn run(mut self) {
         while !self.asked.parts.is_empty() {
@@ -342,8 +342,8 @@ fn end_of(outcome: Result<Fetched, Error>) -> (Option<Offset>, Result<Fetched, E
     }
 }
 
-fn frame<R: Runtime>(
-    context: &Context<R>,
+fn frame(
+    context: &Context,
     version: Version,
     id: u64,
     flags: u8,

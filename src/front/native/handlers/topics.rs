@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
 use corelog_cluster::{Topic, TopicSpec};
-use corelog_rt::Runtime;
 use corelog_wire::native::v1::{
     CreateTopicRequest, CreateTopicResponse, DeleteTopicRequest, DeleteTopicResponse,
     DescribeTopicRequest, DescribeTopicResponse, Described,
@@ -21,7 +20,7 @@ const TABLE_BYTES: u64 = 16 << 10;
 /// How many times the frame a request takes, decoded.
 const WORK_TIMES: u64 = 4;
 
-pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn create(call: &Call) -> Result<Reply, Malformed> {
     let _credit = call.admit(call.frame_bytes() * WORK_TIMES).await;
     let view = call.view()?;
     let request = view.read::<CreateTopicRequest>()?;
@@ -59,7 +58,7 @@ pub(in super::super) async fn create<R: Runtime>(call: &Call<R>) -> Result<Reply
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
-pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn delete(call: &Call) -> Result<Reply, Malformed> {
     let view = call.view()?;
     let request = view.read::<DeleteTopicRequest>()?;
     let broker = &call.context.broker;
@@ -78,7 +77,7 @@ pub(in super::super) async fn delete<R: Runtime>(call: &Call<R>) -> Result<Reply
     Ok(call.reply(&DeleteTopicResponse { error, message }))
 }
 
-pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Reply, Malformed> {
+pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> {
     let credit = call.admit(TABLE_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
@@ -111,8 +110,8 @@ pub(in super::super) async fn describe<R: Runtime>(call: &Call<R>) -> Result<Rep
 }
 
 /// Asks for one change within the client's quota. Gives why it has failed, if it has.
-async fn change<R: Runtime, M: Mutation, T>(
-    call: &Call<R>,
+async fn change<M: Mutation, T>(
+    call: &Call,
     mutation: M,
     excess: Excess,
     request: impl FnOnce(Vec<M>) -> AdminRequest,

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use corelog_base::Monotonic;
 use corelog_broker::RouteChanges;
-use corelog_rt::{Credit, Runtime};
+use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{MetadataRequest, MetadataResponse, Node};
 use corelog_wire::native::{FLAG_MORE, Header, Message, Outbound, View};
@@ -42,8 +42,8 @@ pub(in super::super) fn is_asked(frame: &[u8]) -> bool {
     })
 }
 
-pub(in super::super) fn begin<R: Runtime>(
-    call: &Call<R>,
+pub(in super::super) fn begin(
+    call: &Call,
     subscriptions: &Subscriptions,
     pushes: Pushes,
 ) -> Result<Aside, Malformed> {
@@ -85,8 +85,8 @@ pub(in super::super) fn begin<R: Runtime>(
     Ok(Aside::Stream(Box::pin(watch.run())))
 }
 
-struct Watch<R: Runtime> {
-    context: Rc<Context<R>>,
+struct Watch {
+    context: Rc<Context>,
     session: Session,
     /// Of the request.
     header: Header,
@@ -110,7 +110,7 @@ struct Watched {
     told: Option<u64>,
 }
 
-impl<R: Runtime> Watch<R> {
+impl Watch {
     async fn run(mut self) {
         loop {
             let unwanted = async {

@@ -5,7 +5,6 @@ use std::path::Path;
 use corelog_base::CoreId;
 use corelog_peers::{AgeKeeper, Me, Quorum};
 use corelog_rt::{Runtime, Shared};
-use corelog_sim::SimRuntime;
 
 use crate::world::{Core, MS, SECOND, World, me, send};
 
@@ -23,7 +22,7 @@ enum State {
 
 struct Node {
     state: Shared<State>,
-    keeper: Shared<Option<AgeKeeper<SimRuntime>>>,
+    keeper: Shared<Option<AgeKeeper>>,
 }
 
 /// Three nodes with one core each.
@@ -46,7 +45,7 @@ impl Three {
         three
     }
 
-    fn rt(&self, node: usize) -> SimRuntime {
+    fn rt(&self, node: usize) -> Runtime {
         self.world.hosts[node].runtime(CoreId(0))
     }
 
@@ -92,7 +91,7 @@ impl Three {
         self.nodes[node] = None;
     }
 
-    fn keeper(&self, node: usize) -> AgeKeeper<SimRuntime> {
+    fn keeper(&self, node: usize) -> AgeKeeper {
         let keeper = &self.nodes[node].as_ref().unwrap().keeper;
         keeper.with(|keeper| keeper.clone().unwrap())
     }
@@ -123,7 +122,7 @@ impl Three {
 }
 
 /// As a broker does, which always has something to say to all others.
-async fn talk(rt: SimRuntime, core: Core, node: usize) {
+async fn talk(rt: Runtime, core: Core, node: usize) {
     loop {
         for other in (0..3).filter(|other| *other != node as i32) {
             let _ = send(&core, (other, 0), corelog_peers::Lane::Urgent, 1, 1);

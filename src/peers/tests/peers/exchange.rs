@@ -4,7 +4,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_peers::{
     Credentials, Introduction, Knock, Lane, Question, Refusal, Secret, ask, respond,
 };
-use corelog_rt::{Listener, Runtime, Shared};
+use corelog_rt::Shared;
 use corelog_tls_stream::MaybeTls;
 
 use crate::world::{SECOND, World, me, place, send};

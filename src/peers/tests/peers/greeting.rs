@@ -10,8 +10,7 @@ use corelog_base::{CoreId, NodeId};
 use corelog_peers::{
     Directories, HEAD_BYTES, Introduction, Lane, Me, Place, Question, Reach, Refusal, Secret, Sent,
 };
-use corelog_rt::{Runtime, Stream};
-use corelog_sim::{SimRuntime, SimStream};
+use corelog_rt::{Runtime, Stream, TcpStream};
 
 use crate::world::{MS, SECOND, World, me, place, send};
 
@@ -154,12 +153,12 @@ fn a_new_data_directory_is_let_in_once_the_cluster_knows_it() {
     world.until(MS * 100, || one.last_reach(1) == Some(Reach::Lost));
 }
 
-async fn connect(rt: &SimRuntime) -> SimStream {
+async fn connect(rt: &Runtime) -> TcpStream {
     rt.connect(place(NodeId(0)).address).await.unwrap()
 }
 
 /// All that comes until the other side closes.
-async fn hear(stream: &SimStream) -> Vec<u8> {
+async fn hear(stream: &TcpStream) -> Vec<u8> {
     let mut buf = BytesMut::new();
     loop {
         buf.reserve(1000);

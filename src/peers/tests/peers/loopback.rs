@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{CoreId, NodeId};
 use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Sent};
-use corelog_rt::any::{self, AnyRuntime};
 use corelog_rt::{CorePlan, Notify, Runtime, RuntimeKind, Shared, timeout};
 
 use crate::world::{me, number, payload};
@@ -52,7 +51,7 @@ impl Receiver for Watcher {
 }
 
 impl Watcher {
-    async fn until(&self, rt: &AnyRuntime, is_there: impl Fn(&mut Seen) -> bool) {
+    async fn until(&self, rt: &Runtime, is_there: impl Fn(&mut Seen) -> bool) {
         let waiting = async {
             while !self.seen.with(|seen| is_there(seen)) {
                 self.news.notified().await;
@@ -68,7 +67,7 @@ struct Meeting {
     both: Barrier,
 }
 
-async fn node(rt: AnyRuntime, meeting: Arc<Meeting>) {
+async fn node(rt: Runtime, meeting: Arc<Meeting>) {
     let (mine, other) = (rt.core().0, 1 - rt.core().0);
     let watcher = Watcher {
         seen: Shared::new(Seen::default()),
@@ -127,7 +126,7 @@ fn check(kind: RuntimeKind) {
         cpu: None,
     });
     let main = move |rt| node(rt, Arc::clone(&meeting));
-    let cores = any::start(kind, plans.to_vec(), corelog_rt::Options::default(), main);
+    let cores = corelog_rt::start(kind, plans.to_vec(), corelog_rt::Options::default(), main);
     cores.unwrap().join();
 }
 

@@ -7,7 +7,6 @@ use corelog_peers::{
     Credentials, Directories, Introduction, Lane, MutualTls, Question, Reach, Refusal, Sent, Stage,
     ask, dial_tls, request,
 };
-use corelog_rt::Runtime;
 use corelog_tls::authority::{Authority, Holder, Membership, Order, client_config};
 use corelog_tls::{Connector, Identity};
 

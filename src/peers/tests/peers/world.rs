@@ -7,7 +7,7 @@ use bytes::Bytes;
 use corelog_base::{CoreId, Monotonic, NodeId, Random};
 use corelog_peers::{Frame, Lane, Me, Options, Peers, Place, Reach, Receiver, Secret, Sent};
 use corelog_rt::{Runtime, Shared};
-use corelog_sim::{Host, Sim, SimRuntime};
+use corelog_sim::{Host, Sim};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(crate) struct Log {
 
 #[derive(Clone)]
 struct Recorder {
-    rt: SimRuntime,
+    rt: Runtime,
     log: Shared<Log>,
 }
 
@@ -44,7 +44,7 @@ impl Receiver for Recorder {
 
 /// One core of one life of a node.
 pub(crate) struct Core {
-    pub(crate) peers: Peers<SimRuntime>,
+    pub(crate) peers: Peers,
     pub(crate) log: Shared<Log>,
     recorder: Recorder,
 }

@@ -1,0 +1,147 @@
+//! A file of any backend.
+
+use std::future::Future;
+use std::io;
+use std::rc::Rc;
+
+use super::dispatch::{Backend, Operation, inline_on_ring};
+use crate::AlignedBuf;
+use crate::backend::{Boxed, FileBackend};
+use crate::ring::RingFile;
+
+/// A file open for direct I/O. Clones share it; the last one closes it.
+///
+/// Positions and the lengths of buffers are multiples of [`File::alignment`], except that a read
+/// may end at the end of the file.
+#[derive(Clone)]
+pub struct File(Backend<RingFile, dyn DynFile>);
+
+type Read = (io::Result<u32>, AlignedBuf);
+type Written = (io::Result<()>, AlignedBuf);
+
+impl File {
+    pub fn new(backend: impl FileBackend) -> Self {
+        Self(Backend::new(backend, |file| Rc::new(file) as _))
+    }
+
+    /// A power of two from 4096 to 64 KiB: what statx reports for direct I/O, or the physical block if
+    /// that is larger and at most 16 KiB. Another one may be asked for when the file is opened again.
+    #[inline]
+    pub fn alignment(&self) -> u32 {
+        match &self.0 {
+            Backend::Ring(ring) => FileBackend::alignment(ring),
+            Backend::Other(other) => other.alignment(),
+        }
+    }
+
+    #[track_caller]
+    pub fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
+        self.erased().bytes()
+    }
+
+    /// Reads up to `buf.capacity()` bytes and sets `buf`'s length to what was read; fewer than
+    /// the capacity only at the end of the file.
+    #[inline]
+    #[track_caller]
+    pub fn read(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Read> + 'static {
+        inline_on_ring!(&self.0, FileBackend::read(buf, position))
+    }
+
+    /// Writes all of `buf[..len]`, without a flush. Short writes are continued inside.
+    #[inline]
+    #[track_caller]
+    pub fn write(&self, buf: AlignedBuf, position: u64) -> impl Future<Output = Written> + 'static {
+        inline_on_ring!(&self.0, FileBackend::write(buf, position))
+    }
+
+    /// Writes all of `buf[..len]` and makes it durable: when it returns Ok, power loss cannot take
+    /// it. Makes nothing else durable, not even an earlier `write` to this file.
+    #[inline]
+    #[track_caller]
+    pub fn commit(
+        &self,
+        buf: AlignedBuf,
+        position: u64,
+    ) -> impl Future<Output = Written> + 'static {
+        inline_on_ring!(&self.0, FileBackend::commit(buf, position))
+    }
+
+    /// fdatasync: every completed write of this file becomes durable.
+    #[inline]
+    #[track_caller]
+    pub fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        inline_on_ring!(&self.0, FileBackend::sync_data())
+    }
+
+    /// fsync.
+    #[track_caller]
+    pub fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().sync_all()
+    }
+
+    /// Any length, aligned or not.
+    #[track_caller]
+    pub fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().set_len(bytes)
+    }
+
+    fn erased(&self) -> &dyn DynFile {
+        match &self.0 {
+            Backend::Ring(ring) => ring,
+            Backend::Other(other) => &**other,
+        }
+    }
+}
+
+/// [`FileBackend`] as a trait object.
+trait DynFile {
+    fn alignment(&self) -> u32;
+    #[track_caller]
+    fn bytes(&self) -> Boxed<io::Result<u64>>;
+    #[track_caller]
+    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<Read>;
+    #[track_caller]
+    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
+    #[track_caller]
+    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<Written>;
+    #[track_caller]
+    fn sync_data(&self) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn sync_all(&self) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn set_len(&self, bytes: u64) -> Boxed<io::Result<()>>;
+}
+
+impl<B: FileBackend> DynFile for B {
+    fn alignment(&self) -> u32 {
+        FileBackend::alignment(self)
+    }
+
+    fn bytes(&self) -> Boxed<io::Result<u64>> {
+        Box::pin(FileBackend::bytes(self))
+    }
+
+    fn read(&self, buf: AlignedBuf, position: u64) -> Boxed<Read> {
+        Box::pin(FileBackend::read(self, buf, position))
+    }
+
+    fn write(&self, buf: AlignedBuf, position: u64) -> Boxed<Written> {
+        Box::pin(FileBackend::write(self, buf, position))
+    }
+
+    fn commit(&self, buf: AlignedBuf, position: u64) -> Boxed<Written> {
+        Box::pin(FileBackend::commit(self, buf, position))
+    }
+
+    fn sync_data(&self) -> Boxed<io::Result<()>> {
+        Box::pin(FileBackend::sync_data(self))
+    }
+
+    fn sync_all(&self) -> Boxed<io::Result<()>> {
+        Box::pin(FileBackend::sync_all(self))
+    }
+
+    fn set_len(&self, bytes: u64) -> Boxed<io::Result<()>> {
+        Box::pin(FileBackend::set_len(self, bytes))
+    }
+}

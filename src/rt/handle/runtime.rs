@@ -1,0 +1,404 @@
+//! One core of any backend, and the start of cores.
+
+use std::any::Any;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corelog_base::{CoreId, Monotonic, TimestampMs};
+
+use super::dispatch::{Backend, Operation, inline_on_ring};
+use super::file::File;
+use super::socket::{Listener, TcpStream};
+use crate::backend::{Boxed, RuntimeBackend};
+use crate::ring::RingRuntime;
+use crate::{
+    CorePlan, Cores, DirEntry, OpenMode, Options, RuntimeKind, Space, epoll, glommio, ring,
+};
+
+/// One core: tasks, timers, files and sockets. It is cheap to clone and never leaves its thread.
+#[derive(Clone)]
+pub struct Runtime(Backend<RingRuntime, dyn DynRuntime>);
+
+/// Starts a core for each plan and runs `main` on each. All of them start, or none.
+///
+/// # Errors
+/// A thread, a ring or an executor could not be made; [`probe`](fn@crate::probe) says why in plain words.
+pub fn start<F, Fut>(
+    kind: RuntimeKind,
+    plans: Vec<CorePlan>,
+    options: Options,
+    main: F,
+) -> io::Result<Cores>
+where
+    F: Fn(Runtime) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = ()> + 'static,
+{
+    start_boxed(kind, plans, options, Box::new(move |rt| Box::pin(main(rt))))
+}
+
+/// Apart from [`start`], so that the runtimes are compiled here and not with each `main`.
+fn start_boxed(
+    kind: RuntimeKind,
+    plans: Vec<CorePlan>,
+    options: Options,
+    main: Box<dyn Fn(Runtime) -> Boxed<()> + Send + Sync>,
+) -> io::Result<Cores> {
+    match kind {
+        RuntimeKind::Ring => ring::start(plans, options, move |rt| main(Runtime::new(rt))),
+        RuntimeKind::Glommio => glommio::start(plans, options, move |rt| main(Runtime::new(rt))),
+        RuntimeKind::Epoll => epoll::start(plans, options, move |rt| main(Runtime::new(rt))),
+    }
+}
+
+impl Runtime {
+    pub fn new(backend: impl RuntimeBackend) -> Self {
+        Self(Backend::new(backend, |rt| Rc::new(rt) as _))
+    }
+
+    /// What [`Runtime::new`] was given. None if that has another type.
+    pub fn backend<B: RuntimeBackend>(&self) -> Option<&B> {
+        (self.erased() as &dyn Any).downcast_ref()
+    }
+
+    #[inline]
+    pub fn core(&self) -> CoreId {
+        match &self.0 {
+            Backend::Ring(ring) => RuntimeBackend::core(ring),
+            Backend::Other(other) => other.core(),
+        }
+    }
+
+    #[inline]
+    pub fn now(&self) -> Monotonic {
+        match &self.0 {
+            Backend::Ring(ring) => RuntimeBackend::now(ring),
+            Backend::Other(other) => other.now(),
+        }
+    }
+
+    #[inline]
+    pub fn wall(&self) -> TimestampMs {
+        match &self.0 {
+            Backend::Ring(ring) => RuntimeBackend::wall(ring),
+            Backend::Other(other) => other.wall(),
+        }
+    }
+
+    /// For how long this core has worked since its start, without the time in which it was parked or spun. Work takes no
+    /// time in a simulation.
+    pub fn busy(&self) -> Duration {
+        self.erased().busy()
+    }
+
+    /// From a generator seeded at start: repeatable under simulation.
+    pub fn random(&self) -> u64 {
+        self.erased().random()
+    }
+
+    /// Bytes that nobody can predict, for nonces and salts. Only a simulation repeats them.
+    pub fn secret_random(&self, bytes: &mut [u8]) {
+        self.erased().secret_random(bytes);
+    }
+
+    /// Runs a task on this core until it ends or the runtime shuts down, which drops it. It is not
+    /// polled before this call has returned.
+    pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.erased().spawn(Box::pin(task));
+    }
+
+    /// Cancel-safe.
+    #[inline]
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
+        inline_on_ring!(&self.0, RuntimeBackend::sleep(duration))
+    }
+
+    /// Lets every other task that is ready run once.
+    #[inline]
+    pub fn yield_now(&self) -> impl Future<Output = ()> + 'static {
+        inline_on_ring!(&self.0, RuntimeBackend::yield_now())
+    }
+
+    /// Opens a file for direct I/O. For writing it is open once at a time: another such open waits
+    /// a moment for the first to be closed, then fails with `ResourceBusy`.
+    #[track_caller]
+    pub fn open(
+        &self,
+        path: &Path,
+        mode: OpenMode,
+    ) -> impl Future<Output = io::Result<File>> + 'static {
+        self.erased().open(path, mode)
+    }
+
+    /// Renames over `to`. Durable only after `sync_dir` of the folder.
+    #[track_caller]
+    pub fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().rename(from, to)
+    }
+
+    #[track_caller]
+    pub fn remove_file(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().remove_file(path)
+    }
+
+    /// Creates the folder and its parents; fine if it exists.
+    #[track_caller]
+    pub fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().create_dir_all(path)
+    }
+
+    /// Removes the folder and all in it; fine if it does not exist.
+    #[track_caller]
+    pub fn remove_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().remove_dir_all(path)
+    }
+
+    /// Sorted by name; `NotFound` if the folder does not exist.
+    #[track_caller]
+    pub fn read_dir(
+        &self,
+        path: &Path,
+    ) -> impl Future<Output = io::Result<Vec<DirEntry>>> + 'static {
+        self.erased().read_dir(path)
+    }
+
+    /// Makes names in this folder durable.
+    #[track_caller]
+    pub fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().sync_dir(path)
+    }
+
+    /// Reads a small file whole (buffered).
+    #[track_caller]
+    pub fn read_small(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> + 'static {
+        self.erased().read_small(path)
+    }
+
+    /// Replaces a small file: temporary file, flush, rename, flush of the folder. Durable when Ok.
+    #[track_caller]
+    pub fn write_small(
+        &self,
+        path: &Path,
+        bytes: Vec<u8>,
+    ) -> impl Future<Output = io::Result<()>> + 'static {
+        self.erased().write_small(path, bytes)
+    }
+
+    #[track_caller]
+    pub fn space(&self, path: &Path) -> impl Future<Output = io::Result<Space>> + 'static {
+        self.erased().space(path)
+    }
+
+    /// Runs work that would hold the core for too long on the thread for cold work, after what
+    /// waits there. Dropping the future abandons the result; the work is done all the same, unless
+    /// so much waits already that it waits for room.
+    ///
+    /// # Errors
+    /// If the runtime ends first: the work was not done.
+    pub fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        typed(self.erased().compute(Box::new(move || Box::new(work()))))
+    }
+
+    /// Runs a step of a TLS handshake or a password check on a thread that does nothing else. Work
+    /// whose future is dropped before its turn is not done.
+    ///
+    /// # Errors
+    /// `WouldBlock` if too much waits already: the work was not done.
+    pub fn crypto<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + 'static {
+        typed(self.erased().crypto(Box::new(move || Box::new(work()))))
+    }
+
+    /// Listens with SO_REUSEPORT, so that each core accepts on its own.
+    pub fn listen(
+        &self,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<Listener>> + 'static {
+        self.erased().listen(address)
+    }
+
+    pub fn connect(
+        &self,
+        address: SocketAddr,
+    ) -> impl Future<Output = io::Result<TcpStream>> + 'static {
+        self.erased().connect(address)
+    }
+
+    #[inline]
+    fn erased(&self) -> &dyn DynRuntime {
+        match &self.0 {
+            Backend::Ring(ring) => ring,
+            Backend::Other(other) => &**other,
+        }
+    }
+}
+
+/// Work for another thread, and its result.
+type Job = Box<dyn FnOnce() -> Output + Send>;
+type Output = Box<dyn Any + Send>;
+
+async fn typed<T: 'static>(job: Boxed<io::Result<Output>>) -> io::Result<T> {
+    let output = job.await?.downcast();
+    Ok(*output.expect("a backend returns the result of the job that it was given"))
+}
+
+/// [`RuntimeBackend`] as a trait object.
+trait DynRuntime: Any {
+    fn core(&self) -> CoreId;
+    fn now(&self) -> Monotonic;
+    fn wall(&self) -> TimestampMs;
+    fn busy(&self) -> Duration;
+    fn random(&self) -> u64;
+    fn secret_random(&self, bytes: &mut [u8]);
+    fn spawn(&self, task: Boxed<()>);
+    fn sleep(&self, duration: Duration) -> Boxed<()>;
+    fn yield_now(&self) -> Boxed<()>;
+    #[track_caller]
+    fn open(&self, path: &Path, mode: OpenMode) -> Boxed<io::Result<File>>;
+    #[track_caller]
+    fn rename(&self, from: &Path, to: &Path) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn remove_file(&self, path: &Path) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn create_dir_all(&self, path: &Path) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn remove_dir_all(&self, path: &Path) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn read_dir(&self, path: &Path) -> Boxed<io::Result<Vec<DirEntry>>>;
+    #[track_caller]
+    fn sync_dir(&self, path: &Path) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn read_small(&self, path: &Path) -> Boxed<io::Result<Vec<u8>>>;
+    #[track_caller]
+    fn write_small(&self, path: &Path, bytes: Vec<u8>) -> Boxed<io::Result<()>>;
+    #[track_caller]
+    fn space(&self, path: &Path) -> Boxed<io::Result<Space>>;
+    fn compute(&self, job: Job) -> Boxed<io::Result<Output>>;
+    fn crypto(&self, job: Job) -> Boxed<io::Result<Output>>;
+    fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>>;
+    fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>>;
+}
+
+impl<B: RuntimeBackend> DynRuntime for B {
+    fn core(&self) -> CoreId {
+        RuntimeBackend::core(self)
+    }
+
+    fn now(&self) -> Monotonic {
+        RuntimeBackend::now(self)
+    }
+
+    fn wall(&self) -> TimestampMs {
+        RuntimeBackend::wall(self)
+    }
+
+    fn busy(&self) -> Duration {
+        RuntimeBackend::busy(self)
+    }
+
+    fn random(&self) -> u64 {
+        RuntimeBackend::random(self)
+    }
+
+    fn secret_random(&self, bytes: &mut [u8]) {
+        RuntimeBackend::secret_random(self, bytes);
+    }
+
+    fn spawn(&self, task: Boxed<()>) {
+        RuntimeBackend::spawn(self, task);
+    }
+
+    fn sleep(&self, duration: Duration) -> Boxed<()> {
+        Box::pin(RuntimeBackend::sleep(self, duration))
+    }
+
+    fn yield_now(&self) -> Boxed<()> {
+        Box::pin(RuntimeBackend::yield_now(self))
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> Boxed<io::Result<File>> {
+        let opened = RuntimeBackend::open(self, path, mode);
+        Box::pin(async move { opened.await.map(File::new) })
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::rename(self, from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::remove_file(self, path))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::create_dir_all(self, path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::remove_dir_all(self, path))
+    }
+
+    fn read_dir(&self, path: &Path) -> Boxed<io::Result<Vec<DirEntry>>> {
+        Box::pin(RuntimeBackend::read_dir(self, path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::sync_dir(self, path))
+    }
+
+    fn read_small(&self, path: &Path) -> Boxed<io::Result<Vec<u8>>> {
+        Box::pin(RuntimeBackend::read_small(self, path))
+    }
+
+    fn write_small(&self, path: &Path, bytes: Vec<u8>) -> Boxed<io::Result<()>> {
+        Box::pin(RuntimeBackend::write_small(self, path, bytes))
+    }
+
+    fn space(&self, path: &Path) -> Boxed<io::Result<Space>> {
+        Box::pin(RuntimeBackend::space(self, path))
+    }
+
+    fn compute(&self, job: Job) -> Boxed<io::Result<Output>> {
+        Box::pin(RuntimeBackend::compute(self, job))
+    }
+
+    fn crypto(&self, job: Job) -> Boxed<io::Result<Output>> {
+        Box::pin(RuntimeBackend::crypto(self, job))
+    }
+
+    fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>> {
+        let bound = RuntimeBackend::listen(self, address);
+        Box::pin(async move { bound.await.map(Listener::new) })
+    }
+
+    fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>> {
+        let connected = RuntimeBackend::connect(self, address);
+        Box::pin(async move { connected.await.map(TcpStream::new) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::Harness;
+    use crate::real_host::RealHost;
+
+    /// Every backend would work behind the pointer, so no other test notices if the ring lands there.
+    #[test]
+    fn the_ring_is_inline_and_no_other_runtime_is() {
+        for kind in [RuntimeKind::Ring, RuntimeKind::Epoll, RuntimeKind::Glommio] {
+            RealHost::new(kind, Options::default()).run(1, move |rt| async move {
+                let is_glommio = rt.backend::<glommio::GlommioRuntime>().is_some();
+                assert_eq!(matches!(rt.0, Backend::Ring(_)), kind == RuntimeKind::Ring);
+                assert_eq!(is_glommio, kind == RuntimeKind::Glommio);
+            });
+        }
+    }
+}

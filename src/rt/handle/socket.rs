@@ -1,0 +1,112 @@
+//! Sockets of any backend.
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::dispatch::{Backend, Operation, inline_on_ring};
+use crate::Stream;
+use crate::backend::{Boxed, ListenerBackend};
+use crate::ring::RingStream;
+
+/// A listening socket.
+pub struct Listener(Box<dyn DynListener>);
+
+impl Listener {
+    pub(super) fn new(backend: impl ListenerBackend) -> Self {
+        Self(Box::new(backend))
+    }
+
+    /// With port 0 in the request, the port that was given.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    /// Cancel-safe. `EMFILE` and the like come back as errors; the caller backs off.
+    pub fn accept(&self) -> impl Future<Output = io::Result<TcpStream>> + 'static {
+        self.0.accept()
+    }
+}
+
+/// A connected socket. Its operations are those of [`Stream`].
+#[derive(Clone)]
+pub struct TcpStream(Backend<RingStream, dyn DynStream>);
+
+impl TcpStream {
+    pub(super) fn new(backend: impl Stream) -> Self {
+        Self(Backend::new(backend, |stream| Rc::new(stream) as _))
+    }
+
+    fn erased(&self) -> &dyn DynStream {
+        match &self.0 {
+            Backend::Ring(ring) => ring,
+            Backend::Other(other) => &**other,
+        }
+    }
+}
+
+impl Stream for TcpStream {
+    fn peer_addr(&self) -> SocketAddr {
+        self.erased().peer_addr()
+    }
+
+    #[inline]
+    fn recv(&self, buf: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static {
+        inline_on_ring!(&self.0, Stream::recv(buf))
+    }
+
+    #[inline]
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
+        inline_on_ring!(&self.0, Stream::send(parts))
+    }
+
+    fn close(&self) {
+        self.erased().close();
+    }
+}
+
+/// [`ListenerBackend`] as a trait object.
+trait DynListener {
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+    fn accept(&self) -> Boxed<io::Result<TcpStream>>;
+}
+
+impl<B: ListenerBackend> DynListener for B {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        ListenerBackend::local_addr(self)
+    }
+
+    fn accept(&self) -> Boxed<io::Result<TcpStream>> {
+        let accepted = ListenerBackend::accept(self);
+        Box::pin(async move { accepted.await.map(TcpStream::new) })
+    }
+}
+
+/// [`Stream`] as a trait object.
+trait DynStream {
+    fn peer_addr(&self) -> SocketAddr;
+    fn recv(&self, buf: BytesMut) -> Boxed<(io::Result<usize>, BytesMut)>;
+    fn send(&self, parts: Vec<Bytes>) -> Boxed<io::Result<()>>;
+    fn close(&self);
+}
+
+impl<S: Stream> DynStream for S {
+    fn peer_addr(&self) -> SocketAddr {
+        Stream::peer_addr(self)
+    }
+
+    fn recv(&self, buf: BytesMut) -> Boxed<(io::Result<usize>, BytesMut)> {
+        Box::pin(Stream::recv(self, buf))
+    }
+
+    fn send(&self, parts: Vec<Bytes>) -> Boxed<io::Result<()>> {
+        Box::pin(Stream::send(self, parts))
+    }
+
+    fn close(&self) {
+        Stream::close(self);
+    }
+}

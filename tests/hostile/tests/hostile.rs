@@ -1,0 +1,96 @@
+//! Each scenario, shortened; the long ones are `just hostile NAME`. Needs the binary: `BINARY`, or
+//! the one that `cargo build` makes beside these tests.
+
+use std::path::Path;
+
+use corelog_faults::{binary, free_ports, remove};
+use corelog_hostile::{Plan, Report, Size, scenarios};
+
+/// A name that starts with `tls-` runs within TLS.
+fn check(name: &str, scenario: impl AsyncFnOnce(&Plan) -> Result<Report, String>) {
+    let plan = Plan {
+        binary: binary(),
+        dir: Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("hostile-{name}")),
+        port: free_ports(),
+        seed: 1,
+        size: Size::Short,
+        tls: name.starts_with("tls-"),
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let report = runtime.block_on(scenario(&plan)).unwrap();
+    println!("{report}");
+    assert!(report.is_clean(), "{report}");
+    remove(&plan.dir).unwrap();
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn a_flood_of_connections_is_refused() {
+    check("flood", scenarios::flood);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn requests_that_never_end_are_closed() {
+    check("slow-loris", scenarios::slow_loris);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn forged_lengths_and_counts_take_no_memory() {
+    check("lengths", scenarios::lengths);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn frames_that_do_not_come_hold_up_nobody_for_long() {
+    check("hoarders", scenarios::hoarders);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_consumers_hold_up_nobody() {
+    check("slow-readers", scenarios::slow_readers);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn batches_that_grow_are_refused_at_the_cap() {
+    check("bombs", scenarios::bombs);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn mutants_of_requests_change_nothing_for_others() {
+    check("fuzz", scenarios::fuzz);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn a_thousand_partitions_are_made_and_started_again() {
+    check("partitions", scenarios::partitions);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn limits_of_the_host_are_respected() {
+    check("limits", scenarios::limits);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn handshakes_hold_up_nobody() {
+    check("tls-handshakes", scenarios::handshakes);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn forged_lengths_within_tls_take_no_memory() {
+    check("tls-lengths", scenarios::lengths);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_consumers_within_tls_hold_up_nobody() {
+    check("tls-slow-readers", scenarios::slow_readers);
+}

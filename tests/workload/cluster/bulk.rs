@@ -1,0 +1,35 @@
+//! Large batches on three nodes: how much of them goes around the journals.
+
+use std::time::Duration;
+
+use super::node::Node;
+use super::repair::make_topic;
+use super::steady::{Load, on_three_nodes};
+use crate::BulkCounts;
+
+const RECORD_BYTES: u64 = 20_000;
+const WRITES_FOR: Duration = Duration::from_secs(3);
+
+impl Node {
+    /// Of all its processes so far.
+    pub(super) fn bulk_counts(&self) -> BulkCounts {
+        let cores = self.brokers().into_iter();
+        let counts = cores.map(|broker| BulkCounts::of(&broker.stats().log));
+        counts.chain([self.earlier_bulk.get()]).sum()
+    }
+}
+
+/// One batch at a time goes to each of six partitions. Gives the percentage of them that each node has written around its
+/// journal, as their leader or as a follower.
+///
+/// # Panics
+/// If a record is refused.
+pub fn bulk_percent(seed: u64) -> Vec<u64> {
+    on_three_nodes(seed, async |cluster, _| {
+        let keys = make_topic(&cluster).await;
+        let load = Load::new(&cluster, &keys, RECORD_BYTES as usize);
+        load.during(cluster.rt.sleep(WRITES_FOR)).await;
+        let percent = |node: &Node| 100 * node.bulk_counts().bytes / (load.count() * RECORD_BYTES);
+        cluster.nodes.iter().map(percent).collect()
+    })
+}

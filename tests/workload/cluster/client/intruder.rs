@@ -1,0 +1,72 @@
+//! A client without ACLs, on a machine of its own. Every answer that it gets must be a refusal.
+
+use std::time::Duration;
+
+use corelog_base::{Offset, Random, Term};
+use corelog_rt::{Runtime, timeout};
+use corelog_simkafka::{Acks, Connection, ErrorCode, Fetch, FetchPart, Partition, Produce};
+
+use super::context::Context;
+use crate::batch::{Size, random_batch};
+
+const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Tries each node in turn until the run ends. Gives how often it was refused.
+pub(in crate::cluster) async fn intrude(rt: Runtime, cx: Context) -> u64 {
+    let (mut random, mut refusals) = (Random::new(rt.random()), 0);
+    for node in cx.nodes.iter().cycle().take_while(|_| !cx.is_ending()) {
+        rt.sleep(PAUSE).await;
+        let opening = timeout(&rt, PATIENCE, Connection::open(&rt, node.address()));
+        let Ok(Ok(connection)) = opening.await else {
+            continue;
+        };
+        let keys = cx.all_keys();
+        let partition = cx.partition(keys[random.below(keys.len() as u64) as usize]);
+        let tried = attempt(&rt, &connection, partition, &mut random);
+        if let Ok(Some(())) = timeout(&rt, PATIENCE, tried).await {
+            refusals += 1;
+        }
+    }
+    refusals
+}
+
+/// None if the connection ends first.
+async fn attempt(
+    rt: &Runtime,
+    connection: &Connection,
+    partition: Partition,
+    random: &mut Random,
+) -> Option<()> {
+    const FORBIDDEN: Option<ErrorCode> = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let (batch, _) = random_batch(random, Size::Mixed, Offset(0), Term(0), rt.wall());
+    let produce = Produce {
+        acks: Acks::Leader,
+        timeout: PATIENCE,
+        within: None,
+        batches: vec![(partition, batch)],
+    };
+    let written = connection.produce(&produce).await?.told.remove(0);
+    assert_eq!(
+        written.err().map(|r| r.code),
+        FORBIDDEN,
+        "an intruder writes"
+    );
+    let part = FetchPart {
+        partition,
+        offset: Offset(0),
+        bytes_max: 1000,
+    };
+    let fetch = Fetch {
+        is_read_committed: false,
+        wait_max: Duration::ZERO,
+        bytes_min: 1,
+        bytes_max: 1000,
+        parts: vec![part],
+    };
+    let read = connection.fetch(&fetch).await?.told.remove(0);
+    assert_eq!(read.err().map(|r| r.code), FORBIDDEN, "an intruder reads");
+    let metadata = connection.metadata(partition).await?.told;
+    assert_eq!(metadata.leader, None, "an intruder sees a topic");
+    Some(())
+}

@@ -1,0 +1,203 @@
+//! Producers, and a reader of one replica.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_broker::{
+    Acks, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch, MarkerPart,
+    PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+};
+use corelog_record::{Aborted, BatchBuilder, BatchHeader, Codec, ProducerState, batches, records};
+
+use super::ledger::{Claim, Record};
+use super::machine::{Machine, PATIENCE};
+use super::marks::{self, RecordId};
+use super::scene::Scene;
+use super::topics::Topic;
+use crate::cluster::node::Handle;
+
+const PRODUCE_WITHIN: Duration = Duration::from_secs(1);
+/// A partition puts aborted transactions into a file once it has more than 20,000.
+const ABORTS: i64 = 21_000;
+const ABORTS_AT_ONCE: i64 = 1_000;
+
+fn part(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
+    ProducePart {
+        key,
+        verified,
+        header: BatchHeader::parse(&batch).expect("it was just built"),
+        batch,
+    }
+}
+
+/// Sends one batch, once. True if it is acknowledged.
+pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
+    let Some(leader) = scene.leader(topic) else {
+        return false;
+    };
+    let time = TimestampMs(scene.rt.wall().0 - topic.age_ms());
+    let (mut builder, mut ids) = (BatchBuilder::new(Codec::None), Vec::new());
+    for _ in 0..1 + scene.below(3) {
+        let is_superseded = scene.chance(400);
+        let record = Record {
+            topic,
+            sent: scene.rt.now(),
+            is_superseded,
+            offset: None,
+            claim: Claim::Unanswered,
+        };
+        let id = scene.ledger.with(|ledger| ledger.send(record));
+        let key = if is_superseded { RecordId::MAX } else { id };
+        let padding_bytes = match scene.notes.with(|notes| notes.is_heavy) {
+            true if topic == Topic::Kept => 100_000,
+            _ if scene.chance(50) => 3000,
+            _ => 200,
+        };
+        let value = marks::value(id, scene.below(padding_bytes) as usize);
+        let pushed = builder.push(time, Some(&key.to_le_bytes()), Some(&value), &[]);
+        pushed.expect("a small record fits");
+        ids.push(id);
+    }
+    let request = ProduceRequest {
+        acks: Acks::InSync,
+        timeout: PRODUCE_WITHIN,
+        parts: vec![part(scene.key(topic), builder.finish(), Verified::No)],
+    };
+    let ledger = scene.ledger.clone();
+    let produce = |broker: Handle| async move {
+        let produced = broker.produce(request).await.pop()?.ok()?;
+        // The ledger hears it on the broker's core, so that no fault comes in between.
+        for (offset, id) in (produced.base.0..).map(Offset).zip(ids) {
+            ledger.with(|ledger| ledger.acknowledge(id, offset, broker.node()));
+        }
+        Some(())
+    };
+    leader.call(&scene.rt, PATIENCE, produce).await == Some(Some(()))
+}
+
+/// Aborts so many transactions that each replica has a `.aside` file. No coordinator takes part.
+pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
+    let (key, time) = (scene.key(topic), scene.rt.wall());
+    let epoch = |round: i64| ProducerEpoch(round as i16);
+    let batch = |id: ProducerId, round: i64| {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.transactional().producer(ProducerState {
+            id,
+            epoch: epoch(round),
+            base_sequence: 0,
+        });
+        let pushed = builder.push(time, Some(b""), Some(b"aborted"), &[]);
+        pushed.expect("a small record fits");
+        part(key, builder.finish(), Verified::ByEpoch)
+    };
+    let marker = |producer: ProducerId, round: i64| MarkerPart {
+        key,
+        producer,
+        epoch: epoch(round + 1),
+        marker: EndMarker {
+            committed: false,
+            coordinator_epoch: 0,
+        },
+        rule: MarkerEpoch::Above,
+    };
+    let producers = || (0..ABORTS_AT_ONCE).map(ProducerId);
+    let reserved = scene.ask(corelog_broker::AdminRequest::ReserveProducerIds);
+    assert!(
+        reserved.await.is_some(),
+        "a sound cluster gives producer ids"
+    );
+    for round in 0..ABORTS / ABORTS_AT_ONCE {
+        let request = ProduceRequest {
+            acks: Acks::InSync,
+            timeout: PATIENCE,
+            parts: producers().map(|id| batch(id, round)).collect(),
+        };
+        let markers: Vec<_> = producers().map(|id| marker(id, round)).collect();
+        let abort = |broker: Handle| async move {
+            broker.produce(request).await;
+            broker
+                .write_markers(markers)
+                .await
+                .iter()
+                .all(Result::is_ok)
+        };
+        let leader = scene.leader(topic).expect("a sound partition has a leader");
+        let is_aborted = leader.call(&scene.rt, 2 * PATIENCE, abort).await;
+        assert_eq!(is_aborted, Some(true), "a sound partition takes markers");
+    }
+}
+
+/// What a reader gets from the replica of one node, from its log start to its end.
+///
+/// # Errors
+/// Why the node doesn't give it, in words.
+///
+/// # Panics
+/// If a reader of committed records gets one of an aborted transaction.
+pub(super) async fn read(
+    scene: &Scene,
+    machine: &Machine,
+    topic: Topic,
+    isolation: Isolation,
+) -> Result<BTreeMap<Offset, RecordId>, String> {
+    let (mut found, mut next) = (BTreeMap::new(), Offset(0));
+    loop {
+        let request = FetchRequest {
+            source: Source::AnyCopy,
+            isolation,
+            wait_max: Duration::ZERO,
+            bytes_min: 0,
+            bytes_max: 1 << 20,
+            parts: vec![FetchPart {
+                key: scene.key(topic),
+                offset: next,
+                leader_epoch: None,
+                bytes_max: 1 << 20,
+            }],
+        };
+        let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
+        let fetched = match machine.call(&scene.rt, PATIENCE, fetch).await.flatten() {
+            None => return Err(format!("is {:?}", machine.stage())),
+            Some(Err(Error::OffsetOutOfRange { start, .. })) if start > next => {
+                next = start;
+                continue;
+            }
+            Some(Err(error)) => return Err(format!("refuses offset {next}: {error}")),
+            Some(Ok(fetched)) => fetched,
+        };
+        let Some(end) = fetched.end().filter(|end| *end > next) else {
+            return Ok(found);
+        };
+        for (offset, id) in visible(&fetched) {
+            let (node, topic) = (machine.id, topic.name());
+            let may_see = id.is_some() || isolation == Isolation::Uncommitted;
+            assert!(
+                may_see,
+                "aborted: node {node} serves offset {offset} of {topic}"
+            );
+            found.extend(id.map(|id| (offset, id)));
+        }
+        next = end;
+    }
+}
+
+/// The records that a client shows. One without a mark was aborted.
+fn visible(fetched: &Fetched) -> Vec<(Offset, Option<RecordId>)> {
+    let named = fetched.aborted.iter().map(|one| (one.first, one.producer));
+    let mut aborted = Aborted::new(named.collect());
+    let (bytes, mut visible) = (fetched.batches.concat(), Vec::new());
+    for batch in batches(&bytes) {
+        let (header, batch) = batch.expect("whole batches");
+        let records = records(batch, 64 << 20).expect("a sound batch");
+        let records: Vec<_> = records.iter().map(|r| r.expect("a sound record")).collect();
+        let is_control = header.attributes.is_control();
+        let mark = records.first().and_then(|r| r.key).filter(|_| is_control);
+        if !aborted.hides(&header, mark) && !is_control {
+            let id = |value: Option<&[u8]>| marks::in_bytes(value?).next();
+            visible.extend(records.iter().map(|r| (r.offset, id(r.value))));
+        }
+    }
+    visible
+}

@@ -1,0 +1,74 @@
+//! A disk that asks for another alignment at each start: files were copied to it, or share their
+//! blocks with a copy.
+
+use std::time::Duration;
+
+use corelog_log::BulkOptions;
+use corelog_rt::oneshot;
+
+use super::reads::check;
+use super::*;
+
+/// Runs a life of a process on a machine, to its end.
+async fn live<F: Future<Output = Vec<Entry>> + 'static>(host: &Host, life: F) -> Vec<Entry> {
+    let (sender, receiver) = oneshot();
+    host.runtime(CoreId(0)).spawn(async move {
+        // The test waits for it.
+        let _ = sender.send(life.await);
+    });
+    receiver.await.expect("a life comes to its end")
+}
+
+/// All that was written is there.
+async fn read_all(log: &Log, all: &[Entry]) {
+    let (mut from, end) = (Offset(0), all.last().map_or(Offset(0), |e| e.next_offset));
+    while from < end {
+        let found = read(log, (from, end), 100_000, true).await;
+        from = check(all, (from, end), (100_000, true), &found);
+    }
+}
+
+#[test]
+fn a_log_goes_on_whatever_its_files_are_aligned_to() {
+    seeds(100, |[_, host], mut random| async move {
+        let mut options = options(&mut random);
+        // Some go around the journal.
+        options.bulk = BulkOptions {
+            entry_bytes_min: 256,
+            bytes_ahead_min: 1 << 10,
+            ..BulkOptions::default()
+        };
+        let config = GroupConfig {
+            segment_bytes_max: 1 + random.below(2_000_000),
+            ..GroupConfig::default()
+        };
+        let mut all = Vec::new();
+        for _ in 0..5 {
+            let alignment = 4096 << (2 * random.below(3));
+            host.disk(|disk| disk.alignment = alignment);
+            let (rt, options, config) = (host.runtime(CoreId(0)), options.clone(), config.clone());
+            let (is_closed, is_killed) = (random.chance(300), random.chance(500));
+            let mut random = Random::new(random.next_u64());
+            all = live(&host, async move {
+                let log = open(&rt, &options, &config).await;
+                read_all(&log, &all).await;
+                for _ in 0..3 {
+                    let (one, many) = (random.below(20), 1 + random.below(30));
+                    write(&log, &mut random, &mut all, one as usize).await;
+                    write_ahead(&log, &mut random, &mut all, many as usize).await;
+                    rt.sleep(Duration::from_millis(random.below(50))).await;
+                }
+                read_all(&log, &all).await;
+                if is_closed {
+                    log.close().await.unwrap();
+                }
+                all
+            })
+            .await;
+            match is_killed {
+                true => host.kill(),
+                false => host.power_loss(),
+            }
+        }
+    });
+}

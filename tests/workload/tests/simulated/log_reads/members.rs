@@ -1,0 +1,96 @@
+//! Entries that say who the group's members are: what follows from them is not taken back.
+
+use std::time::Duration;
+
+use corelog_log::{Ages, Durability};
+use corelog_rt::Runtime;
+
+use super::*;
+
+/// Appends a batch and an entry with members, and commits both. Gives what the second one says.
+async fn change(log: &Log, random: &mut Random) -> (LogIndex, Bytes) {
+    let mut all = Vec::new();
+    while all
+        .last()
+        .is_none_or(|e: &Entry| e.kind != EntryKind::Batch)
+    {
+        write(log, random, &mut all, 1).await;
+    }
+    let last = all.last().expect("it has a batch");
+    let members = Entry {
+        index: last.index.next(),
+        term: Term(1),
+        kind: EntryKind::Members,
+        base_offset: last.next_offset,
+        next_offset: last.next_offset,
+        data: Bytes::from_static(b"members"),
+    };
+    let said = (members.index, members.data.clone());
+    log.append(GROUP, vec![members], None).unwrap();
+    let is_persisted =
+        |event: &Event| matches!(event, Event::Persisted { index, .. } if *index == said.0);
+    while !log.events().await.iter().any(is_persisted) {}
+    log.commit(GROUP, said.0);
+    said
+}
+
+/// Whether a start finds them, in what is settled or behind that.
+async fn finds(rt: &Runtime, said: &(LogIndex, Bytes)) -> bool {
+    let found = scan(rt, Path::new("/data"), &[JOURNAL]).await.unwrap();
+    let group = &found.groups()[0];
+    let mut entries = group.entries.iter();
+    group.members.as_ref() == Some(said) || entries.any(|e| (e.index, &e.data) == (said.0, &said.1))
+}
+
+/// The record that would say it is written with the next append, maybe hours later.
+#[test]
+fn members_are_found_after_a_kill_when_their_segment_was_closed() {
+    seeds(20, |[_, host], mut random| async move {
+        let (rt, mut options) = (host.runtime(CoreId(0)), options(&mut random));
+        // Nothing is settled before the segment is closed.
+        options.settle_bytes = 1 << 20;
+        let (sender, receiver) = corelog_rt::oneshot();
+        host.runtime(CoreId(0)).spawn(async move {
+            let config = GroupConfig {
+                segment_age_max: Duration::ZERO,
+                ..GroupConfig::default()
+            };
+            let log = open(&rt, &options, &config).await;
+            let said = change(&log, &mut random).await;
+            let ages = Ages {
+                now: TimestampMs(i64::MAX),
+                fresh: Offset(0),
+                quiet: TimestampMs(0),
+            };
+            // The journal is at rest by then.
+            rt.sleep(Duration::from_secs(1)).await;
+            let _ = log.retention(GROUP, &ages);
+            rt.sleep(Duration::from_millis(100)).await;
+            // The test waits for it.
+            let _ = sender.send(said);
+        });
+        let said = receiver.await.expect("it comes to its end");
+        host.kill();
+        assert!(finds(&host.runtime(CoreId(0)), &said).await);
+    });
+}
+
+#[test]
+fn members_are_flushed_whatever_the_durability() {
+    seeds(20, |[_, host], mut random| async move {
+        let (rt, options) = (host.runtime(CoreId(0)), options(&mut random));
+        let (sender, receiver) = corelog_rt::oneshot();
+        host.runtime(CoreId(0)).spawn(async move {
+            let config = GroupConfig {
+                durability: Durability::Written,
+                ..GroupConfig::default()
+            };
+            let log = open(&rt, &options, &config).await;
+            // The test waits for it.
+            let _ = sender.send(change(&log, &mut random).await);
+        });
+        let said = receiver.await.expect("it comes to its end");
+        host.power_loss();
+        assert!(finds(&host.runtime(CoreId(0)), &said).await);
+    });
+}

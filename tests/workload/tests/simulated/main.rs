@@ -1,0 +1,15 @@
+//! The tests that run a log or whole nodes in simulated time. They are one program, so that an edit links one.
+
+mod call_sites;
+mod degraded;
+mod log_reads;
+mod permits;
+#[cfg(debug_assertions)]
+mod planted;
+mod room;
+mod seeds;
+mod unguarded;
+
+/// The workload `degraded` weighs the memory of nodes.
+#[global_allocator]
+static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;

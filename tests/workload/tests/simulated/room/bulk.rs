@@ -1,0 +1,215 @@
+//! Which batches go around the journal, with the default limits, and what that costs.
+
+use std::collections::BTreeMap;
+
+use corelog_rt::Runtime;
+use corelog_sim::Simulated;
+
+use super::*;
+
+const LARGE: usize = 100_000;
+
+/// Groups that get one batch at a time. What is persisted is committed at once.
+#[derive(Clone)]
+struct Producer {
+    rt: Runtime,
+    log: Log,
+    persisted: Shared<BTreeMap<GroupId, LogIndex>>,
+}
+
+impl Producer {
+    /// A log with so many groups, from [`GROUP`] on.
+    async fn new(rt: Runtime, groups: u64, config: &GroupConfig) -> Self {
+        let options = Options {
+            bulk: BulkOptions::default(),
+            settle_bytes: 4 << 20,
+            ..options(4)
+        };
+        let found = scan(&rt, &options.dir, &[]).await.unwrap();
+        let share = found.share_out(&[FIRST], 1, |_| CoreId(0)).remove(0);
+        let log = Log::open(rt.clone(), options, share, Box::new(NoCheckpoints));
+        let producer = Self {
+            log: log.await.unwrap(),
+            persisted: Shared::new(BTreeMap::new()),
+            rt,
+        };
+        for at in 0..groups {
+            let (group, partition) = (GroupId(GROUP.0 + at), PartitionIndex(at as i32));
+            let created = producer
+                .log
+                .create_group(group, TOPIC, partition, config.clone());
+            created.unwrap();
+        }
+        producer.rt.spawn(producer.clone().commit());
+        producer
+    }
+
+    async fn commit(self) {
+        loop {
+            for event in self.log.events().await {
+                if let Event::Persisted { group, index, .. } = event {
+                    self.log.commit(group, index);
+                    self.persisted.with(|all| all.insert(group, index));
+                }
+            }
+        }
+    }
+
+    /// A batch, or for 0 bytes an entry without records.
+    fn append(&self, group: GroupId, bytes: usize) -> LogIndex {
+        let last = self.log.last(group).unwrap();
+        let (kind, records, data) = match bytes {
+            0 => (EntryKind::Opening, 0, Bytes::new()),
+            _ => (EntryKind::Batch, 1, batch(last.next_offset, bytes)),
+        };
+        let entry = Entry {
+            index: last.index.next(),
+            term: Term(1),
+            kind,
+            base_offset: last.next_offset,
+            next_offset: last.next_offset.plus(records),
+            data,
+        };
+        let vote = HardState {
+            term: Term(1),
+            vote: 1,
+            commit: LogIndex(0),
+        };
+        let vote = (last.index.0 == 0).then_some(vote);
+        self.log.append(group, vec![entry], vote).unwrap();
+        last.index.next()
+    }
+
+    async fn write(&self, group: GroupId, bytes: usize) {
+        let index = self.append(group, bytes);
+        while self.persisted.with(|all| all.get(&group) < Some(&index)) {
+            self.rt.sleep(Duration::from_micros(50)).await;
+        }
+    }
+
+    /// Until large batches of the first group go around the journal.
+    async fn warm_up(&self) {
+        while self.log.core_stats().bulk_bytes_written == 0 {
+            self.write(GROUP, LARGE).await;
+        }
+    }
+}
+
+fn with_groups<F: Future<Output = ()> + 'static>(
+    groups: u64,
+    config: GroupConfig,
+    play: impl FnOnce(Producer) -> F + 'static,
+) {
+    run(1, move |stage, _| async move {
+        let rt = stage.host.runtime(CoreId(0));
+        let played = stage.run(async move { play(Producer::new(rt, groups, &config).await).await });
+        played.await.expect("it comes to its end");
+    });
+}
+
+/// Each group in turn gets a batch of each size. At least `percent_min` of these bytes go around the journal.
+fn check_share(groups: u64, segment_bytes_max: u64, sizes: Vec<usize>, percent_min: u64) {
+    let config = GroupConfig {
+        segment_bytes_max,
+        ..GroupConfig::default()
+    };
+    with_groups(groups, config, move |producer| async move {
+        producer.warm_up().await;
+        // A group's first batch makes its segment.
+        for at in 0..groups {
+            producer.write(GroupId(GROUP.0 + at), LARGE).await;
+        }
+        producer.rt.sleep(Duration::from_millis(50)).await;
+        let before = producer.log.core_stats().bulk_bytes_written;
+        for bytes in &sizes {
+            for at in 0..groups {
+                producer.write(GroupId(GROUP.0 + at), *bytes).await;
+            }
+        }
+        let stats = producer.log.core_stats();
+        let all = groups * sizes.iter().sum::<usize>() as u64;
+        let percent = 100 * (stats.bulk_bytes_written - before) / all;
+        assert!(percent >= percent_min, "{percent} %: {stats:?}");
+    });
+}
+
+#[test]
+fn one_large_batch_in_flight_is_written_once() {
+    check_share(1, 1 << 30, vec![LARGE; 100], 99);
+    check_share(6, 1 << 30, vec![LARGE; 20], 99);
+}
+
+/// More than have their files open.
+#[test]
+fn so_it_is_in_hundreds_of_partitions() {
+    check_share(250, 1 << 30, vec![LARGE; 2], 97);
+}
+
+#[test]
+fn small_batches_between_them_cost_only_their_own_bytes() {
+    check_share(2, 1 << 30, [LARGE, 300, 700].repeat(30), 97);
+}
+
+#[test]
+fn they_go_on_behind_the_end_of_a_segment_and_behind_an_entry_without_records() {
+    // Some fifteen batches go to the journal while a segment is sealed and the next one begins.
+    check_share(1, 8 << 20, vec![LARGE; 250], 75);
+    check_share(
+        1,
+        1 << 30,
+        [vec![0], vec![LARGE; 49]].concat().repeat(3),
+        85,
+    );
+}
+
+#[test]
+fn lone_large_batches_and_streams_of_small_ones_take_one_flush() {
+    with_groups(1, GroupConfig::default(), |producer| async move {
+        producer.warm_up().await;
+        producer.rt.sleep(Duration::from_secs(2)).await;
+        let before = producer.log.core_stats().bulk_bytes_written;
+        for _ in 0..30 {
+            producer.write(GROUP, LARGE).await;
+            producer.rt.sleep(Duration::from_millis(100)).await;
+        }
+        for _ in 0..300 {
+            producer.write(GROUP, 16 * KIB).await;
+        }
+        assert_eq!(producer.log.core_stats().bulk_bytes_written, before);
+    });
+}
+
+#[test]
+fn a_flush_covers_what_is_on_its_way_around_the_journal() {
+    with_groups(1, GroupConfig::default(), |producer| async move {
+        producer.warm_up().await;
+        let before = producer.log.core_stats();
+        for _ in 0..50 {
+            producer.append(GROUP, LARGE);
+        }
+        assert!(producer.log.flush().await);
+        let bytes = producer.log.core_stats().bulk_bytes_written - before.bulk_bytes_written;
+        assert!(bytes > 49 * LARGE as u64, "{bytes}");
+        producer.rt.sleep(Duration::from_micros(1)).await;
+        let persisted = producer.persisted.with(|all| all[&GROUP]);
+        assert_eq!(persisted, producer.log.last(GROUP).unwrap().index);
+    });
+}
+
+/// The journal has nothing to write meanwhile.
+#[test]
+fn a_write_to_a_segment_that_hangs_is_noticed() {
+    with_groups(1, GroupConfig::default(), |producer| async move {
+        producer.warm_up().await;
+        producer.rt.sleep(Duration::from_millis(50)).await;
+        producer
+            .rt
+            .host()
+            .disk(|disk| disk.faults.slowness = 100_000);
+        producer.append(GROUP, LARGE);
+        producer.rt.sleep(Duration::from_millis(500)).await;
+        assert!(!producer.log.is_stuck());
+        producer.rt.sleep(Duration::from_secs(1)).await;
+        assert!(producer.log.is_stuck());
+    });
+}

@@ -1,0 +1,445 @@
+//! A journal and the room that it has: full files, a full disk, and what was only in memory.
+
+mod anew;
+mod bulk;
+mod extension;
+mod sectors;
+mod stage;
+
+use std::future::Future;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_base::{
+    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, Offset,
+    PartitionIndex, Random, Term, TimestampMs, TopicId,
+};
+use corelog_log::{
+    Ages, BulkOptions, Durability, Event, GroupConfig, JournalId, JournalOptions, Log,
+    NoCheckpoints, Options, Scan, salvage, scan, verify,
+};
+use corelog_record::{BatchBuilder, Codec};
+use corelog_rt::{Shared, oneshot, timeout};
+use corelog_sim::{Host, Sim};
+use stage::{Life, Stage, run};
+
+const GROUP: GroupId = GroupId(7);
+const TOPIC: TopicId = TopicId([3; 16]);
+const FIRST: JournalId = JournalId(1);
+const PATIENCE: Duration = Duration::from_secs(60);
+const KIB: usize = 1 << 10;
+
+fn batch(base: Offset, bytes: usize) -> Bytes {
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.stamp(base, LeaderEpoch(0));
+    let value = vec![base.0 as u8; bytes];
+    let pushed = builder.push(TimestampMs(1_000 + base.0), None, Some(&value), &[]);
+    pushed.unwrap();
+    builder.finish().freeze()
+}
+
+/// Files of 1 MiB; nothing is settled but for their release.
+fn options(files_max: u32) -> Options {
+    Options {
+        dir: PathBuf::from("/data"),
+        journal: JournalOptions {
+            file_bytes: 1 << 20,
+            files_max,
+            prewrite_bytes: 256 << 10,
+            ..JournalOptions::default()
+        },
+        disk_reserve_bytes: 0,
+        unsettled_bytes_max: 64 << 20,
+        settle_bytes: 64 << 20,
+        bulk: BulkOptions {
+            entry_bytes_min: u64::MAX,
+            ..BulkOptions::default()
+        },
+        ..Options::default()
+    }
+}
+
+fn journal_files(host: &Host) -> usize {
+    let is_journal = |path: &Path| path.extension().is_some_and(|e| e == "journal");
+    let files = host.disk(|disk| disk.files());
+    files.iter().filter(|(path, _)| is_journal(path)).count()
+}
+
+/// After a start nothing counts as committed until consensus has gone on, so nothing can be released:
+/// its vote and its opening entry find room all the same. Then the journal gets small again.
+#[test]
+fn a_start_with_full_journal_files_goes_on() {
+    for to in [FIRST, JournalId(2)] {
+        run(1, move |stage, _| async move {
+            let life = stage.open(options(6), FIRST, FIRST).await;
+            life.create(Durability::Disk);
+            // Three files and a part of a fourth. The fifth is the free one that large frames need.
+            life.append(1, 164, 20 * KIB);
+            let written = life.clone();
+            stage.run(async move { written.persisted().await }).await;
+            assert_eq!(journal_files(&stage.host), 5);
+            stage.host.kill();
+
+            let life = stage.open(options(2), FIRST, to).await;
+            // Others come up first.
+            stage.driver.sleep(Duration::from_millis(100)).await;
+            life.append(2, 1, 10);
+            let opened = life.clone();
+            let opened = stage.run(async move { opened.persisted().await }).await;
+            assert!(opened.is_some(), "no room for a vote");
+            let files = async || {
+                while life.log.core_stats().journal_files > 2 {
+                    stage.driver.sleep(Duration::from_millis(10)).await;
+                }
+            };
+            let small = timeout(&stage.driver, PATIENCE, files()).await;
+            assert!(small.is_ok(), "{:?}", life.log.core_stats());
+            life.append(2, 200, 20 * KIB);
+            let written = life.clone();
+            let written = stage.run(async move { written.persisted().await }).await;
+            assert!(written.is_some());
+        });
+    }
+}
+
+/// What is acknowledged from memory is written before the log is closed, however small the journal.
+#[test]
+fn closing_writes_all_that_waits() {
+    run(1, |stage, _| async move {
+        let life = stage.open(options(2), FIRST, FIRST).await;
+        life.create(Durability::Memory);
+        life.append(1, 400, 20 * KIB);
+        let log = life.log.clone();
+        let closed = stage.run(async move { log.close().await }).await;
+        closed.expect("closing ends").unwrap();
+        stage.host.kill();
+        let found = stage.scan(FIRST).await;
+        assert_eq!(found.groups()[0].last().index, LogIndex(400));
+    });
+}
+
+/// The log start is never behind the log's end, whatever of it was only in memory.
+#[test]
+fn a_log_start_survives_with_what_it_follows() {
+    for seed in 0..50 {
+        run(seed, |stage, mut random| async move {
+            let options = Options {
+                settle_bytes: 32 << 10,
+                ..options(2)
+            };
+            let life = stage.open(options, FIRST, FIRST).await;
+            life.create(Durability::Memory);
+            for _ in 0..1 + random.below(60) {
+                life.append(1, 1 + random.below(12), random.below(30) as usize * KIB);
+                stage.driver.yield_now().await;
+                let us = random.below(300);
+                stage.driver.sleep(Duration::from_micros(us)).await;
+                let last = life.log.last(GROUP).unwrap();
+                if random.chance(300) && life.persisted.with(|p| *p) == last.index {
+                    life.begin_at_end();
+                }
+            }
+            stage.host.kill();
+            let found = stage.scan(FIRST).await;
+            if let Some(group) = found.groups().first() {
+                let (start, last) = (group.start, group.last());
+                assert!(start.index <= last.index.next(), "{start:?}, {last:?}");
+                assert!(start.offset <= last.next_offset, "{start:?}, {last:?}");
+                assert_eq!(group.corruption, []);
+            }
+        });
+    }
+}
+
+/// What was appended to be flushed is told once it is, though nobody asks for that any more.
+#[test]
+fn a_flush_is_told_after_the_durability_has_changed() {
+    run(1, |stage, _| async move {
+        let life = stage.open(options(4), FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        life.append(1, 1, 10);
+        let config = GroupConfig {
+            durability: Durability::Memory,
+            ..GroupConfig::default()
+        };
+        life.log.configure(GROUP, config);
+        let written = stage.run(async move { life.persisted().await }).await;
+        assert!(written.is_some(), "nobody says that it is flushed");
+    });
+}
+
+/// What is on its way around the journal is in nobody else's hands, though it counts as committed once nobody
+/// asks for its flush any more.
+#[test]
+fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
+    run(1, |stage, _| async move {
+        let small = options(4);
+        let options = Options {
+            settle_bytes: 32 << 10,
+            bulk: BulkOptions {
+                entry_bytes_min: 16 << 10,
+                bytes_ahead_min: 32 << 10,
+                ..BulkOptions::default()
+            },
+            ..small
+        };
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        while life.log.core_stats().bulk_bytes_written == 0 {
+            life.append(1, 4, 20 * KIB);
+            stage.driver.sleep(Duration::from_millis(1)).await;
+        }
+        stage.host.disk(|disk| disk.faults.slowness = 1000);
+        life.append(1, 4, 20 * KIB);
+        stage.driver.sleep(Duration::from_millis(1)).await;
+        let config = GroupConfig {
+            durability: Durability::Memory,
+            ..GroupConfig::default()
+        };
+        life.log.configure(GROUP, config);
+        life.append(1, 4, 20 * KIB);
+        stage.driver.sleep(Duration::from_secs(5)).await;
+        assert!(!life.log.core_stats().fenced);
+    });
+}
+
+/// Entries that were cut off stay in the journal until it has what took their place, however full it is.
+#[test]
+fn what_is_cut_off_goes_once_the_journal_says_so() {
+    for seed in 0..50 {
+        run(seed, |stage, mut random| async move {
+            let life = stage.open(options(2), FIRST, FIRST).await;
+            life.create(Durability::Disk);
+            let other = GroupId(8);
+            let config = GroupConfig::default();
+            let created = life
+                .log
+                .create_group(other, TOPIC, PartitionIndex(1), config);
+            created.unwrap();
+            let put = |term, indexes: Range<u64>| {
+                let entries = indexes.map(|index| Entry {
+                    index: LogIndex(index),
+                    term: Term(term),
+                    kind: EntryKind::Opening,
+                    base_offset: Offset(0),
+                    next_offset: Offset(0),
+                    data: Bytes::new(),
+                });
+                let vote = HardState {
+                    term: Term(term),
+                    vote: 1,
+                    commit: LogIndex(0),
+                };
+                let appended = life.log.append(other, entries.collect(), Some(vote));
+                appended.unwrap();
+            };
+            put(1, 1..4);
+            stage.driver.sleep(Duration::from_millis(10)).await;
+            put(2, 3..5);
+            let mut below = |us| Duration::from_micros(random.below(us));
+            stage.driver.sleep(below(300)).await;
+            // The next one waits behind several files of the other group.
+            life.append(1, 400, 20 * KIB);
+            put(3, 4..5);
+            stage.driver.sleep(below(20_000)).await;
+            stage.host.kill();
+            let found = stage.scan(FIRST).await;
+            let group = found.groups().iter().find(|g| g.group == other);
+            let group = group.expect("it was flushed");
+            assert_eq!(group.corruption, []);
+            let last = (group.last().index.0, group.last().term.0);
+            assert!([(3, 1), (4, 2), (4, 3)].contains(&last), "{last:?}");
+        });
+    }
+}
+
+/// A full disk leaves no trail of empty files, and writes go on once it has room.
+#[test]
+fn a_full_disk_keeps_the_number_of_files() {
+    run(1, |stage, _| async move {
+        let life = stage.open(options(4), FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        // Not yet the half of the first file: the second one is made later.
+        life.append(1, 20, 20 * KIB);
+        let first = life.clone();
+        stage.run(async move { first.persisted().await }).await;
+        stage.driver.sleep(Duration::from_secs(1)).await;
+        let used: u64 = stage
+            .host
+            .disk(|disk| disk.files().iter().map(|f| f.1).sum());
+        let set = |bytes| {
+            stage
+                .host
+                .disk(|disk| disk.faults.capacity_bytes = Some(bytes))
+        };
+        set(used + (100 << 10));
+        for _ in 0..100 {
+            life.append(1, 1, 20 * KIB);
+            stage.driver.sleep(Duration::from_millis(20)).await;
+        }
+        assert!(life.log.admit(GROUP, 1).is_err());
+        let files = journal_files(&stage.host);
+        assert!(files <= 4, "{files} files");
+        set(64 << 20);
+        let written = stage.run(async move { life.persisted().await }).await;
+        assert!(written.is_some(), "there is room, and nothing is written");
+    });
+}
+
+/// A start that moves the journal to a disk without room waits for it, and no longer.
+#[test]
+fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
+    run(1, |stage, _| async move {
+        let life = stage.open(options(4), FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        life.append(1, 60, 20 * KIB);
+        stage.run(async move { life.persisted().await }).await;
+        stage.host.kill();
+        let used: u64 = stage
+            .host
+            .disk(|disk| disk.files().iter().map(|f| f.1).sum());
+        let host = stage.host.clone();
+        host.disk(|disk| disk.faults.capacity_bytes = Some(used + (300 << 10)));
+        let driver = stage.driver.clone();
+        stage.driver.spawn(async move {
+            driver.sleep(Duration::from_secs(20)).await;
+            host.disk(|disk| disk.faults.capacity_bytes = Some(1 << 30));
+        });
+        let life = stage.open(options(4), FIRST, JournalId(2)).await;
+        assert!(stage.driver.now().since(Default::default()) >= Duration::from_secs(20));
+        assert_eq!(life.log.last(GROUP).unwrap().index, LogIndex(60));
+    });
+}
+
+/// A follower is not asked whether it has room for what its leader has taken.
+#[test]
+fn a_follower_takes_no_more_than_twice_its_budget() {
+    run(1, |stage, _| async move {
+        let options = Options {
+            unsettled_bytes_max: 256 << 10,
+            ..options(4)
+        };
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        let other = GroupId(8);
+        let created =
+            life.log
+                .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
+        created.unwrap();
+        life.append(1, 20, 20 * KIB);
+        assert!(life.log.may_follow(GROUP, LogIndex(20)));
+        life.append(1, 10, 20 * KIB);
+        assert!(!life.log.may_follow(GROUP, LogIndex(30)));
+        // It takes the place of what it has, or is all that this group gets.
+        assert!(life.log.may_follow(GROUP, LogIndex(29)));
+        assert!(life.log.may_follow(other, LogIndex(0)));
+        while !life.log.may_follow(GROUP, LogIndex(30)) {
+            stage.driver.sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
+
+/// Leaders send nothing to a replica that says it is stuck. Two nodes that need each other would wait for ever.
+#[test]
+fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
+    run(1, |stage, _| async move {
+        let options = Options {
+            unsettled_bytes_max: 256 << 10,
+            ..options(4)
+        };
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        let other = GroupId(8);
+        let created =
+            life.log
+                .create_group(other, TOPIC, PartitionIndex(1), GroupConfig::default());
+        created.unwrap();
+        life.append_to(other, 1, 13, 20 * KIB);
+        for _ in 0..100 {
+            assert!(life.log.admit(other, 20 << 10).is_err());
+            // The disk is busy with a group that this core follows.
+            life.append(1, 1, KIB);
+            stage.driver.sleep(Duration::from_millis(1)).await;
+            assert!(!life.log.is_stuck());
+            stage.driver.sleep(Duration::from_millis(100)).await;
+        }
+    });
+}
+
+/// Writes some small segments.
+async fn open_segments(stage: &Stage) -> Life {
+    let options = Options {
+        settle_bytes: 32 << 10,
+        ..options(4)
+    };
+    let life = stage.open(options, FIRST, FIRST).await;
+    life.create(Durability::Disk);
+    let config = GroupConfig {
+        segment_bytes_max: 128 << 10,
+        ..GroupConfig::default()
+    };
+    life.log.configure(GROUP, config);
+    life.append(1, 60, 20 * KIB);
+    let written = life.clone();
+    stage.run(async move { written.persisted().await }).await;
+    stage.driver.sleep(Duration::from_secs(1)).await;
+    assert!(life.log.stats(GROUP).unwrap().segments > 5);
+    life
+}
+
+/// A new log start is what frees a full disk: it needs no room for that.
+#[test]
+fn segments_below_the_start_go_on_a_full_disk() {
+    run(1, |stage, _| async move {
+        let life = open_segments(&stage).await;
+        stage.host.disk(|disk| {
+            let used = disk
+                .files()
+                .iter()
+                .map(|f| f.1.next_multiple_of(4096))
+                .sum();
+            disk.faults.capacity_bytes = Some(used);
+        });
+        life.begin_at_end();
+        let emptied = stage.run(async move { life.emptied().await }).await;
+        assert!(emptied.is_some(), "old segments stay");
+    });
+}
+
+/// A process may end between a new log start and the removal of what lies below.
+#[test]
+fn segments_below_the_start_go_after_a_crash() {
+    for seed in 0..20 {
+        run(seed, |stage, mut random| async move {
+            let life = open_segments(&stage).await;
+            life.begin_at_end();
+            let us = random.below(4_000);
+            stage.driver.sleep(Duration::from_micros(us)).await;
+            stage.host.kill();
+            let found = stage.scan(FIRST).await;
+            if found.groups()[0].start.offset == Offset(0) {
+                return;
+            }
+            let life = stage.open(options(4), FIRST, FIRST).await;
+            let emptied = stage.run(async move { life.emptied().await }).await;
+            assert!(emptied.is_some(), "old segments stay");
+        });
+    }
+}
+
+/// Closing waits for a slow disk as long as that makes room.
+#[test]
+fn closing_on_a_slow_disk_writes_all_that_waits() {
+    run(1, |stage, _| async move {
+        let life = stage.open(options(20), FIRST, FIRST).await;
+        life.create(Durability::Memory);
+        life.append(1, 200, 20 * KIB);
+        stage.host.disk(|disk| disk.faults.slowness = 10_000);
+        let log = life.log.clone();
+        let hour = Duration::from_secs(3600);
+        let closed = stage.run_for(hour, async move { log.close().await }).await;
+        closed.expect("closing ends").unwrap();
+    });
+}
