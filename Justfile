@@ -20,11 +20,18 @@ check:
     cargo test --workspace
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-# Between two commits: format, lints, tidy and the unit tests. No seeds of whole nodes, and no real processes
-quick:
-    cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
-    cargo test --workspace --lib --test tidy
+# Between two commits: format, tidy, and the lints and tests of what has changed since BASE, or since the last commit
+quick *BASE:
+    .ci/quick {{BASE}}
+
+# The tests with a bound on real time, which `just test` leaves out. They need an idle machine
+test-timed *ARGUMENTS:
+    cargo test --workspace --exclude corelog-faults --tests --no-fail-fast -- --ignored --test-threads 1 {{ARGUMENTS}}
+
+# Each fault scenario for a few rounds, which `just test` leaves out. Some need root
+test-faults *ARGUMENTS:
+    cargo test --no-run --test cli
+    cargo test --workspace --test faults -- --ignored {{ARGUMENTS}}
 
 # Format, and what clippy can mend by itself
 fix:
@@ -37,7 +44,7 @@ ci *STEPS:
 
 # Seeds of the simulator, whose workloads --help names: just sim --workload members --seeds 1000 --seed 7
 sim *ARGUMENTS:
-    cargo run --release -p corelog-workload --example sim -- {{ARGUMENTS}}
+    cargo run -p corelog-workload --example sim -- {{ARGUMENTS}}
 
 # Real clients against the release binary: just compat --only acks_zero. With --nodes 3 against a cluster,
 # of which one node after the other is killed
@@ -76,8 +83,8 @@ versions *ARGUMENTS: _release
 
 # The fault harness itself: bugs that were put into a build on purpose must be found
 faults-planted:
-    cargo build --workspace --bins --examples
-    BINARY=target/debug/corelog target/debug/corelog-faults planted
+    cargo test --no-run --test cli
+    BINARY=target/debug/corelog cargo run -p corelog-faults -- planted
 
 # A topic of 1 GiB by Java and one by librdkafka, read by each other
 compat-big RUNTIME="ring": _release
@@ -86,14 +93,14 @@ compat-big RUNTIME="ring": _release
 
 # Mutated record batches, and mutated messages and headers for SECONDS a kind
 fuzz SECONDS="60":
-    CORELOG_FUZZ_SECONDS={{SECONDS}} cargo test --release -p corelog-record --test fuzz
+    CORELOG_FUZZ_SECONDS={{SECONDS}} cargo test --release -p corelog-record --test batches fuzz::
     CORELOG_FUZZ_SECONDS={{SECONDS}} cargo test --release -p corelog-wire fuzz_test
 
 # So many mutants for each decoder: every message in every version, headers, batches of
 # every codec, peers' messages, metadata
 fuzz-long INPUTS="1000000" SEED="1":
     CORELOG_FUZZ_INPUTS={{INPUTS}} CORELOG_FUZZ_SEED={{SEED}} \
-        cargo test --release -p corelog-record --test fuzz -- --nocapture
+        cargo test --release -p corelog-record --test batches fuzz:: -- --nocapture
     CORELOG_FUZZ_INPUTS={{INPUTS}} CORELOG_FUZZ_SEED={{SEED}} \
         cargo test --release -p corelog-wire fuzz_test -- --nocapture
     CORELOG_FUZZ_INPUTS={{INPUTS}} CORELOG_FUZZ_SEED={{SEED}} \
@@ -103,53 +110,45 @@ fuzz-long INPUTS="1000000" SEED="1":
 bench-consensus:
     cargo bench -p corelog-consensus
 
-# What this machine's disk and loopback give, and what the runtime gives of it: just bench-rt DIR
-bench-rt *ARGUMENTS:
-    cargo run --release -p corelog-rt --example floor -- {{ARGUMENTS}}
-
-# What a running broker reaches beside its machine; topics reach-one and reach-many must exist
-bench-reach ADDRESS="127.0.0.1:9092" DIR=".":
-    cargo run --release -p corelog-client --example reach -- {{ADDRESS}} {{DIR}}
-
 # Groups and commits on a running broker: just coordinate 127.0.0.1:9092 classic|consumer|commits
 coordinate ADDRESS="127.0.0.1:9092" WHAT="classic" *ARGUMENTS:
     cargo run --release -p corelog-client --example coordinate -- {{ADDRESS}} {{WHAT}} {{ARGUMENTS}}
 
 # Beside Apache Kafka, Redis and NATS, in turns: just peers --rounds 5 --seconds 10 --only kafka
-peers *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run {{ARGUMENTS}}
+peers *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run {{ARGUMENTS}}
 
 # Transactions of 10 partitions beside Apache Kafka: just peers-transactions --rounds 3
-peers-transactions *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run transactions {{ARGUMENTS}}
+peers-transactions *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run transactions {{ARGUMENTS}}
 
 # Three nodes beside three of Apache Kafka, and the aims of three replicas: rates, bytes written, CPU, repair and pauses.
 # docs/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
-bench-cluster *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run cluster {{ARGUMENTS}}
+bench-cluster *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run cluster {{ARGUMENTS}}
 
 # Instructions per record of one replica and of three, by callgrind
-bench-instructions *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run instructions {{ARGUMENTS}}
+bench-instructions *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run instructions {{ARGUMENTS}}
 
 # TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
-bench-encryption *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run encryption {{ARGUMENTS}}
+bench-encryption *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run encryption {{ARGUMENTS}}
 
 # All runtimes, parked and spinning, with and without latency = "low", by both protocols
-bench-runtimes *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run runtimes {{ARGUMENTS}}
+bench-runtimes *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run runtimes {{ARGUMENTS}}
 
 # Beside the machine's floors: one in flight, 1 MiB batches, a tail consumer, cold reads
-bench-floors *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run floors {{ARGUMENTS}}
+bench-floors *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run floors {{ARGUMENTS}}
 
 # What 1,000 partitions get of one partition's rate, same client and bytes. Beside an older binary, in
 # turns: just bench-spread --before $(.ci/older c3bd72d dist)
-bench-spread *ARGUMENTS: dist
-    BINARY=target/dist/corelog bench/peers/run spread {{ARGUMENTS}}
+bench-spread *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run spread {{ARGUMENTS}}
 
-# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package --profile release deb
+# A .deb, an .rpm and a static tarball in target/packages; or some of them: just package deb
 package *ARGUMENTS:
     tuning/packaging/build {{ARGUMENTS}}
 
@@ -162,11 +161,6 @@ image *ARGUMENTS:
 # Installs, upgrades and removes each package under systemd in a fresh Debian root; `containers` runs the image. Needs root
 package-test WHAT="packages" *ARGUMENTS:
     tests/package/run {{WHAT}} {{ARGUMENTS}}
-
-# The binary that is shipped and measured
-dist:
-    cargo build --profile dist
-    ls -l target/dist/corelog
 
 # What deviates on this host from what tuning/ says; changes nothing
 tuning-check *ARGUMENTS:
