@@ -172,14 +172,19 @@ fn modes_read_what_they_say() {
     let (caught, text) = measure("catch-up", "400", &["--acks", "1"]);
     assert_eq!(caught["publish_latency_us"]["samples"], 400, "{text}");
     assert_eq!(caught["counted"]["records_read"], 1000, "{text}");
+    // Either process may be the first to start, so the producer runs for as long as the tail does.
+    let mut runs = 0u64;
     let tail = std::thread::scope(|scope| {
         let tail = scope.spawn(|| measure("tail", "max", &[]));
-        measure("produce", "1000", &[]);
+        while !tail.is_finished() {
+            measure("produce", "1000", &[]);
+            runs += 1;
+        }
         tail.join().unwrap().0
     });
     assert_eq!(tail["publish_latency_us"], Value::Null);
     let read = tail["end_to_end_latency_us"]["samples"].as_u64().unwrap();
-    assert!((100..=1200).contains(&read), "{read}");
+    assert!((100..=1200 * runs).contains(&read), "{read}");
 }
 
 /// Its client finds the new leaders, and the run says how long that took.
