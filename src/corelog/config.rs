@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use corelog_cli::{Failure, Format, print, print_json, run_command, table};
-use corelog_node::{Sources, check_start, explain};
+use corelog_node::{Flags, Sources, check_start, explain};
 use serde_json::json;
 
-use crate::serve::{Flags, refused};
+use crate::serve::{refused, variables};
 
 /// Check and explain the settings of a broker, without starting it.
 #[derive(Args)]
@@ -60,7 +60,7 @@ impl Config {
 
 impl Check {
     async fn run(self) -> Result<(), Failure> {
-        let sources = self.flags.sources(self.file.as_deref());
+        let sources = self.flags.sources(self.file.as_deref(), &variables());
         let command = match &self.file {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
@@ -73,7 +73,7 @@ impl Check {
 
 impl Explain {
     async fn run(self) -> Result<(), Failure> {
-        let mut sources = self.flags.sources(self.file.as_deref());
+        let mut sources = self.flags.sources(self.file.as_deref(), &variables());
         let rows = explain(&mut sources);
         if self.format == Format::Json {
             let rows = rows.iter().map(|row| {

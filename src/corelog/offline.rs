@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_cli::{Failure, Format, counted, print, print_json, run_command};
 use corelog_log::{Finding, Salvaged};
-use corelog_node::{Remains, log_tools, reclaim, recover};
+use corelog_node::{Remains, log_tools};
 use serde_json::json;
 
 /// Look into the data directory of a stopped node.
@@ -85,7 +85,7 @@ impl Log {
                 Command::Verify(verify) => verify.run(),
                 Command::Dump(dump) => dump.run(),
                 Command::Salvage(salvage) => salvage.run(),
-                Command::Recover(recover) => recover.run().await,
+                Command::Recover(recover) => recover.run(),
                 Command::Reclaim(reclaim) => reclaim.run(),
             }
         })
@@ -157,9 +157,9 @@ impl Salvage {
 }
 
 impl Recover {
-    async fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
-        let remains = recover(&self.dir, self.lost.as_deref()).await;
+        let remains = log_tools::recover(&self.dir, self.lost);
         let remains = remains.map_err(Failure::refused)?;
         match self.format {
             Format::Json => print_json(&remains_json(&remains)),
@@ -171,7 +171,7 @@ impl Recover {
 impl Reclaim {
     fn run(self) -> Result<(), Failure> {
         check_stopped(&self.dir)?;
-        let (node, cluster) = reclaim(&self.dir).map_err(Failure::refused)?;
+        let (node, cluster) = log_tools::reclaim(&self.dir).map_err(Failure::refused)?;
         print(&format!(
             "At its next start, this directory takes the place of node {node} in cluster {cluster}; all other members \
              must run then. They repair its replicas. 'corelog cluster recover' shows the partitions that only it has.\n"

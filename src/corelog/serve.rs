@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::Failure;
-use corelog_node::{End, KEYS, Settings, Sources, serve};
+use corelog_node::{Flags, KEYS, Settings, serve};
 
 /// Run a broker. Settings come from defaults, then --config FILE, then the environment
 /// (CORELOG_KAFKA__LISTEN is kafka.listen), then flags; a later one wins.
@@ -20,79 +20,6 @@ pub(crate) struct Serve {
     config: Option<PathBuf>,
     #[command(flatten)]
     flags: Flags,
-}
-
-/// What counts more than a file.
-#[derive(Args)]
-pub(crate) struct Flags {
-    /// Also read variables as Kafka's images do: KAFKA_LOG_DIRS and KAFKA_CFG_LOG_DIRS are log.dirs.
-    #[arg(long)]
-    kafka_env: bool,
-    /// Data directory.
-    #[arg(long, value_name = "DIR")]
-    data: Option<String>,
-    /// Nodes that form a cluster, this one among them: the same on each, such as a:9292,b:9292,c:9292.
-    /// Later starts go back to the cluster without it.
-    #[arg(long, value_name = "HOST:PORT,…")]
-    join: Option<String>,
-    /// Address for other nodes: core 0 listens there, the others at the ports after it. Needed where --join
-    /// names several nodes of this machine.
-    #[arg(long, value_name = "ADDR")]
-    listen_peers: Option<String>,
-    /// The name of this node in --join, if it does not lead to this machine.
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise_peers: Option<String>,
-    /// Where this node's certificate and its cluster's authority are, if not in /etc/corelog: see `corelog security init`.
-    #[arg(long, value_name = "DIR")]
-    security_dir: Option<String>,
-    /// What `corelog security token` has printed. The node gets its certificate by it, and needs it no more at later
-    /// starts. Other users of this machine can see a flag, but not --token-file.
-    #[arg(long, value_name = "TOKEN")]
-    token: Option<String>,
-    /// A file that holds the token.
-    #[arg(long, value_name = "FILE", conflicts_with = "token")]
-    token_file: Option<String>,
-    /// The rack of this node: replicas of a partition go to different racks.
-    #[arg(long, value_name = "NAME")]
-    rack: Option<String>,
-    /// Address for Kafka's protocol; or several, as NAME://HOST:PORT,NAME://HOST:PORT.
-    #[arg(long, value_name = "ADDR")]
-    listen_kafka: Option<String>,
-    /// What clients are told to connect to; needed when listening on every address. With several
-    /// listeners NAME://HOST:PORT for each.
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise_kafka: Option<String>,
-    /// Address for corelog's own protocol: core 0 listens there, the others at the ports after it. Or
-    /// off.
-    #[arg(long, value_name = "ADDR")]
-    listen_native: Option<String>,
-    /// Host that native clients are told; needed when listening on every address.
-    #[arg(long, value_name = "HOST")]
-    advertise_native: Option<String>,
-    /// Address for /live, /ready and /metrics.
-    #[arg(long, value_name = "ADDR")]
-    listen_http: Option<String>,
-    /// Security of all listeners: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
-    #[arg(long)]
-    protocol: Option<String>,
-    /// CPU numbers such as 0,2-3, or how many cores.
-    #[arg(long, value_name = "LIST|N")]
-    cores: Option<String>,
-    /// The I/O runtime: ring, glommio or epoll. Without it: ring, or epoll where io_uring is refused.
-    #[arg(long)]
-    runtime: Option<String>,
-    /// This broker's number; kept from the first start on.
-    #[arg(long, value_name = "N")]
-    node_id: Option<String>,
-    /// Never park an idle core, for hosts that run nothing else.
-    #[arg(long)]
-    spin: bool,
-    /// Serve other hosts also without TLS and authentication.
-    #[arg(long)]
-    insecure: bool,
-    /// Any other setting, such as -s log.journal_file_bytes=64MiB or -s broker.num.partitions=3.
-    #[arg(short, long = "set", value_name = "KEY=VALUE")]
-    set: Vec<String>,
 }
 
 /// The table of settings, for the end of the help.
@@ -111,18 +38,19 @@ impl Serve {
         };
         match serve(&settings) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(End::Failed(why)) => Failure::refused(why).tell(),
-            Err(End::Removed(words)) => {
-                let _ = writeln!(io::stderr(), "corelog: {words}");
-                ExitCode::SUCCESS
+            Err(end) => {
+                let code = end.exit_code();
+                Failure {
+                    code,
+                    ..Failure::refused(end.words())
+                }
+                .tell()
             }
-            // systemd takes exit code 0 for a failure if the service was never ready, and would start it again.
-            Err(End::StaysRemoved(words)) => Failure::usage(words).tell(),
         }
     }
 
     fn settings(&self) -> Result<Settings, Vec<String>> {
-        let sources = self.flags.sources(self.config.as_deref());
+        let sources = self.flags.sources(self.config.as_deref(), &variables());
         let explain = match &self.config {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
@@ -136,75 +64,14 @@ impl Serve {
 }
 
 /// The environment. Any program's variable may hold bytes that are not UTF-8; they become U+FFFD.
-fn variables() -> impl Iterator<Item = (String, String)> {
+pub(crate) fn variables() -> Vec<(String, String)> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
-    std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
+    std::env::vars_os()
+        .map(move |(name, value)| (text(name), text(value)))
+        .collect()
 }
 
 /// A line for each fault.
 pub(crate) fn refused(wrong: &[String]) -> Failure {
     Failure::usage(wrong.join("\ncorelog: "))
-}
-
-impl Flags {
-    /// Every source, in the order in which they count.
-    pub(crate) fn sources(&self, config: Option<&std::path::Path>) -> Sources {
-        let mut sources = Sources::default();
-        if let Some(path) = config {
-            sources.file(path);
-        }
-        match self.kafka_env {
-            true => sources.kafka_variables(variables()),
-            false => sources.unread_variables(variables()),
-        }
-        sources.variables(variables());
-        let flags = [
-            ("--data", "data", &self.data),
-            ("--join", "join", &self.join),
-            ("--listen-peers", "peers.listen", &self.listen_peers),
-            (
-                "--advertise-peers",
-                "peers.advertise",
-                &self.advertise_peers,
-            ),
-            ("--security-dir", "security.dir", &self.security_dir),
-            ("--token", "security.token", &self.token),
-            ("--token-file", "security.token_file", &self.token_file),
-            ("--rack", "rack", &self.rack),
-            ("--listen-kafka", "kafka.listen", &self.listen_kafka),
-            (
-                "--advertise-kafka",
-                "kafka.advertise",
-                &self.advertise_kafka,
-            ),
-            ("--listen-native", "native.listen", &self.listen_native),
-            (
-                "--advertise-native",
-                "native.advertise",
-                &self.advertise_native,
-            ),
-            ("--listen-http", "http.listen", &self.listen_http),
-            ("--protocol", "protocol", &self.protocol),
-            ("--cores", "cores", &self.cores),
-            ("--runtime", "runtime", &self.runtime),
-            ("--node-id", "node_id", &self.node_id),
-        ];
-        for (flag, name, value) in flags {
-            if let Some(value) = value {
-                sources.flag(flag, name, value);
-            }
-        }
-        for (flag, name, on) in [
-            ("--spin", "spin", self.spin),
-            ("--insecure", "insecure", self.insecure),
-        ] {
-            if on {
-                sources.flag(flag, name, "true");
-            }
-        }
-        for pair in &self.set {
-            sources.assignment(pair);
-        }
-        sources
-    }
 }

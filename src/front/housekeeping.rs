@@ -1,4 +1,4 @@
-//! What a TLS handshake needs on the housekeeping thread, which has no [`corelog_rt::Runtime`].
+//! What a TLS handshake needs in a task of tokio that is `Send`, and so can't hold a [`corelog_rt::Runtime`].
 
 use std::io;
 use std::time::Duration;

@@ -25,7 +25,6 @@ mod operation;
 mod quota;
 mod recovering;
 mod sasl;
-mod socket;
 mod status;
 mod tls;
 #[cfg(test)]
@@ -39,6 +38,5 @@ pub use linger::linger;
 pub use operation::{api_name, error_name};
 pub use quota::Ledger;
 pub use sasl::Sasl;
-pub use socket::{Socket, SocketListener, connect, listen};
 pub use status::Desk;
 pub use tls::{ClientNames, ListenerTls};

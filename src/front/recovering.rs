@@ -1,29 +1,22 @@
 //! What listens while the node recovers. On the housekeeping thread, before any core serves: what
 //! is answered, each listener says.
 
-use std::future::Future;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_rt::Stream;
+use corelog_rt::{Listener, Runtime, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::audit::Audit;
-use crate::housekeeping::Housekeeping;
-use crate::socket::{Socket, SocketListener};
 use crate::tls::ListenerTls;
 
 /// Connections at a time, and what each may send at once: the node has not yet set aside memory.
-const CONNECTIONS_MAX: usize = 64;
+const CONNECTIONS_MAX: u64 = 64;
 pub(crate) const FRAME_BYTES_MAX: usize = 2 << 20;
 
 /// What a listener says meanwhile.
-pub(crate) trait Answers: Send + Sync + 'static {
+pub(crate) trait Answers: Clone + 'static {
     /// As much of a frame as tells its length.
     const PREFIX_BYTES: usize;
 
@@ -36,62 +29,43 @@ pub(crate) trait Answers: Send + Sync + 'static {
 
 /// Answers until it is dropped; every connection ends with it. `wait` is how long a client may take
 /// for the next frame, and to receive its answer.
-pub(crate) fn answer<A: Answers>(
+pub(crate) async fn answer<A: Answers>(
+    rt: &Runtime,
     answers: A,
-    listener: SocketListener,
+    listener: Listener,
     tls: Option<ListenerTls>,
     wait: Duration,
-) -> impl Future<Output = ()> + Send {
-    let answers = Arc::new(answers);
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    async move {
-        let mut connections = JoinSet::new();
-        loop {
-            let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
-                return;
-            };
-            let Ok(stream) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            while connections.try_join_next().is_some() {}
-            let (answers, tls) = (Arc::clone(&answers), tls.clone());
-            connections.spawn(async move {
-                if let Some(stream) = secure(stream, tls, wait).await {
-                    // A client that goes is no news.
-                    let _ = serve(&*answers, stream, wait).await;
-                }
-                drop(permit);
-            });
+) {
+    let serving = listener.serve(rt, CONNECTIONS_MAX, async move |rt, stream| {
+        if let Some(stream) = secure(rt, stream, tls, wait).await {
+            serve(rt, &answers, stream, wait).await;
         }
-    }
+    });
+    serving.await;
 }
 
 /// Nothing is served yet, so there is no login to audit.
 async fn secure(
-    socket: Socket,
+    rt: &Runtime,
+    socket: TcpStream,
     tls: Option<ListenerTls>,
     wait: Duration,
-) -> Option<MaybeTls<Socket>> {
+) -> Option<MaybeTls<TcpStream>> {
     let Some(tls) = tls else {
         return Some(MaybeTls::Plain(socket));
     };
-    let accepted = tls
-        .accept(&Housekeeping, socket, wait, &Audit::default())
-        .await;
+    let accepted = tls.accept(rt, socket, wait, &Audit::default()).await;
     accepted.map(|accepted| accepted.stream)
 }
 
-async fn serve<A: Answers>(answers: &A, stream: impl Stream, wait: Duration) -> io::Result<()> {
-    loop {
-        let Some(frame) = timeout(wait, next(answers, &stream)).await?? else {
-            return Ok(());
-        };
-        let Some(parts) = answers.reply(&frame) else {
-            return Ok(());
-        };
-        // Who reads nothing would keep one of the few places until the node serves.
-        timeout(wait, stream.send(parts)).await??;
+async fn serve<A: Answers>(rt: &Runtime, answers: &A, stream: impl Stream, wait: Duration) {
+    while let Ok(Ok(Some(frame))) = timeout(rt, wait, next(answers, &stream)).await
+        && let Some(parts) = answers.reply(&frame)
+    {
+        // A client that reads nothing would keep one of the few places until the node serves.
+        if !matches!(timeout(rt, wait, stream.send(parts)).await, Ok(Ok(()))) {
+            return;
+        }
     }
 }
 

@@ -18,6 +18,21 @@ impl From<String> for End {
 }
 
 impl End {
+    /// Of the process. systemd takes 0 for a failure if the service was never ready, and would start it again.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Removed(_) => 0,
+            Self::Failed(_) => 1,
+            Self::StaysRemoved(_) => 2,
+        }
+    }
+
+    /// What the process prints last.
+    pub fn words(&self) -> &str {
+        let (Self::Failed(words) | Self::Removed(words) | Self::StaysRemoved(words)) = self;
+        words
+    }
+
     /// The same end, of a node that has not served yet.
     pub(crate) fn at_start(self) -> Self {
         match self {

@@ -4,7 +4,8 @@
 //! signals. It never touches a core's state: cores and supervisor talk over channels. Once it answers
 //! HTTP, it leaves all work on files to other threads.
 //!
-//! Start reading at `server.rs`. A folder uses only those before it in this order: `data_dir`, `config`, `host`,
+//! Start reading at `server.rs`, which the simulator runs too. `process.rs` has what only a real host does.
+//! A folder uses only those before it in this order: `data_dir`, `config`, `host`,
 //! `membership`, `security`, `figures`, `cores`, `certificates`, `offline`.
 
 // They panic where nobody listens any more, and that ends the process.
@@ -23,20 +24,24 @@ mod membership;
 mod metrics_listener;
 mod offline;
 mod preflight;
+mod process;
 mod security;
 mod server;
 mod service;
 
 pub use config::{
-    CoreChoice, Explained, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources, explain,
+    CoreChoice, Explained, Flags, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources,
+    explain,
 };
 pub use corelog_peers::Stage;
 pub use cores::metrics::metrics;
 pub use cores::stages::CoreStats;
 pub use end::End;
+pub use host::machine::{CoreMain, Machine, OnStart, Resources};
 pub use membership::reclamation::reclaim;
 pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};
 pub use preflight::check_start;
+pub use process::serve;
 pub use security::{Enabled, NodeReport, Operator, Status, authority, init};
-pub use server::serve;
+pub use server::Server;

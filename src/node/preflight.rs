@@ -4,6 +4,9 @@
 
 use std::path::Path;
 
+use corelog_rt::Runtime;
+use tokio::task::LocalSet;
+
 use crate::certificates::Certificates;
 use crate::config::Settings;
 use crate::data_dir::foreign::check_owner;
@@ -19,12 +22,18 @@ use crate::security::start::source;
 /// # Errors
 /// All that it would refuse, one by one.
 pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
+    LocalSet::new()
+        .run_until(check_all(&Runtime::housekeeping(), settings))
+        .await
+}
+
+async fn check_all(rt: &Runtime, settings: &Settings) -> Result<(), Vec<String>> {
     let data = &settings.data;
     let mut checked = vec![
         check_folder(data),
         check_owner(data),
         Logins::check(settings).await,
-        check_id(data, settings.node_id),
+        check_id(rt, data, settings.node_id).await,
         Certificates::load(&mut settings.clone()).map(drop),
     ];
     let security_dir = settings.security_dir();
@@ -33,7 +42,14 @@ pub async fn check_start(settings: &Settings) -> Result<(), Vec<String>> {
     let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time());
     let cores = cpus.as_ref().map_or(1, Vec::len);
     checked.push(cpus.map(drop));
-    checked.push(check_addresses(settings.clone(), u16::try_from(cores).unwrap_or(u16::MAX)).await);
+    checked.push(
+        check_addresses(
+            rt,
+            settings.clone(),
+            u16::try_from(cores).unwrap_or(u16::MAX),
+        )
+        .await,
+    );
     let wrong: Vec<String> = checked.into_iter().filter_map(Result::err).collect();
     match wrong.is_empty() {
         true => Ok(()),
@@ -53,13 +69,13 @@ fn check_folder(data: &Path) -> Result<(), String> {
     }
 }
 
-async fn check_addresses(mut settings: Settings, cores: u16) -> Result<(), String> {
-    let member = Member::load(&settings.data)?;
+async fn check_addresses(rt: &Runtime, mut settings: Settings, cores: u16) -> Result<(), String> {
+    let member = Member::peek(&settings.data)?;
     let (join, mut peers) = (settings.join.clone(), settings.peers_listen);
     // A member knows its own name, and doesn't look for it in `join`.
     if !join.is_empty()
         && member.is_none_or(|member| member.voters.is_empty())
-        && let Match::Here(own) = find_among(&mut settings, &join).await?
+        && let Match::Here(own) = find_among(rt, &mut settings, &join).await?
     {
         peers = Some(own.listen);
     }

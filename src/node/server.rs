@@ -1,49 +1,36 @@
-//! `corelog serve`: checks, boot, service, drain.
+//! The life of a node, on a real host or in the simulator: it finds its cluster, boots, serves and drains.
 
-use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
-use corelog_front::http::{self, Board};
+use corelog_front::http::Board;
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
 use corelog_peers::Introduction;
-use corelog_rt::HeldPort;
+use corelog_rt::{BoxFuture, Runtime, timeout};
+use futures_lite::future::{or, pending};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 
-use crate::banner::print_banner;
 use crate::certificates::Certificates;
-use crate::config::Settings;
 use crate::config::broker_configs::local;
-use crate::config::listeners::HostPort;
-use crate::config::protocols::{HTTP, ListenerKind};
+use crate::config::{PeerName, Settings};
 use crate::cores::findings::Reporter;
 use crate::cores::plan::Plan;
-use crate::cores::startup_status::StartupStatus;
+use crate::cores::startup_status::tell_status;
 use crate::cores::supervisor::Supervisor;
-use crate::data_dir::blocking::on_disk;
-use crate::data_dir::foreign::check_owner;
-use crate::data_dir::identity::{DirState, Identity, lock, read_state};
+use crate::data_dir::identity::{DirState, Identity, is_placed, read_state};
 use crate::data_dir::member::{Member, replicas};
 use crate::data_dir::removal;
 use crate::end::End;
-use crate::host::checks::{
-    check_host, check_space, core_ports, hold_if_free, hold_ports, place_cores, segment_files_max,
-    wait_for_http_port,
-};
+use crate::host::checks::{check_space, core_ports};
 use crate::host::default_ports;
-use crate::host::latency::LatencyHold;
+use crate::host::machine::Machine;
 use crate::host::memory::Limits;
-use crate::host::panics::tell_panics;
 use crate::host::peer_address::{PeerAddress, by_default};
-use crate::host::runtime::{commit_mode, with_runtime};
-use crate::host::signals::Signals;
-use crate::host::systemd::Systemd;
 use crate::logins::Logins;
 use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
@@ -51,160 +38,263 @@ use crate::membership::monitor::{Introductions, monitor};
 use crate::membership::reclamation::Reclaim;
 use crate::membership::rendezvous::Rendezvous;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
-use crate::metrics_listener::open_metrics;
+use crate::process::Process;
 use crate::security::start::{self as security, Security};
-use crate::service::serve_until;
+use crate::service::attend_cores;
 
 /// A drain that takes longer ends the process all the same: what is acknowledged is on disk.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
-/// How long memory that was freed is kept for the next who needs some.
-const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
 
-/// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
-///
-/// # Errors
-/// Why it has ended by itself, or what failed.
-pub fn serve(settings: &Settings) -> Result<(), End> {
-    settings.check()?;
-    corelog_logging::configure(settings.log_level, settings.log_format);
-    tell_panics();
-    corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
-    check_owner(&settings.data)?;
-    let settings = &with_runtime(settings)?;
-    let descriptors = check_host(settings)?;
-    // Only the end of the process gives the lock back, because a write may still hang on another thread.
-    let _lock = ManuallyDrop::new(lock(&settings.data)?);
-    let _latency = LatencyHold::take(settings.latency)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
-    let served = runtime.block_on(run(settings.clone(), descriptors));
-    if let Err(End::Removed(_) | End::StaysRemoved(_)) = served {
-        runtime.block_on(security::leave(settings));
+/// A node that is about to start.
+pub struct Server<'a> {
+    /// Of the housekeeping thread.
+    rt: &'a Runtime,
+    machine: &'a dyn Machine,
+    board: &'a Board,
+    /// None in the simulator, which has no HTTP, no terminal, no service manager and no other programs.
+    process: Option<&'a Process>,
+}
+
+impl<'a> Server<'a> {
+    /// `board` gets what `/ready` says.
+    pub fn new(rt: &'a Runtime, machine: &'a dyn Machine, board: &'a Board) -> Self {
+        Self {
+            rt,
+            machine,
+            board,
+            process: None,
+        }
     }
-    // A start that was stopped may leave work on files behind. Nobody waits for its end.
-    runtime.shutdown_background();
-    corelog_logging::flush_repeats();
-    served
-}
 
-async fn run(mut settings: Settings, descriptors: u64) -> Result<(), End> {
-    let started = Instant::now();
-    let mut signals = Signals::new()?;
-    let systemd = Systemd::start();
-    let (cpus, cores) = cpus(&settings)?;
-    let mut past = state_unless_removed(&settings)?;
-    let security = security::start(&mut settings, &mut past);
-    let security = signals.unless(security).await??;
-    let names = bootstrap::names(&settings, &past)?;
-    let certificates = Certificates::load(&mut settings)?;
-    let (logins, board) = Logins::start(&settings).await?;
-    systemd.show(&board);
-    // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
-    let early = match discovery::seeks(&past, &names) {
-        true => Some(open_http(&settings, &board).await?),
-        false => None,
-    };
-    let mut waiting = Waiting::new(&board);
-    let placed = discovery::locate(&mut settings, &past, &names, |why| waiting.say(why));
-    let own = signals.unless(placed).await??;
-    if let Some(own) = &own {
-        default_ports::move_native(&mut settings, own.listen, cores);
+    pub(crate) fn in_process(rt: &'a Runtime, process: &'a Process) -> Self {
+        Self {
+            process: Some(process),
+            ..Self::new(rt, process, process.board())
+        }
     }
-    settings.check()?;
-    let settings = &settings;
-    let (own, _ports) = hold_all(settings, own, cores).await?;
-    let door = match early {
-        Some(door) => door,
-        None => open_http(settings, &board).await?,
-    };
-    let limits = limits(settings, &past, descriptors, cores)?;
-    let copy = settings.clone();
-    let looked = on_disk(move || look_at_disk(&copy, cores));
-    let options = signals.unless(looked).await??;
-    let joined = join(settings, past, own.as_ref(), cores, &board, security);
-    let (mut plan, link, identity, member) = signals.unless(joined).await??;
-    certificates.watch(settings, plan.findings.clone()).await?;
-    let others = cores_of_others(settings, identity, &member, cores);
-    let others = signals.unless(others).await??;
-    plan.logins = logins;
-    plan.log.segment_files_max = segment_files_max(descriptors, cores);
-    plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
-    let mut supervisor = Supervisor::start(plan, settings.runtime(), &cpus, options)?;
-    let (plan, introductions) = (supervisor.plan(), Introductions::new());
-    let (context, found) = (plan.monitor_context(), introductions.sender.clone());
-    let rendezvous = Rendezvous {
-        settings,
-        identity,
-        member: &member,
-        name: context.name.clone(),
-    };
-    let mut watching = pin!(monitor(
-        context,
-        (identity, member.clone()),
-        link,
-        introductions
-    ));
-    let booted = boot(&mut supervisor, &board, (rendezvous, found), &mut watching);
-    signals.unless(booted).await??;
-    announce(settings, &plan, own.as_ref(), started.elapsed(), &systemd);
-    let ended = tokio::select! {
-        ended = serve_until(&mut signals, &mut supervisor, &board, &systemd) => ended.map_err(End::Failed),
-        end = watching => Err(end),
-    };
-    let drained = drain(&mut signals, &mut supervisor, &board, &systemd).await;
-    door.abort();
-    plan.door.access.audit().flush();
-    ended.and(drained.map_err(End::Failed))
-}
 
-/// Refuses a host that is too small before a cluster is formed with this node. The others' cores are a guess so far.
-fn limits(
-    settings: &Settings,
-    past: &DirState,
-    descriptors: u64,
-    cores: u16,
-) -> Result<Limits, String> {
-    let limits = Limits::of_host(descriptors);
-    let guessed = vec![cores; bootstrap::others(settings, past)];
-    limits.connections_max(settings, cores, &guessed)?;
-    Ok(limits)
-}
-
-/// Tells the terminal, the log and systemd that clients are served.
-fn announce(
-    settings: &Settings,
-    plan: &Plan,
-    own: Option<&PeerAddress>,
-    took: Duration,
-    systemd: &Systemd,
-) {
-    let _ = print_banner(settings, plan, own, took);
-    let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
-    tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
-    let address = HostPort::of(plan.node.host.clone(), plan.node.port);
-    systemd.ready(format!("node {node} serves clients at {address}"));
-}
-
-/// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
-async fn boot(
-    supervisor: &mut Supervisor,
-    board: &Arc<Board>,
-    (rendezvous, found): (Rendezvous<'_>, mpsc::Sender<Introduction>),
-    monitor: impl Future<Output = End>,
-) -> Result<(), End> {
-    let (waits, told) = watch::channel(None);
-    let status = StartupStatus::start(supervisor.plan(), Arc::clone(board), told);
-    tokio::select! {
-        booted = supervisor.boot() => booted?,
-        why = rendezvous.run(&waits, found) => return Err(End::Failed(why)),
-        end = monitor => return Err(end.at_start()),
+    /// Runs the node until it is asked to stop. The data directory exists, and no other process uses it.
+    ///
+    /// # Errors
+    /// Why it has ended by itself, or what failed.
+    pub fn run(self, mut settings: Settings) -> BoxFuture<'a, Result<(), End>> {
+        Box::pin(async move {
+            let entered = self.unless_stopped(self.enter(&mut settings)).await?;
+            self.serve(&settings, entered).await
+        })
     }
-    // Not before the cores listen: a client that is closed now finds them at its next try.
-    status.end().await;
-    board.set_unready(supervisor.unready());
-    Ok(())
+
+    /// What comes of this part of the start, unless a signal ends the node first.
+    async fn unless_stopped<O>(
+        &self,
+        part: impl Future<Output = Result<O, End>>,
+    ) -> Result<O, End> {
+        let stopped = async {
+            self.machine.stop_signal().await;
+            Err(End::Failed("stopped while starting".into()))
+        };
+        or(part, stopped).await
+    }
+
+    /// All that happens before a core runs.
+    async fn enter(&self, settings: &mut Settings) -> Result<Entered, End> {
+        let (rt, resources) = (self.rt, self.machine.resources());
+        let (cores, limits) = (resources.cores, Limits::of(resources));
+        let mut past = state_unless_removed(rt, settings).await?;
+        let security = security::start(rt, settings, &mut past).await?;
+        let names = bootstrap::names(settings, &past)?;
+        let certificates = Certificates::load(settings)?;
+        let logins = Logins::start(settings, self.board).await?;
+        let own = self.locate(settings, &past, &names).await?;
+        // A host that is too small is refused before a cluster is formed with it. The others' cores are a guess so far.
+        limits.connections_max(
+            settings,
+            cores,
+            &vec![cores; bootstrap::others(settings, &past)],
+        )?;
+        check_disk(rt, settings, cores).await?;
+        if let Some(process) = self.process {
+            process.probe_disk(settings).await?;
+        }
+        let (mut plan, link, identity, member) =
+            self.join(settings, past, own.as_ref(), security).await?;
+        certificates.watch(settings, plan.findings.clone()).await?;
+        let others = cores_of_others(rt, settings, identity, &member, cores).await?;
+        plan.logins = logins;
+        plan.log.segment_files_max = resources.segment_files_max;
+        plan.door.connections_max = limits.connections_max(settings, cores, &others)?;
+        Ok(Entered {
+            plan,
+            link,
+            identity,
+            member,
+            own,
+        })
+    }
+
+    /// Finds this node's name, and takes its ports. None if no other node can reach it.
+    async fn locate(
+        &self,
+        settings: &mut Settings,
+        past: &DirState,
+        names: &[PeerName],
+    ) -> Result<Option<PeerAddress>, String> {
+        let (rt, cores) = (self.rt, self.machine.resources().cores);
+        // A node that may wait for its place says so at `/ready`. Any other tells first of its ports for clients.
+        if let Some(process) = self.process.filter(|_| discovery::seeks(past, names)) {
+            process.open_http(rt, settings).await?;
+        }
+        let mut waiting = Waiting::new(rt, self.board);
+        let own = discovery::locate(rt, settings, past, names, |why| waiting.say(why)).await?;
+        if let Some(own) = &own {
+            default_ports::move_native(settings, own.listen, cores);
+        }
+        settings.check()?;
+        settings.check_found_peers_address(own.as_ref().map(|own| own.listen))?;
+        let Some(process) = self.process else {
+            return Ok(own.or_else(|| by_default(settings, cores)));
+        };
+        let own = process.hold_ports(rt, settings, own).await?;
+        process.open_http(rt, settings).await?;
+        Ok(own)
+    }
+
+    /// Waits until this node belongs to a cluster, and plans what its cores do there.
+    async fn join(
+        &self,
+        settings: &Settings,
+        past: DirState,
+        own: Option<&PeerAddress>,
+        security: Option<Security>,
+    ) -> Result<(Plan, MetadataLink, Identity, Member), String> {
+        let (rt, board, cores) = (self.rt, self.board, self.machine.resources().cores);
+        let (identity, mut member) =
+            bootstrap::enter_cluster(rt, settings, past, own, cores, board).await?;
+        if let Some(security) = &security {
+            security.certify(settings, &member, own).await?;
+        }
+        let (core_end, link) = metadata_link::open();
+        let mut plan = plan(settings, identity, cores, core_end)?;
+        if self.process.is_some() {
+            board.desk().open(identity.node, board.figures());
+            plan.door.desk = Some(board.desk());
+        }
+        plan.voters = replicas(&member.voters);
+        plan.learners = replicas(&member.learners);
+        plan.is_replaced = member.replaces;
+        plan.node.incarnation = member.incarnation;
+        if Reclaim::of(rt, &settings.data, identity, &member).await? != Reclaim::NotAsked {
+            plan.staleness.set();
+        }
+        if let Some(why) = split_brain::noted(rt, &settings.data).await {
+            tracing::error!("{why}");
+            plan.split_brain = why.into();
+        }
+        if let Some(own) = own {
+            plan.node.peers = Some(Endpoint {
+                host: own.name.host.clone(),
+                port: own.name.port,
+            });
+            let listen = core_ports(own.listen, cores)?;
+            let transport_plan =
+                bootstrap::transport_plan(rt, settings, identity, &mut member, own, listen).await;
+            let known = (&link.member_list, &transport_plan.directories);
+            plan.anonymous_acls =
+                security.map(|one| one.enter((identity, &member), known, &plan.door));
+            plan.transport_plan = Some(transport_plan);
+        }
+        Ok((plan, link, identity, member))
+    }
+
+    /// From the start of the cores to their end.
+    async fn serve(&self, settings: &Settings, entered: Entered) -> Result<(), End> {
+        let Entered {
+            plan,
+            link,
+            identity,
+            member,
+            own,
+        } = entered;
+        let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
+        let (plan, introductions) = (supervisor.plan(), Introductions::new());
+        let (context, found) = (plan.monitor_context(), introductions.sender.clone());
+        let rendezvous = Rendezvous {
+            settings,
+            identity,
+            member: &member,
+            name: context.name.clone(),
+        };
+        let watching = monitor(
+            self.rt,
+            context,
+            (identity, member.clone()),
+            link,
+            introductions,
+        );
+        let mut watching = pin!(or(plan.staleness.restart(self.machine), watching));
+        self.unless_stopped(self.boot(&mut supervisor, (rendezvous, found), &mut watching))
+            .await?;
+        if let Some(process) = self.process {
+            process.announce(settings, &plan, own.as_ref());
+        }
+        let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
+        tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
+        let ended = tokio::select! {
+            biased;
+            end = watching => Err(end),
+            () = self.machine.stop_signal() => Ok(()),
+            why = attend_cores(self.rt, &mut supervisor, self.board, self.process) => Err(End::Failed(why)),
+        };
+        let drained = self.drain(&mut supervisor).await;
+        plan.door.access.audit().flush();
+        ended.and(drained.map_err(End::Failed))
+    }
+
+    /// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
+    async fn boot(
+        &self,
+        supervisor: &mut Supervisor<'_>,
+        (rendezvous, found): (Rendezvous<'_>, mpsc::Sender<Introduction>),
+        monitor: impl Future<Output = End>,
+    ) -> Result<(), End> {
+        let (plan, (waits, told)) = (supervisor.plan(), watch::channel(None));
+        tokio::select! {
+            biased;
+            end = monitor => return Err(end.at_start()),
+            booted = supervisor.boot() => booted?,
+            why = rendezvous.run(self.rt, &waits, found) => return Err(End::Failed(why)),
+            // It ends only when the cores listen, so a client that it closes finds them at its next try.
+            never = tell_status(self.rt, &plan, self.board, told) => match never {},
+        }
+        self.board.set_unready(supervisor.unready());
+        Ok(())
+    }
+
+    /// Stops the cores.
+    async fn drain(&self, supervisor: &mut Supervisor<'_>) -> Result<(), String> {
+        let node = supervisor.plan().node.id;
+        tracing::info!("node {node} is stopping");
+        self.board.set_unready(Some("stopping".into()));
+        let interrupted = async {
+            match self.process {
+                Some(process) => process.stopping().await,
+                None => pending().await,
+            }
+        };
+        let drained = or(interrupted, timeout(self.rt, DRAIN_MAX, supervisor.stop())).await;
+        drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))??;
+        tracing::info!("node {node} has stopped");
+        Ok(())
+    }
+}
+
+/// A member whose cores don't run yet.
+struct Entered {
+    plan: Plan,
+    link: MetadataLink,
+    identity: Identity,
+    member: Member,
+    own: Option<PeerAddress>,
 }
 
 /// How many cores each other member has. One that doesn't answer is taken to have as many as this node.
@@ -212,6 +302,7 @@ async fn boot(
 /// # Errors
 /// Another process runs as this node.
 async fn cores_of_others(
+    rt: &Runtime,
     settings: &Settings,
     identity: Identity,
     member: &Member,
@@ -220,137 +311,28 @@ async fn cores_of_others(
     let Some(others @ 1..) = member.all().count().checked_sub(1) else {
         return Ok(Vec::new());
     };
-    let answers = duplicate::check(identity, member, &settings.credentials()).await?;
+    let answers = duplicate::check(rt, identity, member, &settings.credentials()).await?;
     let known = answers.iter().map(|says| says.cores);
     Ok(known.chain(std::iter::repeat(cores)).take(others).collect())
 }
 
-/// The CPU of each core, and how many cores there are.
-fn cpus(settings: &Settings) -> Result<(Vec<Option<usize>>, u16), String> {
-    let allowed = corelog_rt::allowed_cpus();
-    let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
-    let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
-    Ok((cpus, cores))
-}
-
-fn state_unless_removed(settings: &Settings) -> Result<DirState, End> {
-    match read_state(&settings.data, settings.node_id)? {
-        DirState::Member(identity, _) if removal::is_noted(&settings.data, identity) => {
+async fn state_unless_removed(rt: &Runtime, settings: &Settings) -> Result<DirState, End> {
+    match read_state(rt, &settings.data, settings.node_id).await? {
+        DirState::Member(identity, _) if removal::is_noted(rt, &settings.data, identity).await => {
             Err(End::StaysRemoved(removal::words(identity)))
         }
         past => Ok(past),
     }
 }
 
-/// Stops the cores. A signal ends the process at once.
-async fn drain(
-    signals: &mut Signals,
-    supervisor: &mut Supervisor,
-    board: &Board,
-    systemd: &Systemd,
-) -> Result<(), String> {
-    let node = supervisor.plan().node.id;
-    tracing::info!("node {node} is stopping");
-    board.set_unready(Some("stopping".into()));
-    systemd.stopping();
-    let drained = tokio::select! {
-        drained = tokio::time::timeout(DRAIN_MAX, supervisor.stop()) => drained,
-        () = signals.next() => std::process::exit(1),
-    };
-    drained.map_err(|_| format!("not drained within {DRAIN_MAX:?}"))??;
-    tracing::info!("node {node} has stopped");
-    Ok(())
-}
-
-/// Takes all ports for this process. A node that nobody has told to listen for others does so where it can.
-async fn hold_all(
-    settings: &Settings,
-    own: Option<PeerAddress>,
-    cores: u16,
-) -> Result<(Option<PeerAddress>, Vec<HeldPort>), String> {
-    let asked = Instant::now();
-    let listen = own.as_ref().map(|own| own.listen);
-    settings.check_found_peers_address(listen)?;
-    let mut ports = hold_ports(settings, listen, cores).await?;
-    let (None, Some(default)) = (&own, by_default(settings, cores)) else {
-        return Ok((own, ports));
-    };
-    let held = hold_if_free(settings, default, cores, asked.elapsed()).await;
-    let own = held.map(|(own, held)| {
-        ports.extend(held);
-        own
-    });
-    Ok((own, ports))
-}
-
-/// Answers HTTP until it is aborted.
-async fn open_http(settings: &Settings, board: &Arc<Board>) -> Result<JoinHandle<()>, String> {
-    wait_for_http_port(settings).await?;
-    let listener = http::listen(settings.http_listen).await;
-    let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
-    open_metrics(settings, board).await?;
-    let (board, wait) = (Arc::clone(board), settings.http_wait);
-    let tls = settings.tls_listeners()?.of(ListenerKind::Http, HTTP);
-    Ok(tokio::spawn(async move {
-        http::serve(http::Port { listener, tls }, board, wait).await;
-    }))
-}
-
-/// Waits until this node belongs to a cluster, and plans what its cores do there.
-async fn join(
-    settings: &Settings,
-    past: DirState,
-    own: Option<&PeerAddress>,
-    cores: u16,
-    board: &Board,
-    security: Option<Security>,
-) -> Result<(Plan, MetadataLink, Identity, Member), String> {
-    let (identity, mut member) =
-        bootstrap::enter_cluster(settings, past, own, cores, board).await?;
-    if let Some(security) = &security {
-        security.certify(settings, &member, own).await?;
+/// Whether the disk has room for a first start.
+async fn check_disk(rt: &Runtime, settings: &Settings, cores: u16) -> Result<(), String> {
+    if is_placed(rt, &settings.data).await {
+        return Ok(());
     }
-    let (core_end, link) = metadata_link::open();
-    let mut plan = plan(settings, identity, cores, core_end)?;
-    board.desk().open(identity.node, board.figures());
-    plan.door.desk = Some(board.desk());
-    plan.voters = replicas(&member.voters);
-    plan.learners = replicas(&member.learners);
-    plan.is_replaced = member.replaces;
-    plan.node.incarnation = member.incarnation;
-    if Reclaim::of(&settings.data, identity, &member).await? != Reclaim::NotAsked {
-        plan.staleness.set();
-    }
-    if let Some(why) = split_brain::noted(&settings.data).await {
-        tracing::error!("{why}");
-        plan.split_brain = why.into();
-    }
-    if let Some(own) = own {
-        plan.node.peers = Some(Endpoint {
-            host: own.name.host.clone(),
-            port: own.name.port,
-        });
-        let listen = core_ports(own.listen, cores)?;
-        let transport_plan =
-            bootstrap::transport_plan(settings, identity, &mut member, own, listen).await;
-        let known = (&link.member_list, &transport_plan.directories);
-        plan.anonymous_acls = security.map(|one| one.enter((identity, &member), known, &plan.door));
-        plan.transport_plan = Some(transport_plan);
-    }
-    Ok((plan, link, identity, member))
-}
-
-/// How the cores are to run on this disk, if it has room for a first start.
-fn look_at_disk(settings: &Settings, cores: u16) -> Result<corelog_rt::Options, String> {
-    if !settings.data.join("placement").exists() {
-        let space = corelog_rt::space(&settings.data);
-        let space = space.map_err(|e| format!("look at the free space: {e}"))?;
-        check_space(settings, cores, space.free_bytes)?;
-    }
-    Ok(corelog_rt::Options {
-        spin: settings.spin,
-        commit: commit_mode(settings)?,
-    })
+    let space = rt.space(&settings.data).await;
+    let space = space.map_err(|e| format!("look at the free space: {e}"))?;
+    check_space(settings, cores, space.free_bytes)
 }
 
 fn plan(

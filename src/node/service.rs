@@ -5,54 +5,93 @@ use std::time::{Duration, Instant};
 
 use corelog_broker::{Finding, FindingKind, Subject};
 use corelog_front::http::Board;
+use corelog_metrics::Figures;
+use corelog_rt::{Runtime, timeout};
+use futures_lite::future::{or, pending};
 
 use crate::cores::metrics::render;
 use crate::cores::supervisor::Supervisor;
 use crate::cores::watchdog::Watchdog;
-use crate::data_dir::empty_folders::remove_empty_topic_folders;
 use crate::figures::Observer;
-use crate::host::signals::Signals;
-use crate::host::systemd::{Cores, Systemd};
+use crate::host::systemd::Cores;
+use crate::process::Process;
 
 const CORE_STUCK: FindingKind = FindingKind::problem("core_stuck");
 
 /// How often statistics and heartbeats are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Until a signal (Ok), or until a core fails.
-pub(crate) async fn serve_until(
-    signals: &mut Signals,
-    supervisor: &mut Supervisor,
+/// Returns only if a core fails, and says why.
+pub(crate) async fn attend_cores(
+    rt: &Runtime,
+    supervisor: &mut Supervisor<'_>,
     board: &Board,
-    systemd: &Systemd,
-) -> Result<(), String> {
-    tokio::spawn(remove_empty_topic_folders(supervisor.plan().dir.clone()));
-    let mut watchdog = Watchdog::new(supervisor.heartbeats(), Instant::now());
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    let (plan, samples, began) = (supervisor.plan(), supervisor.samples(), Instant::now());
-    let mut observer = Observer::new(plan.node.id, plan.node.cores);
-    let show = |figures: Option<_>| {
-        figures
-            .into_iter()
-            .for_each(|f| board.set_figures(Arc::new(f)))
-    };
+    process: Option<&Process>,
+) -> String {
+    let mut watch = process.map(|process| Watch::new(process, supervisor));
     loop {
-        tokio::select! {
-            () = signals.next() => return Ok(()),
-            report = supervisor.next() => return report.map(|_| ()),
-            Ok((core, sample)) = samples.recv_async() => show(observer.take(began.elapsed(), core, sample)),
-            _ = looks.tick() => {
-                corelog_logging::log_due_repeats();
-                let alive = watchdog.look(Instant::now());
-                let stuck = alive.iter().position(|alive| !alive);
-                systemd.cores_are(stuck.map_or(Cores::Turning, |_| Cores::Stuck));
-                let why = stuck.map(|core| format!("core {core} makes no progress"));
-                let finding = why.clone().map(Finding::new);
-                supervisor.plan().findings.put(CORE_STUCK, Subject::Node, finding);
-                board.set_unready(why.or_else(|| supervisor.unready()));
-                board.set_metrics(render(supervisor.stats(), &alive));
-                show(observer.look(began.elapsed(), &alive, supervisor.connections()));
+        let stuck = watch.as_mut().and_then(|watch| watch.look(supervisor));
+        board.set_unready(stuck.or_else(|| supervisor.unready()));
+        let samples = supervisor.samples();
+        let sampling = async {
+            while let (Ok((core, sample)), Some(watch)) = (samples.recv_async().await, &mut watch) {
+                let figures = watch.observer.take(watch.began.elapsed(), core, sample);
+                watch.show(figures);
             }
+            pending().await
+        };
+        if let Ok(Err(why)) = timeout(rt, LOOK_EVERY, or(supervisor.next(), sampling)).await {
+            return why;
+        }
+    }
+}
+
+/// What only real threads have: heartbeats, and figures that somebody reads.
+struct Watch<'a> {
+    process: &'a Process,
+    watchdog: Watchdog,
+    observer: Observer,
+    began: Instant,
+}
+
+impl<'a> Watch<'a> {
+    fn new(process: &'a Process, supervisor: &Supervisor<'_>) -> Self {
+        let (plan, began) = (supervisor.plan(), Instant::now());
+        Self {
+            process,
+            watchdog: Watchdog::new(process.heartbeats(), began),
+            observer: Observer::new(plan.node.id, plan.node.cores),
+            began,
+        }
+    }
+
+    /// Says which core is stuck, if one is.
+    fn look(&mut self, supervisor: &Supervisor<'_>) -> Option<String> {
+        corelog_logging::log_due_repeats();
+        let alive = self.watchdog.look(Instant::now());
+        let stuck = alive.iter().position(|alive| !alive);
+        self.process
+            .systemd()
+            .cores_are(stuck.map_or(Cores::Turning, |_| Cores::Stuck));
+        let why = stuck.map(|core| format!("core {core} makes no progress"));
+        let finding = why.clone().map(Finding::new);
+        supervisor
+            .plan()
+            .findings
+            .put(CORE_STUCK, Subject::Node, finding);
+        self.process
+            .board()
+            .set_metrics(render(supervisor.stats(), &alive));
+        let figures = self
+            .observer
+            .look(self.began.elapsed(), &alive, supervisor.connections());
+        self.show(figures);
+        why
+    }
+
+    fn show(&self, figures: Option<Figures>) {
+        if let Some(figures) = figures {
+            self.process.board().set_figures(Arc::new(figures));
         }
     }
 }

@@ -55,6 +55,15 @@ pub(crate) struct Inner {
     gate: Gate,
 }
 
+/// The receiver may own this end. So it goes with the end's tasks, also if a simulated kill drops them.
+struct Detaches(Rc<Inner>);
+
+impl Drop for Detaches {
+    fn drop(&mut self) {
+        drop(self.0.receiver.with(Option::take));
+    }
+}
+
 impl Peers {
     /// Listens until [`Peers::close`]. This core can send and answer questions at once; other nodes are
     /// let in from [`Peers::attach`] on.
@@ -87,8 +96,9 @@ impl Peers {
             inner.spawn(async move {
                 or(accepting.no_accepts.notified(), accepting.accept(&listener)).await;
             });
-            let sweeping = Rc::clone(&inner);
+            let detaches = Detaches(Rc::clone(&inner));
             inner.spawn(async move {
+                let Detaches(sweeping) = &detaches;
                 or(sweeping.no_sweeps.notified(), sweeping.sweep()).await;
             });
             Ok(Self(inner))
@@ -217,7 +227,6 @@ impl Peers {
         self.0.no_accepts.notify();
         self.0.no_sweeps.notify();
         self.0.gate.close().await;
-        drop(self.0.receiver.with(Option::take));
     }
 }
 

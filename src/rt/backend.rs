@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -67,6 +67,15 @@ pub trait RuntimeBackend: Clone + 'static {
         crate::crypto_thread::on_crypto_thread(work)
     }
 
+    fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
+        crate::network::resolve(host)
+    }
+    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
+        crate::network::source_address(to)
+    }
+    fn has_address(&self, address: IpAddr) -> bool {
+        crate::network::has_address(address)
+    }
     fn listen(
         &self,
         address: SocketAddr,

@@ -9,6 +9,9 @@ use std::thread::JoinHandle;
 
 use corelog_base::CoreId;
 
+/// Stands for the housekeeping thread, which is no core.
+pub const HOUSEKEEPING: CoreId = CoreId(u16::MAX);
+
 /// One core of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CorePlan {

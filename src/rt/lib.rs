@@ -1,8 +1,8 @@
 //! The runtime's seam, and what stands behind it.
 //!
 //! [`Runtime`] is what a core offers to the rooms above: tasks, timers, direct files, sockets.
-//! It is one concrete type with four [backends](backend): `ring` and `epoll` (our executor on io_uring, and without
-//! it), `glommio`, and the simulator's. [`start`] runs cores on one of the first three.
+//! It is one concrete type with five [backends](backend): `ring` and `epoll` (our executor on io_uring, and without
+//! it), `glommio`, the housekeeping thread's, and the simulator's. [`start`] runs cores on one of the first three.
 //! Beside it are primitives for one core ([`Shared`], [`oneshot`], [`Notify`],
 //! [`Gate`], [`Credits`]) and the [`mesh`] between cores; they use no runtime of their own.
 //!
@@ -28,8 +28,10 @@ mod epoll;
 mod executor;
 mod glommio;
 mod handle;
+mod housekeeping;
 pub mod local;
 pub mod mesh;
+mod network;
 mod parts;
 mod ports;
 mod probe;
@@ -38,15 +40,17 @@ mod real_host;
 mod ring;
 mod seam;
 mod sys;
+mod task;
 mod timeout;
 
 pub use allocator::keep_freed_memory;
 pub use buffer::AlignedBuf;
 pub use cold::{oversized_physical_block, space, unshare};
-pub use cores::{CommitMode, CorePlan, Cores, Heartbeats, Options};
+pub use cores::{CommitMode, CorePlan, Cores, HOUSEKEEPING, Heartbeats, Options};
 pub use cpus::{allowed_cpus, cpus_in_time};
 pub use crypto_thread::on_crypto_thread;
 pub use handle::{File, Listener, Runtime, TcpStream, start};
+pub use housekeeping::TokioSocket;
 pub use local::{Credit, Credits, Gate, GatePass, Notify, Shared, WeakShared, oneshot};
 pub use ports::HeldPort;
 pub use probe::{
@@ -55,4 +59,5 @@ pub use probe::{
 };
 pub use ring::probe_commit;
 pub use seam::{BoxFuture, DirEntry, OpenMode, Space, Stream};
+pub use task::{Task, join_all};
 pub use timeout::{Elapsed, timeout};

@@ -7,10 +7,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use corelog_rt::Stream;
+use corelog_rt::TokioSocket;
 use corelog_tls_stream::MaybeTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::socket::Socket;
 
 const RECEIVE_BYTES_MAX: usize = 8 << 10;
 /// The guard's deadline holds for each write.
@@ -19,7 +18,7 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 type Running<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 
 pub(super) struct Pipe {
-    stream: MaybeTls<Socket>,
+    stream: MaybeTls<TokioSocket>,
     unread: BytesMut,
     receiving: Running<(io::Result<usize>, BytesMut)>,
     sending: Running<io::Result<()>>,
@@ -27,7 +26,7 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    pub(super) fn new(stream: MaybeTls<Socket>) -> Self {
+    pub(super) fn new(stream: MaybeTls<TokioSocket>) -> Self {
         Self {
             stream,
             unread: BytesMut::new(),

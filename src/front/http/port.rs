@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::Principal;
 use corelog_rt::Stream;
+use corelog_rt::TokioSocket;
 use corelog_tls_stream::sniff;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -19,7 +20,6 @@ use tokio::net::{TcpListener, TcpStream};
 use super::pipe::Pipe;
 use crate::audit::Audit;
 use crate::housekeeping::Housekeeping;
-use crate::socket::Socket;
 use crate::tls::{Accepted, ListenerTls, note_unexpected_tls};
 
 /// Where HTTP is served.
@@ -78,7 +78,7 @@ pub(super) async fn open(
     wait: Duration,
 ) -> io::Result<(Pipe, Peer)> {
     let (address, local) = (stream.peer_addr()?, stream.local_addr()?);
-    let sniffed = sniff(Socket::new(stream, address)).await?;
+    let sniffed = sniff(TokioSocket::new(stream, address)).await?;
     let accepted = match (&tls, sniffed.is_tls()) {
         // A browser opens many connections, so these are no logins for the audit log. What they ask for is audited.
         (Some(tls), true) => {

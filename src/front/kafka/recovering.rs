@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_cluster::{ClusterId, Node};
+use corelog_rt::{Listener, Runtime};
 use corelog_wire::kafka::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Encoder, ErrorCode, Message, MetadataRequest,
     MetadataResponse, MetadataResponseBroker, MetadataResponseTopic, PartitionProduceResponse,
@@ -20,10 +21,10 @@ use super::call::Head;
 use super::handlers::api_versions;
 use crate::connection::Reply;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
-use crate::socket::SocketListener;
 use crate::tls::ListenerTls;
 
 /// Who answers.
+#[derive(Clone)]
 pub struct Recovering {
     pub cluster: ClusterId,
     pub node: Node,
@@ -47,9 +48,9 @@ impl Answers for Recovering {
 
 impl Recovering {
     /// Answers until it is dropped; every connection ends with it.
-    pub async fn answer(self, listener: SocketListener) {
+    pub async fn answer(self, rt: &Runtime, listener: Listener) {
         let (tls, wait) = (self.tls.clone(), self.wait);
-        answer(self, listener, tls, wait).await;
+        answer(rt, self, listener, tls, wait).await;
     }
 
     /// None if the connection is to be closed.

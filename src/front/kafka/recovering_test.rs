@@ -15,9 +15,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
 use super::Recovering;
-use crate::socket::{connect, listen};
 use crate::{Housekeeping, ListenerTls};
-use corelog_rt::Stream as _;
+use corelog_rt::{Runtime, Stream as _};
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{Acceptor, ClientOptions, Connector, ServerOptions, is_alert, server_name};
 
@@ -28,10 +27,13 @@ fn with_door<F: Future<Output = ()>>(check: impl FnOnce(SocketAddr) -> F) {
 }
 
 fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce(SocketAddr) -> F) {
-    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(Default::default());
     runtime.expect("a runtime").block_on(async {
+        let rt = Runtime::housekeeping();
         let any = "127.0.0.1:0".parse().expect("an address");
-        let listener = listen(any).expect("a port");
+        let listener = rt.listen(any).await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let recovering = Recovering {
             cluster: ClusterId([7; 16]),
@@ -46,9 +48,7 @@ fn with_tls<F: Future<Output = ()>>(tls: Option<ListenerTls>, check: impl FnOnce
             wait: if tls.is_some() { 10 * WAIT } else { WAIT },
             tls,
         };
-        let door = tokio::spawn(recovering.answer(listener));
-        check(address).await;
-        door.abort();
+        futures_lite::future::or(check(address), recovering.answer(&rt, listener)).await;
     });
 }
 
@@ -201,14 +201,14 @@ fn a_listener_with_tls_has_it_meanwhile() {
         ApiVersionsRequest::default().encode(0, &mut encoder);
         let request = encoder.finish().unwrap();
         let buffer = || bytes::BytesMut::with_capacity(8);
-        let plain = connect(address).await.unwrap();
+        let plain = Runtime::housekeeping().connect(address).await.unwrap();
         plain.send(vec![request.concat().into()]).await.unwrap();
         assert!(is_alert(&plain.recv(buffer()).await.1));
         let (connector, name) = (
             Connector::new(&client).unwrap(),
             server_name("here").unwrap(),
         );
-        let socket = connect(address).await.unwrap();
+        let socket = Runtime::housekeeping().connect(address).await.unwrap();
         let stream =
             corelog_tls_stream::connect(&Housekeeping, &connector, name, socket, 60 * WAIT);
         let stream = stream.await.unwrap();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
+use corelog_rt::{Listener, Runtime};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::HelloResponse;
 use corelog_wire::native::{Header, Outbound, PREFIX_BYTES, View};
@@ -14,7 +15,6 @@ use super::context::Address;
 use super::door::limits;
 use super::handlers::hello::ranges;
 use crate::recovering::{Answers, FRAME_BYTES_MAX, answer};
-use crate::socket::SocketListener;
 use crate::tls::ListenerTls;
 
 /// Who answers.
@@ -32,12 +32,13 @@ pub struct Recovering {
 
 impl Recovering {
     /// Answers at the port of one core until it is dropped; every connection ends with it.
-    pub async fn answer(self, core: u16, listener: SocketListener) {
+    pub async fn answer(self, rt: &Runtime, core: u16, listener: Listener) {
         let (tls, wait) = (self.tls.clone(), self.wait);
-        answer(AtCore { of: self, core }, listener, tls, wait).await;
+        answer(rt, AtCore { of: self, core }, listener, tls, wait).await;
     }
 }
 
+#[derive(Clone)]
 struct AtCore {
     of: Recovering,
     core: u16,
@@ -82,7 +83,6 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::socket::listen;
 
     fn recovering() -> Recovering {
         Recovering {
@@ -98,11 +98,16 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn whatever_is_asked_clients_are_told_to_come_again() {
-        let listener = listen(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let rt = &Runtime::housekeeping();
+        let listener = rt
+            .listen(SocketAddr::from(([127, 0, 0, 1], 0)))
+            .await
+            .unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(recovering().answer(1, listener));
+        let _answering =
+            corelog_rt::Task::spawn(rt, async |rt| recovering().answer(rt, 1, listener).await);
         let mut stream = TcpStream::connect(address).await.unwrap();
         for correlation in [5, 6] {
             let request = MetadataRequest {

@@ -122,7 +122,7 @@ fn list(places: Vec<HostPort>) -> String {
 
 /// How many nodes the cluster has, as far as this node can tell before it starts.
 fn members(settings: &Settings) -> usize {
-    let member = Member::load(&settings.data).ok().flatten();
+    let member = Member::peek(&settings.data).ok().flatten();
     let known = member.map_or(0, |member| member.voters.len() + member.learners.len());
     known.max(settings.join.len()).max(1)
 }

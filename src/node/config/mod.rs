@@ -8,6 +8,7 @@ pub(crate) mod broker_configs;
 mod explanation;
 mod exposure;
 mod file_format;
+mod flags;
 mod kafka;
 mod kafka_keys;
 pub(crate) mod listeners;
@@ -23,6 +24,7 @@ pub(crate) mod tls;
 mod values;
 
 pub use explanation::{Explained, explain};
+pub use flags::Flags;
 pub use peer_name::PeerName;
 pub use settings::{CoreChoice, KEYS, Key, LatencyChoice, Native, Settings};
 pub use sources::Sources;

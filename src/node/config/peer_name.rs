@@ -56,12 +56,8 @@ impl fmt::Display for PeerName {
 /// # Errors
 /// Why the name has no address.
 pub(crate) fn first_address(host: &str) -> Result<IpAddr, String> {
-    addresses_of(host).map(|all| all[0])
-}
-
-/// As [`first_address`], with all addresses at which other nodes look for the host.
-pub(crate) fn addresses_of(host: &str) -> Result<Vec<IpAddr>, String> {
-    in_order((host, 0).to_socket_addrs()).map(for_others)
+    let found = (host, 0).to_socket_addrs();
+    in_order(found.map(|all| all.map(|address| address.ip()).collect())).map(|all| all[0])
 }
 
 /// Some systems add 127.0.1.1 to a machine's real addresses. No node listens there.
@@ -78,15 +74,13 @@ pub(crate) fn for_others(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
 ///
 /// # Errors
 /// Why there is none.
-pub(crate) fn in_order(
-    found: io::Result<impl Iterator<Item = SocketAddr>>,
-) -> Result<Vec<IpAddr>, String> {
-    let found = found.map_err(|error| {
+pub(crate) fn in_order(found: io::Result<Vec<IpAddr>>) -> Result<Vec<IpAddr>, String> {
+    let mut addresses = found.map_err(|error| {
         let why = error.to_string();
         let why = why.trim_start_matches("failed to lookup address information: ");
         format!("{UNRESOLVED}: {why}")
     })?;
-    let mut addresses: Vec<IpAddr> = found.map(|address| address.ip()).collect();
+
     addresses.sort_by_key(|address| (address.is_loopback(), address.is_ipv6(), *address));
     addresses.dedup();
     match addresses.is_empty() {
@@ -134,7 +128,7 @@ mod tests {
     fn all_choose_the_same_address() {
         let check = |all: [&str; 4], expected: [&str; 3]| {
             let all = all.map(|text| SocketAddr::new(text.parse().unwrap(), 0));
-            let found = in_order(Ok(all.into_iter())).unwrap();
+            let found = in_order(Ok(all.iter().map(SocketAddr::ip).collect())).unwrap();
             assert_eq!(found, expected.map(|text| text.parse::<IpAddr>().unwrap()));
         };
         let expected = ["10.0.0.2", "10.0.0.10", "2001:db8::1"];
@@ -148,13 +142,13 @@ mod tests {
         );
         let expected = ["2001:db8::1", "127.0.1.1", "::1"];
         check(["::1", "127.0.1.1", "::1", "2001:db8::1"], expected);
-        assert!(in_order(Ok(std::iter::empty())).is_err());
+        assert!(in_order(Ok(Vec::new())).is_err());
     }
 
     #[test]
     fn a_name_that_does_not_resolve_is_called_so() {
         let error = io::Error::other("failed to lookup address information: Name not known");
-        let why = in_order(Err::<std::iter::Empty<_>, _>(error)).unwrap_err();
+        let why = in_order(Err(error)).unwrap_err();
         assert_eq!(why, "the name does not resolve: Name not known");
     }
 

@@ -62,7 +62,7 @@ impl Directory {
     /// Only reads. The start itself says what is wrong with these files.
     pub(super) fn of(settings: &Settings) -> Self {
         let has_node = settings.data.join("node.json").exists();
-        let member = Member::load(&settings.data).ok().flatten();
+        let member = Member::peek(&settings.data).ok().flatten();
         let member = member.map(|member| if has_node { member } else { member.or_blank() });
         match member.as_ref().map_or(0, |member| member.all().count()) {
             0 if !has_node => Self::Empty,

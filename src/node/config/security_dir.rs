@@ -170,8 +170,8 @@ impl Settings {
             return Stage::Off;
         }
         // The start itself says what is wrong with this file.
-        let member = Member::load(&self.data).ok().flatten();
-        let member = member.unwrap_or_else(Member::new);
+        let member = Member::peek(&self.data).ok().flatten();
+        let member = member.unwrap_or_else(|| Member::blank(0));
         // Below that level there are no users. A node without a port for peers never notes more than the lowest one.
         let is_unfinalized = (LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES).contains(&member.level);
         let is_free = member.all().count() <= 1 && !is_unfinalized && !self.insecure;
@@ -198,7 +198,7 @@ impl Settings {
                 "security.dir is off, so the token is of no use: leave out one of the two".into(),
             );
         }
-        match Member::load(&self.data) {
+        match Member::peek(&self.data) {
             Ok(Some(member)) if member.tls != Stage::Off && !self.is_blank() => Err(format!(
                 "the node of {} uses TLS with other nodes, and finds no security directory: name it with \
                  --security-dir DIR. If it is lost, start with --token",
@@ -236,7 +236,7 @@ mod tests {
         let mut member = Member::new().alone(NodeId(1));
         member.voters = vec![member.voters[0].clone(); members];
         member.tls = stored;
-        member.save(data).unwrap();
+        member.put(data);
         if members > 0 {
             std::fs::write(data.join("node.json"), "").unwrap();
         }
@@ -276,10 +276,10 @@ mod tests {
     fn a_node_that_may_go_back_to_the_version_before_stores_no_stage() {
         let data = tempfile::tempdir().unwrap();
         let settings = settings(data.path(), 1, Stage::Off);
-        let mut member = Member::load(data.path()).unwrap().unwrap();
+        let mut member = Member::peek(data.path()).unwrap().unwrap();
         for (level, expected) in [(4, Stage::Off), (5, Stage::Require)] {
             member.level = level;
-            member.save(data.path()).unwrap();
+            member.put(data.path());
             assert_eq!(settings.stage_at_start(), expected);
         }
     }

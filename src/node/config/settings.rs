@@ -343,7 +343,7 @@ impl Settings {
         if !self.join.is_empty() {
             return self.join.clone();
         }
-        let member = Member::load(&self.data).ok().flatten();
+        let member = Member::peek(&self.data).ok().flatten();
         let name = member.and_then(|member| member.name?.parse().ok());
         name.into_iter().collect()
     }

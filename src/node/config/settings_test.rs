@@ -274,7 +274,7 @@ fn what_needs_other_brokers_is_told_to_a_lone_one() {
     assert_eq!(settings.doubts().len(), 1);
     let mut member = crate::data_dir::member::Member::new();
     member.name = Some("a:9292".into());
-    member.save(dir.path()).unwrap();
+    member.put(dir.path());
     assert_eq!(
         settings.doubts(),
         Vec::<String>::new(),

@@ -66,7 +66,6 @@ impl Plan {
                 .as_ref()
                 .map(|plan| (&plan.credentials, &plan.directories)),
             split_brain: &self.split_brain,
-            staleness: &self.staleness,
         }
     }
 

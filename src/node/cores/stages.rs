@@ -3,23 +3,21 @@
 //! The supervisor is the housekeeping thread. A core that fails says so and ends; the supervisor
 //! then stops the process with what it said.
 
-use std::future::ready;
 use std::ops::Add;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use corelog_base::{CoreId, NodeId, entropy};
+use corelog_base::{CoreId, NodeId};
 use corelog_broker::{AdminReply, AdminRequest, Broker, Error, Lanes, NoPeers, Opened, Setup};
 use corelog_front::{Budget, Counters, Door, kafka, native};
 use corelog_log::{JournalId, Scan, Share};
-use corelog_rt::{Runtime, Shared};
-use futures_lite::future::zip;
+use corelog_rt::{Runtime, Shared, join_all};
 
 use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
 use crate::figures::{Samples, spawn_samplers};
+use crate::host::machine::OnStart;
 use crate::membership::metadata_link::run_on_core;
 use crate::membership::staleness::compare;
 use crate::membership::transport::Transport;
@@ -167,17 +165,7 @@ impl Listeners {
     }
 
     async fn drain(&self) {
-        let none: Pin<Box<dyn Future<Output = ()> + '_>> = Box::pin(ready(()));
-        let all = self
-            .kafka
-            .iter()
-            .chain(&self.native)
-            .fold(none, |all, door| {
-                Box::pin(async {
-                    zip(all, door.drain()).await;
-                })
-            });
-        all.await;
+        join_all(self.kafka.iter().chain(&self.native).map(Door::drain)).await;
     }
 }
 
@@ -190,11 +178,11 @@ impl Clone for Listeners {
     }
 }
 
-pub(crate) async fn run(rt: Runtime, plan: Arc<Plan>, channels: Channels) {
+pub(crate) async fn run(rt: Runtime, plan: Arc<Plan>, channels: Channels, on_start: OnStart) {
     let mut stage = Stage::Idle;
     while let Ok(order) = channels.orders.recv_async().await {
         let stop = matches!(order, Order::Stop);
-        let (next, report) = match execute(&rt, &plan, stage, order, &channels).await {
+        let (next, report) = match execute(&rt, &plan, stage, order, &channels, &on_start).await {
             Ok(done) => done,
             Err(why) => (Stage::Idle, Report::Failed(why)),
         };
@@ -213,6 +201,7 @@ async fn execute(
     stage: Stage,
     order: Order,
     channels: &Channels,
+    on_start: &OnStart,
 ) -> Result<(Stage, Report), String> {
     match (order, stage) {
         (Order::Scan { journals }, stage) => {
@@ -237,7 +226,7 @@ async fn execute(
             _,
         ) => {
             let transport = transport(rt, plan).await?;
-            let setup = setup(plan, share, scanned, lanes, transport.as_ref());
+            let setup = setup(rt, plan, share, scanned, lanes, transport.as_ref());
             let opened = Broker::open(rt.clone(), setup).await;
             let opened = opened.map_err(|e| format!("open the log: {e}"))?;
             Ok((Stage::Opened(opened, transport, scanned), Report::Opened))
@@ -253,6 +242,7 @@ async fn execute(
                 opened.lose_state();
             }
             let broker = opened.start().await?;
+            on_start(&broker);
             await_metadata(rt, plan, &broker, transport.as_ref(), scanned).await?;
             Ok((Stage::Started(broker, transport), Report::Started))
         }
@@ -340,6 +330,7 @@ async fn transport(rt: &Runtime, plan: &Plan) -> Result<Option<Transport>, Strin
 }
 
 fn setup(
+    rt: &Runtime,
     plan: &Plan,
     share: Share,
     scanned: Scanned,
@@ -349,7 +340,7 @@ fn setup(
     Setup {
         node: plan.node.id,
         cores: plan.node.cores,
-        seed: entropy(),
+        seed: rt.random(),
         log: plan.log.clone(),
         share,
         mesh: lanes,

@@ -1,19 +1,19 @@
 //! What a node says while it recovers: to clients, to `/ready`, and in its log.
 
+use std::convert::Infallible;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corelog_cluster::Node;
 use corelog_front::http::Board;
-use corelog_front::{kafka, listen, native};
-use tokio::sync::{oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use corelog_front::{kafka, native};
+use corelog_rt::{BoxFuture, Runtime, join_all};
+use futures_lite::future::zip;
+use tokio::sync::watch;
 
 use crate::config::protocols::{ListenerKind, NATIVE};
 use crate::cores::plan::Plan;
-use crate::data_dir::blocking::on_disk;
 
 /// How often `/ready` changes its words.
 const TELL_EVERY: Duration = Duration::from_millis(100);
@@ -24,52 +24,17 @@ const SAY_EVERY: Duration = Duration::from_secs(1);
 /// One that waits for the same other nodes says so less often.
 const SAY_AGAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// Tells until it is ended or dropped.
-pub(crate) struct StartupStatus {
-    listeners: JoinHandle<()>,
-    /// The listeners close when this is dropped.
-    open: Option<oneshot::Sender<()>>,
-    progress: JoinHandle<()>,
-}
-
-impl StartupStatus {
-    /// `waits` says for which other nodes the start waits, once the journals are read.
-    pub(crate) fn start(
-        plan: Arc<Plan>,
-        board: Arc<Board>,
-        waits: watch::Receiver<Option<String>>,
-    ) -> Self {
-        let (open, ended) = oneshot::channel();
-        Self {
-            listeners: tokio::spawn(answer(Arc::clone(&plan), ended)),
-            open: Some(open),
-            progress: tokio::spawn(tell(plan, board, waits)),
-        }
-    }
-
-    /// The cores listen themselves. Once this returns, `/ready` is not touched any more, and no new connection comes
-    /// to a listener that is about to close.
-    pub(crate) async fn end(mut self) {
-        self.progress.abort();
-        self.open = None;
-        // It fails only if the task has panicked, which ends the process.
-        let _ = (&mut self.listeners).await;
-    }
-}
-
-impl Drop for StartupStatus {
-    fn drop(&mut self) {
-        self.progress.abort();
-    }
-}
-
-async fn answer(plan: Arc<Plan>, ended: oneshot::Receiver<()>) {
-    let mut doors = JoinSet::new();
-    tokio::select! {
-        _ = ended => {}
-        () = listen_meanwhile(&plan, &mut doors) => {}
-    }
-    doors.shutdown().await;
+/// Tells until it is dropped, which closes its listeners at once. `waits` says for which other nodes the start waits, once
+/// the journals are read.
+pub(crate) async fn tell_status(
+    rt: &Runtime,
+    plan: &Plan,
+    board: &Board,
+    waits: watch::Receiver<Option<String>>,
+) -> Infallible {
+    zip(listen_meanwhile(rt, plan), tell(rt, plan, board, waits))
+        .await
+        .1
 }
 
 /// After a while: whoever waits for a port that opens means a broker that serves, and a connection
@@ -77,11 +42,12 @@ async fn answer(plan: Arc<Plan>, ended: oneshot::Receiver<()>) {
 ///
 /// Only a single node answers. In a cluster, a client would take this node's answer for the list of all brokers, and
 /// never try the ones that serve. A refused connection sends it on to them.
-async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
+async fn listen_meanwhile(rt: &Runtime, plan: &Plan) {
     if plan.voters.len() + plan.learners.len() > 1 {
         return;
     }
-    tokio::time::sleep(ANSWER_AFTER).await;
+    rt.sleep(ANSWER_AFTER).await;
+    let mut doors: Vec<BoxFuture<'_, ()>> = Vec::new();
     let wait = plan.door.frame_wait;
     // The users are in the metadata, which is not read yet. Clients take a failed login for final, but not a refused
     // connection.
@@ -101,8 +67,8 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
             wait,
             tls: plan.tls.of(ListenerKind::Kafka, &door.name),
         };
-        match listen(door.at) {
-            Ok(listener) => drop(doors.spawn(recovering.answer(listener))),
+        match rt.listen(door.at).await {
+            Ok(listener) => doors.push(Box::pin(recovering.answer(rt, listener))),
             // The cores will say so too, and end the start.
             Err(e) => tracing::warn!("listen on {}: {e}", door.at),
         }
@@ -119,19 +85,24 @@ async fn listen_meanwhile(plan: &Plan, doors: &mut JoinSet<()>) {
             tls: plan.tls.of(ListenerKind::Native, NATIVE),
         };
         for (core, at) in (0u16..).zip(listens) {
-            match listen(*at) {
-                Ok(listener) => drop(doors.spawn(recovering.clone().answer(core, listener))),
+            match rt.listen(*at).await {
+                Ok(listener) => doors.push(Box::pin(recovering.clone().answer(rt, core, listener))),
                 Err(e) => tracing::warn!("listen on {at}: {e}"),
             }
         }
     }
-    while doors.join_next().await.is_some() {}
+    join_all(doors).await;
 }
 
-async fn tell(plan: Arc<Plan>, board: Arc<Board>, waits: watch::Receiver<Option<String>>) {
+async fn tell(
+    rt: &Runtime,
+    plan: &Plan,
+    board: &Board,
+    waits: watch::Receiver<Option<String>>,
+) -> Infallible {
     let folder = plan.dir.join("journal");
-    let all = on_disk(move || journal_bytes(&folder)).await;
-    let mut said = (String::new(), Instant::now());
+    let all = journal_bytes(rt, &folder).await;
+    let mut said = (String::new(), rt.now());
     loop {
         let recovered = plan.recovered.load(Ordering::Relaxed);
         let waits = waits.borrow().clone().filter(|_| recovered);
@@ -143,24 +114,21 @@ async fn tell(plan: Arc<Plan>, board: Arc<Board>, waits: watch::Receiver<Option<
             format!("recovering: {read} of {all} MiB of journals read")
         });
         let every = if is_news { SAY_EVERY } else { SAY_AGAIN_EVERY };
-        if said.1.elapsed() >= every {
+        if rt.now().since(said.1) >= every {
             tracing::info!(this_node = own, "{words}");
-            said = (words.clone(), Instant::now());
+            said = (words.clone(), rt.now());
         }
         board.set_unready(Some(words));
-        tokio::time::sleep(TELL_EVERY).await;
+        rt.sleep(TELL_EVERY).await;
     }
 }
 
 /// 0 where nothing can be read: the start itself will say why.
-fn journal_bytes(folder: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(folder) else {
-        return 0;
-    };
-    let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => journal_bytes(&entry.path()),
-        Ok(found) => found.len(),
-        Err(_) => 0,
-    };
-    entries.flatten().map(bytes).sum()
+async fn journal_bytes(rt: &Runtime, folder: &Path) -> u64 {
+    let mut bytes = 0;
+    for journal in rt.read_dir(folder).await.unwrap_or_default() {
+        let files = rt.read_dir(&folder.join(journal.name)).await;
+        bytes += files.iter().flatten().map(|file| file.bytes).sum::<u64>();
+    }
+    bytes
 }

@@ -7,19 +7,17 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId};
 use corelog_log::{JournalId, Scan, is_full};
-use corelog_rt::{CorePlan, Cores, Heartbeats, RuntimeKind};
+use corelog_rt::Runtime;
 
 use crate::cores::plan::Plan;
 use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::RESTORE;
-use crate::data_dir::placement::{Placement, journals, unshare};
+use crate::data_dir::placement::{Placement, journals};
 use crate::data_dir::power_loss::Power;
 use crate::figures::Sample;
+use crate::host::machine::Machine;
 use crate::membership::reclamation;
 
-/// Parcels that wait in one lane of the mesh; each is all that had gathered meanwhile.
-const LANE_PARCELS_MAX: usize = 64;
 /// Orders and reports under way; a core has one of each, and statistics once a second.
 const CHANNEL_MAX: usize = 64;
 /// Samples under way, of each core: those of several seconds.
@@ -29,8 +27,9 @@ const SAMPLES_MAX: usize = 16;
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The cores of a node that has been started.
-pub(crate) struct Supervisor {
-    cores: Option<Cores>,
+pub(crate) struct Supervisor<'a> {
+    rt: &'a Runtime,
+    machine: &'a dyn Machine,
     order_senders: Vec<flume::Sender<Order>>,
     reports: flume::Receiver<Report>,
     samples: flume::Receiver<(CoreId, Sample)>,
@@ -41,24 +40,23 @@ pub(crate) struct Supervisor {
     power: Option<Power>,
 }
 
-impl Supervisor {
+impl<'a> Supervisor<'a> {
     /// Starts the threads; they wait for orders.
     ///
     /// # Errors
     /// What the runtime says of its kernel interfaces.
     pub(crate) fn start(
+        rt: &'a Runtime,
+        machine: &'a dyn Machine,
         plan: Plan,
-        runtime: RuntimeKind,
-        cpus: &[Option<usize>],
-        options: corelog_rt::Options,
     ) -> Result<Self, String> {
         let plan = Arc::new(plan);
-        assert_eq!(cpus.len(), usize::from(plan.node.cores));
-        let (report, reports) = flume::bounded(CHANNEL_MAX * cpus.len());
-        let (sample, samples) = flume::bounded(SAMPLES_MAX * cpus.len());
+        let cores = usize::from(plan.node.cores);
+        let (report, reports) = flume::bounded(CHANNEL_MAX * cores);
+        let (sample, samples) = flume::bounded(SAMPLES_MAX * cores);
         let mut order_senders = Vec::new();
         let mut ends = Vec::new();
-        for _ in cpus {
+        for _ in 0..cores {
             let (order, orders) = flume::bounded(CHANNEL_MAX);
             order_senders.push(order);
             ends.push(Channels {
@@ -67,31 +65,28 @@ impl Supervisor {
                 samples: sample.clone(),
             });
         }
-        let plans = (0u16..).zip(cpus).map(|(core, cpu)| CorePlan {
-            core: CoreId(core),
-            cpu: *cpu,
-        });
-        let plans: Vec<CorePlan> = plans.collect();
+
         let shared = Arc::clone(&plan);
-        let started = corelog_rt::start(runtime, plans, options, move |rt| {
+        let started = machine.start_cores(Box::new(move |rt, on_start| {
             let channels = ends[usize::from(rt.core().0)].clone();
-            crate::cores::stages::run(rt, Arc::clone(&shared), channels)
-        });
-        let cores = started.map_err(|e| format!("start the cores: {e}"))?;
+            Box::pin(crate::cores::stages::run(
+                rt,
+                Arc::clone(&shared),
+                channels,
+                on_start,
+            ))
+        }));
+        started.map_err(|e| format!("start the cores: {e}"))?;
         Ok(Self {
-            stats: cpus.iter().map(|_| None).collect(),
+            stats: vec![None; cores],
             power: None,
-            cores: Some(cores),
+            rt,
+            machine,
             order_senders,
             reports,
             samples,
             plan,
         })
-    }
-
-    pub(crate) fn heartbeats(&self) -> Heartbeats {
-        let cores = self.cores.as_ref().expect("taken only at the end");
-        cores.heartbeats()
     }
 
     /// Brings every core from nothing to service.
@@ -100,16 +95,15 @@ impl Supervisor {
     /// What failed, and where.
     pub(crate) async fn boot(&mut self) -> Result<(), String> {
         let dir = self.plan.dir.clone();
-        let before = self.in_dir(load).await?;
-        let mut placement = Placement::for_cores(before.as_ref(), self.plan.node.cores);
+        let before = load(self.rt, &dir).await?;
+        let mut placement = Placement::for_cores(self.rt, before.as_ref(), self.plan.node.cores);
         let scan = match &before {
             Some(before) => {
-                let sure = self.in_dir(Placement::make_sure).await;
+                let sure = Placement::make_sure(self.rt, &dir).await;
                 sure.map_err(|e| format!("flush {}: {e}", dir.display()))?;
                 // Those of a start that was cut short may have taken the space that this one needs.
                 self.retire(&before.journals).await?;
-                let journals = before.journals.clone();
-                self.in_dir(move |dir| unshare(dir, &journals)).await;
+                self.machine.unshare(&dir, &before.journals).await;
                 self.scan(before.journals.clone()).await?
             }
             None => self.scan_first(&dir).await?,
@@ -117,7 +111,7 @@ impl Supervisor {
         self.open(scan, &placement).await?;
         if before.as_ref() != Some(&placement) {
             // Before anything votes: a vote that is forgotten could be given twice.
-            self.commit(placement.clone()).await?;
+            self.commit(&placement).await?;
         }
         if before.is_some_and(|before| before != placement) {
             self.retire(&placement.journals).await?;
@@ -128,22 +122,16 @@ impl Supervisor {
         self.all(|| Order::Start).await?;
         if !placement.finished {
             placement.finished = true;
-            self.commit(placement.clone()).await?;
+            self.commit(&placement).await?;
         }
         if self.plan.staleness.is_set() {
-            self.in_dir(reclamation::finish).await?;
+            reclamation::finish(self.rt, &dir).await?;
         }
         self.all(|| Order::Serve).await
     }
 
-    /// Work on the files of the data directory; see [`on_disk`].
-    async fn in_dir<O: Send + 'static>(&self, work: impl FnOnce(&Path) -> O + Send + 'static) -> O {
-        let dir = self.plan.dir.clone();
-        on_disk(move || work(&dir)).await
-    }
-
-    async fn commit(&self, placement: Placement) -> Result<(), String> {
-        let committed = self.in_dir(move |dir| placement.commit(dir)).await;
+    async fn commit(&self, placement: &Placement) -> Result<(), String> {
+        let committed = placement.commit(self.rt, &self.plan.dir).await;
         let path = self.plan.dir.join("placement");
         committed.map_err(|e| format!("write {}: {e}", path.display()))
     }
@@ -178,7 +166,7 @@ impl Supervisor {
 
     /// Without a placement there may be journals of a first start that was killed, and no more.
     async fn scan_first(&mut self, dir: &Path) -> Result<Scan, String> {
-        let left = self.in_dir(journals).await;
+        let left = journals(self.rt, dir).await;
         let left = left.map_err(|e| format!("list {}/journal: {e}", dir.display()))?;
         if !left.is_empty() {
             let found = self.scan(left).await?;
@@ -196,11 +184,11 @@ impl Supervisor {
     async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), String> {
         let (dir, cores) = (&self.plan.dir, self.plan.node.cores);
         let power = loop {
-            match self.in_dir(Power::look).await {
+            match Power::under(self.rt, &self.machine.boot_id(), dir).await {
                 // Without the note, nobody would hear of a loss of power.
                 Err(error) if is_full(&error) => {
                     tracing::warn!("waits for space on the disk: {}: {error}", dir.display());
-                    tokio::time::sleep(FULL_PAUSE).await;
+                    self.rt.sleep(FULL_PAUSE).await;
                 }
                 Err(error) => return Err(format!("note the boot in {}: {error}", dir.display())),
                 Ok(power) => break power,
@@ -215,7 +203,7 @@ impl Supervisor {
         let shares = scan.share_out(&placement.journals, placement.epoch, |group| {
             corelog_cluster::core_of(group.group, cores)
         });
-        let lanes = corelog_broker::lanes(cores, LANE_PARCELS_MAX);
+        let lanes = corelog_broker::lanes(cores, self.machine.resources().lane_parcels_max);
         for ((core, share), lanes) in shares.into_iter().enumerate().zip(lanes) {
             self.order(
                 core,
@@ -240,11 +228,9 @@ impl Supervisor {
             self.order(core, Order::Stop)?;
         }
         self.gather(self.order_senders.len()).await?;
-        if let Some(cores) = self.cores.take() {
-            cores.join();
-        }
+        self.machine.join_cores();
         if let Some(power) = self.power.take() {
-            power.end().await;
+            power.end(self.rt).await;
         }
         Ok(())
     }
@@ -279,7 +265,7 @@ impl Supervisor {
         if let Some(power) = &mut self.power
             && self.stats.iter().all(is_whole)
         {
-            power.is_made_up_for();
+            power.is_made_up_for(self.rt);
         }
     }
 
@@ -322,9 +308,9 @@ impl Supervisor {
     }
 }
 
-fn load(dir: &Path) -> Result<Option<Placement>, String> {
+async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Placement>, String> {
     let path = dir.join("placement");
-    Placement::load(dir).map_err(|e| {
+    Placement::load(rt, dir).await.map_err(|e| {
         format!(
             "read {}: {e}. It names the journals: {RESTORE}",
             path.display()

@@ -5,15 +5,17 @@
 //! `member.json`, and get both files at their next start. `LOCK` is held by `flock` for as long as the
 //! process lives.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use corelog_base::{NodeId, Random, entropy};
+use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
+use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::member::{self, Member};
+use crate::data_dir::placement;
 use crate::data_dir::sealed::{unseal_at, write};
 
 const NAME: &str = "node.json";
@@ -73,43 +75,51 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, String> {
 ///
 /// # Errors
 /// A file that is not what this writes; a `wanted` id that differs from the one that is kept.
-pub(crate) fn read_state(dir: &Path, wanted: Option<NodeId>) -> Result<DirState, String> {
+pub(crate) async fn read_state(
+    rt: &Runtime,
+    dir: &Path,
+    wanted: Option<NodeId>,
+) -> Result<DirState, String> {
     let shown = dir.join(NAME);
     let shown = shown.display();
     let about = dir.join(member::NAME);
     let about = about.display();
-    let member = Member::load(dir).map_err(|why| restore(&about, &why))?;
+    let member = Member::load(rt, dir)
+        .await
+        .map_err(|why| restore(&about, &why))?;
     if member
         .as_ref()
         .is_some_and(|member| member.recovers.is_some())
     {
         return Err(format!("{about} {UNDER_WAY}"));
     }
-    let (version, identity) = match load(dir).map_err(|why| restore(&shown, &why))? {
+    let (version, identity) = match load(rt, dir).await.map_err(|why| restore(&shown, &why))? {
         Some(found) => found,
-        None if is_placed(dir) => {
+        None if is_placed(rt, dir).await => {
             return Err(restore(&shown, "is gone, and the directory is not empty"));
         }
         None => {
             let member = match member {
                 Some(member) => member.or_blank(),
                 None => {
-                    let made = Member::new();
-                    made.save(dir)?;
+                    let made = Member::blank(rt.random());
+                    made.save(rt, dir).await?;
                     made
                 }
             };
             return Ok(DirState::Blank(member));
         }
     };
-    check_id(dir, wanted)?;
+    check_id(rt, dir, wanted).await?;
     let member = match member {
         Some(member) if version == VERSION => member,
         None if version == VERSION => return Err(restore(&about, "is gone")),
         // The first release made this directory, and was the only one that has used it.
         before => {
-            let member = before.unwrap_or_else(Member::new).alone(identity.node);
-            store(dir, identity, &member)?;
+            let member = before
+                .unwrap_or_else(|| Member::blank(rt.random()))
+                .alone(identity.node);
+            store(rt, dir, identity, &member).await?;
             member
         }
     };
@@ -120,8 +130,12 @@ pub(crate) fn read_state(dir: &Path, wanted: Option<NodeId>) -> Result<DirState,
 ///
 /// # Errors
 /// It belongs to another node than the `wanted` one.
-pub(crate) fn check_id(dir: &Path, wanted: Option<NodeId>) -> Result<(), String> {
-    match (load(dir), wanted) {
+pub(crate) async fn check_id(
+    rt: &Runtime,
+    dir: &Path,
+    wanted: Option<NodeId>,
+) -> Result<(), String> {
+    match (load(rt, dir).await, wanted) {
         (Ok(Some((_, identity))), Some(wanted)) if wanted != identity.node => Err(format!(
             "{} says that this is node {}, not {wanted}: a node keeps its id; start a new node \
              in a new --data DIR",
@@ -153,18 +167,25 @@ fn restore(file: &dyn std::fmt::Display, why: &str) -> String {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn store(dir: &Path, identity: Identity, member: &Member) -> Result<(), String> {
-    member.save(dir)?;
-    name(dir, identity)
+pub(crate) async fn store(
+    rt: &Runtime,
+    dir: &Path,
+    identity: Identity,
+    member: &Member,
+) -> Result<(), String> {
+    member.save(rt, dir).await?;
+    name(rt, dir, identity).await
 }
 
-fn name(dir: &Path, identity: Identity) -> Result<(), String> {
+async fn name(rt: &Runtime, dir: &Path, identity: Identity) -> Result<(), String> {
     let stored = Stored {
         version: VERSION,
         node_id: identity.node.0,
         cluster_id: identity.cluster.to_string(),
     };
-    write(dir, NAME, &stored).map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))
+    write(rt, dir, NAME, &stored)
+        .await
+        .map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))
 }
 
 /// This member belongs to another cluster from now on, once its `member.json` says that it is about to. That file is
@@ -172,23 +193,26 @@ fn name(dir: &Path, identity: Identity) -> Result<(), String> {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn store_recovered(
+pub(crate) async fn store_recovered(
+    rt: &Runtime,
     dir: &Path,
     identity: Identity,
     member: &Member,
 ) -> Result<(), String> {
-    name(dir, identity)?;
-    member.save(dir)
+    name(rt, dir, identity).await?;
+    member.save(rt, dir).await
 }
 
 /// Who this node is, for a tool: nothing is written.
 ///
 /// # Errors
 /// It is no member of a cluster that could have others, or a file is corrupt.
-pub(crate) fn known(dir: &Path) -> Result<(Identity, Member), String> {
+pub(crate) async fn known(rt: &Runtime, dir: &Path) -> Result<(Identity, Member), String> {
     let of = |name: &str, why: String| format!("{} {why}", dir.join(name).display());
-    let identity = load(dir).map_err(|why| of(NAME, why))?;
-    let member = Member::load(dir).map_err(|why| of(member::NAME, why))?;
+    let identity = load(rt, dir).await.map_err(|why| of(NAME, why))?;
+    let member = Member::load(rt, dir)
+        .await
+        .map_err(|why| of(member::NAME, why))?;
     match (identity, member) {
         (Some((VERSION, identity)), Some(member)) => Ok((identity, member)),
         _ => Err(format!(
@@ -202,30 +226,31 @@ pub(crate) fn known(dir: &Path) -> Result<(Identity, Member), String> {
 ///
 /// # Errors
 /// What could not be written.
-pub(crate) fn form_alone(
+pub(crate) async fn form_alone(
+    rt: &Runtime,
     dir: &Path,
     member: Member,
     wanted: Option<NodeId>,
 ) -> Result<(Identity, Member), String> {
     let identity = Identity {
         node: wanted.unwrap_or(NODE_ID_DEFAULT),
-        cluster: new_cluster(),
+        cluster: new_cluster(rt),
     };
     let member = member.alone(identity.node);
-    store(dir, identity, &member)?;
+    store(rt, dir, identity, &member).await?;
     Ok((identity, member))
 }
 
 /// What is wrong with the files of a node that has served, each with its name.
-pub(crate) fn flaws(dir: &Path) -> Vec<(&'static str, String)> {
-    let known = load(dir);
+pub(crate) async fn flaws(rt: &Runtime, dir: &Path) -> Vec<(&'static str, String)> {
+    let known = load(rt, dir).await;
     let mut flaws = Vec::new();
     match &known {
-        Ok(None) if is_placed(dir) => flaws.push((NAME, "is gone".to_owned())),
+        Ok(None) if is_placed(rt, dir).await => flaws.push((NAME, "is gone".to_owned())),
         Ok(_) => {}
         Err(why) => flaws.push((NAME, why.clone())),
     }
-    match Member::load(dir) {
+    match Member::load(rt, dir).await {
         // The first release had none.
         Ok(None) if matches!(known, Ok(Some((VERSION, _)))) => {
             flaws.push((member::NAME, "is gone".to_owned()));
@@ -240,21 +265,20 @@ pub(crate) fn flaws(dir: &Path) -> Vec<(&'static str, String)> {
 }
 
 /// Whether a node has served from here, or was about to: the placement is written after `node.json`.
-fn is_placed(dir: &Path) -> bool {
-    dir.join(crate::data_dir::placement::NAME).exists()
+pub(crate) async fn is_placed(rt: &Runtime, dir: &Path) -> bool {
+    let read = rt.read_small(&dir.join(placement::NAME)).await;
+    !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-pub(crate) fn new_cluster() -> ClusterId {
+pub(crate) fn new_cluster(rt: &Runtime) -> ClusterId {
     let mut bytes = [0u8; 16];
-    for half in bytes.chunks_mut(8) {
-        Random::new(entropy()).fill(half);
-    }
+    rt.secret_random(&mut bytes);
     ClusterId::from_random(bytes)
 }
 
 /// The file's version, and what it says. None if there is no such file.
-fn load(dir: &Path) -> Result<Option<(u32, Identity)>, String> {
-    let bytes = match fs::read(dir.join(NAME)) {
+async fn load(rt: &Runtime, dir: &Path) -> Result<Option<(u32, Identity)>, String> {
+    let bytes = match rt.read_small(&dir.join(NAME)).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(format!("cannot be read ({error})")),
@@ -270,107 +294,126 @@ fn load(dir: &Path) -> Result<Option<(u32, Identity)>, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use corelog_cluster::LEVEL;
 
     use super::*;
     use crate::data_dir::sealed::seal;
 
-    fn alone(dir: &Path, wanted: Option<NodeId>) -> DirState {
-        let Ok(DirState::Blank(member)) = read_state(dir, wanted) else {
+    async fn alone(rt: &Runtime, dir: &Path, wanted: Option<NodeId>) -> DirState {
+        let Ok(DirState::Blank(member)) = read_state(rt, dir, wanted).await else {
             panic!("a new directory is blank");
         };
-        let (identity, member) = form_alone(dir, member, wanted).unwrap();
+        let (identity, member) = form_alone(rt, dir, member, wanted).await.unwrap();
         DirState::Member(identity, member)
     }
 
     /// Its logs may say two things until then.
-    #[test]
-    fn a_node_does_not_start_before_it_is_recovered_to_the_end() {
+    #[tokio::test(flavor = "local")]
+    async fn a_node_does_not_start_before_it_is_recovered_to_the_end() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let DirState::Member(identity, member) = alone(dir, None) else {
+        let DirState::Member(identity, member) = alone(rt, dir, None).await else {
             panic!("it is a member");
         };
-        let cluster = new_cluster();
+        let cluster = new_cluster(rt);
         let under_way = Member {
             recovers: Some(cluster),
             ..member.clone()
         };
-        under_way.save(dir).unwrap();
-        assert_eq!(known(dir), Ok((identity, under_way.clone())));
-        let is_refused = || read_state(dir, None).is_err_and(|why| why.contains("cut short"));
-        assert!(is_refused());
+        under_way.save(rt, dir).await.unwrap();
+        assert_eq!(known(rt, dir).await, Ok((identity, under_way.clone())));
+        let is_refused = async || {
+            read_state(rt, dir, None)
+                .await
+                .is_err_and(|why| why.contains("cut short"))
+        };
+        assert!(is_refused().await);
         let next = Identity {
             cluster,
             ..identity
         };
-        name(dir, next).unwrap();
-        assert!(is_refused());
-        store_recovered(dir, next, &member).unwrap();
-        assert_eq!(read_state(dir, None), Ok(DirState::Member(next, member)));
+        name(rt, dir, next).await.unwrap();
+        assert!(is_refused().await);
+        store_recovered(rt, dir, next, &member).await.unwrap();
+        assert_eq!(
+            read_state(rt, dir, None).await,
+            Ok(DirState::Member(next, member))
+        );
     }
 
-    #[test]
-    fn decided_once_and_kept() {
+    #[tokio::test(flavor = "local")]
+    async fn decided_once_and_kept() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let first = alone(dir.path(), Some(NodeId(4)));
+        let first = alone(rt, dir.path(), Some(NodeId(4))).await;
         let DirState::Member(identity, member) = &first else {
             panic!("{first:?}");
         };
         assert_eq!(identity.node, NodeId(4));
         assert_eq!(member.voters[0].incarnation, member.incarnation);
-        assert_eq!(read_state(dir.path(), None), Ok(first));
-        let refused = read_state(dir.path(), Some(NodeId(5))).unwrap_err();
+        assert_eq!(read_state(rt, dir.path(), None).await, Ok(first));
+        let refused = read_state(rt, dir.path(), Some(NodeId(5)))
+            .await
+            .unwrap_err();
         assert!(refused.contains("node 4, not 5"), "{refused}");
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), "{").unwrap();
-            let refused = read_state(dir.path(), None).unwrap_err();
+            let refused = read_state(rt, dir.path(), None).await.unwrap_err();
             assert!(
                 refused.contains("corrupt") && refused.contains(name),
                 "{refused}"
             );
             fs::remove_file(dir.path().join(name)).unwrap();
             if name == member::NAME {
-                let refused = read_state(dir.path(), None).unwrap_err();
+                let refused = read_state(rt, dir.path(), None).await.unwrap_err();
                 assert!(refused.contains("member.json is gone"), "{refused}");
             }
             fs::write(dir.path().join(name), text).unwrap();
         }
     }
 
-    #[test]
-    fn an_incarnation_is_kept_before_there_is_a_cluster() {
+    #[tokio::test(flavor = "local")]
+    async fn an_incarnation_is_kept_before_there_is_a_cluster() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let blank = read_state(dir.path(), None).unwrap();
-        assert_eq!(read_state(dir.path(), None).unwrap(), blank);
+        let blank = read_state(rt, dir.path(), None).await.unwrap();
+        assert_eq!(read_state(rt, dir.path(), None).await.unwrap(), blank);
         let other = tempfile::tempdir().unwrap();
-        assert_ne!(read_state(other.path(), None).unwrap(), blank);
+        assert_ne!(read_state(rt, other.path(), None).await.unwrap(), blank);
     }
 
-    #[test]
-    fn a_node_that_was_killed_while_it_joined_is_blank_again() {
+    #[tokio::test(flavor = "local")]
+    async fn a_node_that_was_killed_while_it_joined_is_blank_again() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let Ok(DirState::Blank(blank)) = read_state(dir.path(), None) else {
+        let Ok(DirState::Blank(blank)) = read_state(rt, dir.path(), None).await else {
             panic!("a new directory is blank");
         };
         let other = Member::new().alone(NodeId(1));
         let mut joining = other.clone();
         joining.incarnation = blank.incarnation;
         joining.learners = blank.clone().alone(NodeId(2)).voters;
-        joining.save(dir.path()).unwrap();
+        joining.save(rt, dir.path()).await.unwrap();
         assert_eq!(
-            read_state(dir.path(), None),
+            read_state(rt, dir.path(), None).await,
             Ok(DirState::Blank(blank.clone()))
         );
         // An initial member has given its word.
         joining.voters.append(&mut joining.learners);
-        joining.save(dir.path()).unwrap();
-        assert_eq!(read_state(dir.path(), None), Ok(DirState::Blank(joining)));
+        joining.save(rt, dir.path()).await.unwrap();
+        assert_eq!(
+            read_state(rt, dir.path(), None).await,
+            Ok(DirState::Blank(joining))
+        );
     }
 
-    #[test]
-    fn a_directory_of_the_first_release_gets_what_it_lacks() {
+    #[tokio::test(flavor = "local")]
+    async fn a_directory_of_the_first_release_gets_what_it_lacks() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let cluster = ClusterId([7; 16]);
         let old = Stored {
@@ -379,8 +422,8 @@ mod tests {
             cluster_id: cluster.to_string(),
         };
         fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
-        assert_eq!(flaws(dir.path()), []);
-        let Ok(DirState::Member(identity, member)) = read_state(dir.path(), None) else {
+        assert_eq!(flaws(rt, dir.path()).await, []);
+        let Ok(DirState::Member(identity, member)) = read_state(rt, dir.path(), None).await else {
             panic!("it has a node");
         };
         let node = NodeId(3);
@@ -390,35 +433,36 @@ mod tests {
             (member.voters[0].replica.node, member.voters[0].replica.id),
             (node, 1)
         );
-        assert_eq!(load(dir.path()).unwrap(), Some((2, identity)));
+        assert_eq!(load(rt, dir.path()).await.unwrap(), Some((2, identity)));
         // Killed between the two files: the incarnation stays.
         fs::write(dir.path().join(NAME), seal(&old).unwrap()).unwrap();
         assert_eq!(
-            read_state(dir.path(), None),
+            read_state(rt, dir.path(), None).await,
             Ok(DirState::Member(identity, member))
         );
-        assert_eq!(load(dir.path()).unwrap(), Some((2, identity)));
+        assert_eq!(load(rt, dir.path()).await.unwrap(), Some((2, identity)));
     }
 
-    #[test]
-    fn files_of_a_newer_version_are_no_damage() {
+    #[tokio::test(flavor = "local")]
+    async fn files_of_a_newer_version_are_no_damage() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        let _ = alone(dir.path(), None);
+        let _ = alone(rt, dir.path(), None).await;
         let newer = br#"{"version":9,"surprise":true}"#;
         for name in [NAME, member::NAME] {
             let text = fs::read(dir.path().join(name)).unwrap();
             fs::write(dir.path().join(name), newer).unwrap();
-            let refused = read_state(dir.path(), None).unwrap_err();
+            let refused = read_state(rt, dir.path(), None).await.unwrap_err();
             assert!(refused.contains("start the newer version"), "{refused}");
             assert!(!refused.contains("restore"), "{refused}");
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let Ok(DirState::Member(_, mut member)) = read_state(dir.path(), None) else {
+        let Ok(DirState::Member(_, mut member)) = read_state(rt, dir.path(), None).await else {
             panic!("it has a node");
         };
         member.level = LEVEL + 1;
-        member.save(dir.path()).unwrap();
-        let refused = read_state(dir.path(), None).unwrap_err();
+        member.save(rt, dir.path()).await.unwrap();
+        let refused = read_state(rt, dir.path(), None).await.unwrap_err();
         let level = format!("level {}", LEVEL + 1);
         assert!(refused.contains(&level), "{refused}");
     }

@@ -13,12 +13,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use corelog_base::{Member as Replica, NodeId, entropy, succeeds};
+use corelog_base::{Member as Replica, NodeId, succeeds};
 use corelog_cluster::{ClusterId, LEVEL, LEVELS};
 use corelog_peers::{ClusterView, MemberInfo, Stage};
+use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::sealed::{unseal_at, write};
 
 pub(crate) const NAME: &str = "member.json";
@@ -104,9 +104,9 @@ struct StoredPeer {
 
 impl Member {
     /// Of a directory that is made now.
-    pub(crate) fn new() -> Self {
+    pub(crate) fn blank(random: u64) -> Self {
         Self {
-            incarnation: entropy().max(1),
+            incarnation: random.max(1),
             // The cluster may stay at it for now, and this node get an earlier version again.
             level: *LEVELS.start(),
             name: None,
@@ -116,6 +116,11 @@ impl Member {
             recovers: None,
             tls: Stage::Off,
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn new() -> Self {
+        Self::blank(corelog_base::entropy())
     }
 
     /// The only node of its cluster.
@@ -240,8 +245,26 @@ impl Member {
     ///
     /// # Errors
     /// What is wrong with the file, as the end of a sentence that begins with its name.
-    pub(crate) fn load(dir: &Path) -> Result<Option<Self>, String> {
-        let bytes = match fs::read(dir.join(NAME)) {
+    pub(crate) async fn load(rt: &Runtime, dir: &Path) -> Result<Option<Self>, String> {
+        Self::parse(rt.read_small(&dir.join(NAME)).await)
+    }
+
+    /// As [`Member::load`], for the checks of settings before a node starts. It blocks.
+    pub(crate) fn peek(dir: &Path) -> Result<Option<Self>, String> {
+        Self::parse(fs::read(dir.join(NAME)))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn put(&self, dir: &Path) {
+        fs::write(
+            dir.join(NAME),
+            super::sealed::seal(&Stored::from(self)).unwrap(),
+        )
+        .unwrap();
+    }
+
+    fn parse(read: io::Result<Vec<u8>>) -> Result<Option<Self>, String> {
+        let bytes = match read {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("cannot be read ({error})")),
@@ -255,15 +278,11 @@ impl Member {
     ///
     /// # Errors
     /// What failed, with the file's name.
-    pub(crate) fn save(&self, dir: &Path) -> Result<(), String> {
+    pub(crate) async fn save(&self, rt: &Runtime, dir: &Path) -> Result<(), String> {
         let shown = dir.join(NAME);
-        write(dir, NAME, &Stored::from(self)).map_err(|e| format!("write {}: {e}", shown.display()))
-    }
-
-    /// As [`Member::save`], for the housekeeping thread; see [`on_disk`].
-    pub(crate) async fn persist(&self, dir: &Path) -> Result<(), String> {
-        let (member, dir) = (self.clone(), dir.to_owned());
-        on_disk(move || member.save(&dir)).await
+        write(rt, dir, NAME, &Stored::from(self))
+            .await
+            .map_err(|e| format!("write {}: {e}", shown.display()))
     }
 }
 
@@ -398,8 +417,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_version() {
+    #[tokio::test(flavor = "local")]
+    async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_version() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let peer =
             r#"{"id":1,"node":1,"name":"a:1","incarnation":"000000000000000b","address":null}"#;
@@ -409,7 +429,7 @@ mod tests {
                 r#"{{"version":{version},"incarnation":"000000000000000b","level":2,"name":"a:1","voters":[{peer}]{more}}}"#
             );
             fs::write(dir.path().join(NAME), text).unwrap();
-            let member = Member::load(dir.path()).unwrap().unwrap();
+            let member = Member::load(rt, dir.path()).await.unwrap().unwrap();
             assert_eq!((member.level, member.replaces), (2, version == 2));
             assert_eq!(member.me().unwrap().replica.id, 1);
             assert_eq!(Stored::from(&member).version, version);
@@ -417,13 +437,13 @@ mod tests {
             let grown =
                 member.update_from(&member_list(vec![introduced(1, "", 11, false), b]), None);
             assert_eq!(Stored::from(&grown).version, 3);
-            grown.save(dir.path()).unwrap();
-            assert_eq!(Member::load(dir.path()), Ok(Some(grown.clone())));
+            grown.save(rt, dir.path()).await.unwrap();
+            assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(grown.clone())));
             let tls = Stage::Dial;
             let secured = Member { tls, ..grown };
             assert_eq!(Stored::from(&secured).version, 5);
-            secured.save(dir.path()).unwrap();
-            assert_eq!(Member::load(dir.path()), Ok(Some(secured)));
+            secured.save(rt, dir.path()).await.unwrap();
+            assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(secured)));
         }
     }
 

@@ -10,11 +10,12 @@
 //! that there is metadata on the disk: a start that finds none then must not take the node for a new one.
 //! Version 1 has no such field, because it was written when there was metadata.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
 use corelog_log::JournalId;
+use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
 use crate::data_dir::sealed::{unseal_at, write};
@@ -51,8 +52,8 @@ impl Placement {
     ///
     /// # Errors
     /// If the file cannot be read or is not what `commit` writes.
-    pub(crate) fn load(dir: &Path) -> io::Result<Option<Self>> {
-        let bytes = match fs::read(dir.join(NAME)) {
+    pub(crate) async fn load(rt: &Runtime, dir: &Path) -> io::Result<Option<Self>> {
+        let bytes = match rt.read_small(&dir.join(NAME)).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -73,12 +74,12 @@ impl Placement {
     /// What was loaded is durable when this returns: a kill may have come between its rename and the
     /// flush of the folder, and a power loss would bring the one before back, whose journals are
     /// about to go.
-    pub(crate) fn make_sure(dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+    pub(crate) async fn make_sure(rt: &Runtime, dir: &Path) -> io::Result<()> {
+        rt.sync_dir(dir).await
     }
 
     /// Durable when it returns.
-    pub(crate) fn commit(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) async fn commit(&self, rt: &Runtime, dir: &Path) -> io::Result<()> {
         let stored = Stored {
             version: VERSION,
             epoch: self.epoch,
@@ -89,18 +90,16 @@ impl Placement {
                 .map(|id| format!("{:016x}", id.0))
                 .collect(),
         };
-        write(dir, NAME, &stored)
+        write(rt, dir, NAME, &stored).await
     }
 
     /// What is right for this number of cores: as before, or fresh journals under a new epoch.
-    pub(crate) fn for_cores(before: Option<&Self>, cores: u16) -> Self {
+    pub(crate) fn for_cores(rt: &Runtime, before: Option<&Self>, cores: u16) -> Self {
         match before {
             Some(before) if before.journals.len() == usize::from(cores) => before.clone(),
             _ => Self {
                 epoch: before.map_or(0, |before| before.epoch) + 1,
-                journals: (0..cores)
-                    .map(|_| JournalId(corelog_base::entropy()))
-                    .collect(),
+                journals: (0..cores).map(|_| JournalId(rt.random())).collect(),
                 finished: before.is_some_and(|before| before.finished),
             },
         }
@@ -130,14 +129,14 @@ pub(crate) fn unshare(dir: &Path, journals: &[JournalId]) {
 }
 
 /// The journals that are there, whatever the placement says.
-pub(crate) fn journals(dir: &Path) -> io::Result<Vec<JournalId>> {
-    let entries = match fs::read_dir(dir.join("journal")) {
+pub(crate) async fn journals(rt: &Runtime, dir: &Path) -> io::Result<Vec<JournalId>> {
+    let entries = match rt.read_dir(&dir.join("journal")).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
     let mut found = Vec::new();
     for entry in entries {
-        let name = entry?.file_name();
+        let name = entry.name;
         let id = name.to_str().and_then(|n| u64::from_str_radix(n, 16).ok());
         found.extend(id.map(JournalId));
     }
@@ -148,36 +147,39 @@ pub(crate) fn journals(dir: &Path) -> io::Result<Vec<JournalId>> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn kept_until_the_number_of_cores_changes() {
+    #[tokio::test(flavor = "local")]
+    async fn kept_until_the_number_of_cores_changes() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(Placement::load(dir.path()).unwrap(), None);
-        let first = Placement::for_cores(None, 2);
-        first.commit(dir.path()).unwrap();
-        let loaded = Placement::load(dir.path()).unwrap();
+        assert_eq!(Placement::load(rt, dir.path()).await.unwrap(), None);
+        let first = Placement::for_cores(rt, None, 2);
+        first.commit(rt, dir.path()).await.unwrap();
+        let loaded = Placement::load(rt, dir.path()).await.unwrap();
         assert_eq!(loaded.as_ref(), Some(&first));
-        assert_eq!(Placement::for_cores(loaded.as_ref(), 2), first);
-        let other = Placement::for_cores(loaded.as_ref(), 3);
+        assert_eq!(Placement::for_cores(rt, loaded.as_ref(), 2), first);
+        let other = Placement::for_cores(rt, loaded.as_ref(), 3);
         assert_eq!((other.epoch, other.journals.len()), (2, 3));
         assert!(other.journals.iter().all(|id| !first.journals.contains(id)));
     }
 
-    #[test]
-    fn one_of_the_first_release_was_finished() {
+    #[tokio::test(flavor = "local")]
+    async fn one_of_the_first_release_was_finished() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let old = "{\"version\":1,\"epoch\":4,\"journals\":[\"00000000000000ff\"]}";
         fs::write(dir.path().join(NAME), old).unwrap();
-        let loaded = Placement::load(dir.path()).unwrap().unwrap();
-        assert!(loaded.finished && !Placement::for_cores(None, 1).finished);
+        let loaded = Placement::load(rt, dir.path()).await.unwrap().unwrap();
+        assert!(loaded.finished && !Placement::for_cores(rt, None, 1).finished);
         assert_eq!((loaded.epoch, loaded.journals), (4, vec![JournalId(255)]));
     }
 
-    #[test]
-    fn a_damaged_file_is_an_error() {
+    #[tokio::test(flavor = "local")]
+    async fn a_damaged_file_is_an_error() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         for text in ["", "{}", "{\"version\":3,\"epoch\":1,\"journals\":[]}"] {
             fs::write(dir.path().join(NAME), text).unwrap();
-            assert!(Placement::load(dir.path()).is_err(), "{text:?}");
+            assert!(Placement::load(rt, dir.path()).await.is_err(), "{text:?}");
         }
     }
 }

@@ -4,13 +4,12 @@
 //! With it, a later start ends at once, also if no member answers. The file only saves asking: a start that can't
 //! read it, or whose program doesn't know it, hears the same from the members.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use corelog_rt::{Runtime, timeout};
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::sealed::{unseal_at, write};
 
@@ -37,10 +36,9 @@ impl Stored {
 }
 
 /// Writes it down, if the disk allows that.
-pub(crate) async fn note(dir: &Path, identity: Identity) {
-    let (path, dir) = (dir.join(NAME), dir.to_owned());
-    let written = on_disk(move || write(&dir, NAME, &Stored::of(identity)));
-    let why = match tokio::time::timeout(WRITE_MAX, written).await {
+pub(crate) async fn note(rt: &Runtime, dir: &Path, identity: Identity) {
+    let (path, stored) = (dir.join(NAME), Stored::of(identity));
+    let why = match timeout(rt, WRITE_MAX, write(rt, dir, NAME, &stored)).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the disk hangs".to_owned(),
@@ -52,8 +50,8 @@ pub(crate) async fn note(dir: &Path, identity: Identity) {
 }
 
 /// False for a node that was recovered since, because that one has another cluster.
-pub(crate) fn is_noted(dir: &Path, identity: Identity) -> bool {
-    let bytes = fs::read(dir.join(NAME)).unwrap_or_default();
+pub(crate) async fn is_noted(rt: &Runtime, dir: &Path, identity: Identity) -> bool {
+    let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
     unseal_at::<Stored>(&bytes, VERSION).is_ok_and(|stored| stored == Stored::of(identity))
 }
 
@@ -73,19 +71,20 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_removal_counts_for_its_own_cluster_only() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let of = |cluster| Identity {
             node: NodeId(2),
             cluster: ClusterId([cluster; 16]),
         };
-        assert!(!is_noted(dir, of(7)));
-        note(dir, of(7)).await;
-        assert!(is_noted(dir, of(7)));
-        assert!(!is_noted(dir, of(8)), "it was recovered since");
-        fs::write(dir.join(NAME), "{").unwrap();
-        assert!(!is_noted(dir, of(7)), "the members say it again");
+        assert!(!is_noted(rt, dir, of(7)).await);
+        note(rt, dir, of(7)).await;
+        assert!(is_noted(rt, dir, of(7)).await);
+        assert!(!is_noted(rt, dir, of(8)).await, "it was recovered since");
+        std::fs::write(dir.join(NAME), "{").unwrap();
+        assert!(!is_noted(rt, dir, of(7)).await, "the members say it again");
     }
 }

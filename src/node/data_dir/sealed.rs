@@ -3,10 +3,10 @@
 //! The field `crc32c`, 8 hex digits, is the sum of the object without it, written with its keys in
 //! order and without spaces. Files of builds that had no such field are read without a check.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
+use corelog_rt::Runtime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -58,13 +58,13 @@ pub(crate) fn unseal_at<T: DeserializeOwned>(bytes: &[u8], newest: u32) -> Resul
 }
 
 /// Replaces a file of the directory by a sealed object. Durable when it returns.
-pub(crate) fn write<T: Serialize>(dir: &Path, name: &str, stored: &T) -> io::Result<()> {
-    let new = dir.join(format!("{name}.new"));
-    let mut file = File::create(&new)?;
-    file.write_all(&seal(stored)?)?;
-    file.sync_all()?;
-    fs::rename(&new, dir.join(name))?;
-    File::open(dir)?.sync_all()
+pub(crate) async fn write<T: Serialize>(
+    rt: &Runtime,
+    dir: &Path,
+    name: &str,
+    stored: &T,
+) -> io::Result<()> {
+    rt.write_small(&dir.join(name), seal(stored)?).await
 }
 
 /// Keys are in order: the map of a `Value` is sorted.

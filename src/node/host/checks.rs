@@ -2,9 +2,10 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use corelog_rt::{HeldPort, probe_direct_io, raise_descriptor_limit};
+use corelog_base::Monotonic;
+use corelog_rt::{HeldPort, Runtime, probe_direct_io, raise_descriptor_limit};
 
 use crate::config::Settings;
 use crate::config::settings::CoreChoice;
@@ -130,16 +131,17 @@ fn ranges(cpus: &[usize]) -> String {
 /// # Errors
 /// A port that is still taken after [`PORT_WAIT_MAX`].
 pub(crate) async fn hold_ports(
+    rt: &Runtime,
     settings: &Settings,
     peers: Option<SocketAddr>,
     cores: u16,
 ) -> Result<Vec<HeldPort>, String> {
-    let deadline = Instant::now() + PORT_WAIT_MAX;
+    let deadline = rt.now() + PORT_WAIT_MAX;
     let shared = own_ports(settings, peers, cores)?;
     own_ports_differ(&with_metrics(&shared, settings), settings.http_listen)?;
     let mut held = Vec::with_capacity(shared.len());
     for (setting, address) in shared {
-        held.push(hold_port(setting, address, deadline).await?);
+        held.push(hold_port(rt, setting, address, deadline).await?);
     }
     Ok(held)
 }
@@ -174,15 +176,15 @@ pub(crate) fn check_ports(
 ///
 /// # Errors
 /// It is still taken after [`PORT_WAIT_MAX`].
-pub(crate) async fn wait_for_http_port(settings: &Settings) -> Result<(), String> {
-    let deadline = Instant::now() + PORT_WAIT_MAX;
-    let held = hold_port("http.listen", settings.http_listen, deadline).await;
+pub(crate) async fn wait_for_http_port(rt: &Runtime, settings: &Settings) -> Result<(), String> {
+    let deadline = rt.now() + PORT_WAIT_MAX;
+    let held = hold_port(rt, "http.listen", settings.http_listen, deadline).await;
     held.map(drop)
 }
 
 /// The same for `metrics.listen`.
-pub(crate) async fn wait_for_metrics_port(address: SocketAddr) -> Result<(), String> {
-    let held = hold_port("metrics.listen", address, Instant::now() + PORT_WAIT_MAX).await;
+pub(crate) async fn wait_for_metrics_port(rt: &Runtime, address: SocketAddr) -> Result<(), String> {
+    let held = hold_port(rt, "metrics.listen", address, rt.now() + PORT_WAIT_MAX).await;
     held.map(drop)
 }
 
@@ -216,19 +218,20 @@ fn own_ports(
 /// somebody else has one of them. `patience` is how long the needed ports have taken: those of an earlier process of
 /// this node become free together.
 pub(crate) async fn hold_if_free(
+    rt: &Runtime,
     settings: &Settings,
     own: PeerAddress,
     cores: u16,
     patience: Duration,
 ) -> Option<(PeerAddress, Vec<HeldPort>)> {
-    let deadline = Instant::now() + patience;
+    let deadline = rt.now() + patience;
     let ports = core_ports(own.listen, cores).ok()?;
     let mut all = own_ports(settings, None, cores).ok()?;
     all.extend(ports.iter().map(|port| (PEERS, *port)));
     own_ports_differ(&with_metrics(&all, settings), settings.http_listen).ok()?;
     let mut held = Vec::with_capacity(ports.len());
     for port in ports {
-        match hold_port(PEERS, port, deadline).await {
+        match hold_port(rt, PEERS, port, deadline).await {
             Ok(port) => held.push(port),
             Err(_) => {
                 tracing::info!("no other node can join this one: {port} is taken");
@@ -262,19 +265,20 @@ fn own_ports_differ(shared: &[(&str, SocketAddr)], http: SocketAddr) -> Result<(
 }
 
 async fn hold_port(
+    rt: &Runtime,
     setting: &str,
     address: SocketAddr,
-    deadline: Instant,
+    deadline: Monotonic,
 ) -> Result<HeldPort, String> {
     loop {
         match HeldPort::take(address) {
             Ok(held) => return Ok(held),
-            Err(e) if Instant::now() >= deadline => {
+            Err(e) if rt.now() >= deadline => {
                 return Err(format!(
                     "cannot listen on {address}: {e}. Stop what uses it, or choose another {setting}"
                 ));
             }
-            Err(_) => tokio::time::sleep(PORT_LOOK_EVERY).await,
+            Err(_) => rt.sleep(PORT_LOOK_EVERY).await,
         }
     }
 }
@@ -330,17 +334,19 @@ mod tests {
         assert!(core_ports(first, 3).unwrap_err().contains("3 cores"));
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_taken_port_is_told_with_its_setting() {
+        let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
-        let refused = hold_port("kafka.listen", address, Instant::now()).await;
+        let refused = hold_port(rt, "kafka.listen", address, rt.now()).await;
         let refused = refused.err().unwrap();
         assert!(refused.contains("choose another kafka.listen"), "{refused}");
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_node_alone_needs_no_port_for_others() {
+        let rt = &Runtime::housekeeping();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let mut settings = Settings::default();
@@ -349,7 +355,7 @@ mod tests {
             name: format!("127.0.0.1:{port}").parse().unwrap(),
             listen: taken.local_addr().unwrap(),
         };
-        let held = async || hold_if_free(&settings, own.clone(), 1, Duration::ZERO).await;
+        let held = async || hold_if_free(rt, &settings, own.clone(), 1, Duration::ZERO).await;
         assert!(held().await.is_none());
         drop(taken);
         assert!(held().await.is_some_and(|(held, _)| held == own));

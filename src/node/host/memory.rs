@@ -10,6 +10,7 @@ use corelog_peers::connections_between;
 
 use crate::config::Settings;
 use crate::config::protocols::ListenerKind;
+use crate::host::machine::Resources;
 
 /// Code, stacks, rings, HTTP, a decompressed batch's growth, and what the allocator keeps.
 const BASE_BYTES: u64 = 128 << 20;
@@ -32,10 +33,10 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub(crate) fn of_host(descriptors: u64) -> Self {
+    pub(crate) fn of(resources: Resources) -> Self {
         Self {
-            memory_bytes: memory_bytes(Path::new("/")),
-            descriptors,
+            memory_bytes: resources.memory_bytes,
+            descriptors: resources.descriptors,
         }
     }
 
@@ -115,7 +116,7 @@ fn core_bytes(settings: &Settings) -> u64 {
 
 /// The least of what the host has and what the process's cgroups allow. What cannot be read does
 /// not bound.
-fn memory_bytes(root: &Path) -> u64 {
+pub(crate) fn memory_bytes(root: &Path) -> u64 {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let groups = read("proc/self/cgroup");
     let mut least = total_bytes(&read("proc/meminfo")).unwrap_or(u64::MAX);

@@ -1,8 +1,9 @@
 //! Which of the names in `--join` is this node, and where it listens.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+
+use corelog_rt::{Runtime, Task, timeout};
 
 use crate::config::Settings;
 use crate::config::listeners::HostPort;
@@ -13,7 +14,7 @@ use crate::host::{default_ports, default_route};
 /// Of several nodes on one machine, the first has this port.
 const PEERS_PORT: u16 = 9292;
 /// A name server that is silent for longer is taken for one that does not know.
-const RESOLVE_MAX: Duration = Duration::from_secs(5);
+pub(crate) const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
 /// This node among others.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +41,7 @@ struct Resolution {
 /// # Errors
 /// What to add to the command line.
 pub(crate) async fn locate(
+    rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
     last: Option<IpAddr>,
@@ -61,7 +63,7 @@ pub(crate) async fn locate(
             listen,
         },
         (names, listen) => {
-            let led = resolve_all(names, last, others).await;
+            let led = resolve_all(rt, names, last, others).await;
             let listen = listen.or_else(|| listen_beside_clients(settings, &led));
             find(&led, listen, settings.peers_advertise.as_ref())?
         }
@@ -84,8 +86,13 @@ pub(crate) enum Fit {
 }
 
 /// `last` is where the name has led before.
-pub(crate) async fn fit(name: &PeerName, last: Option<IpAddr>, listen: Option<SocketAddr>) -> Fit {
-    Resolution::find(name.clone(), last).await.fit(listen)
+pub(crate) async fn fit(
+    rt: &Runtime,
+    name: &PeerName,
+    last: Option<IpAddr>,
+    listen: Option<SocketAddr>,
+) -> Fit {
+    Resolution::find(rt, name.clone(), last).await.fit(listen)
 }
 
 /// Whether a blank node is one of those that it names.
@@ -100,10 +107,11 @@ pub(crate) enum Match {
 /// # Errors
 /// It is not clear which of them it is.
 pub(crate) async fn find_among(
+    rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
 ) -> Result<Match, String> {
-    let led = resolve_all(names, None, &[]).await;
+    let led = resolve_all(rt, names, None, &[]).await;
     let found = pick(
         led,
         settings.peers_listen,
@@ -152,13 +160,14 @@ fn pick(
 /// # Errors
 /// What to add to the command line.
 pub(crate) async fn facing(
+    rt: &Runtime,
     settings: &mut Settings,
     member: &PeerName,
 ) -> Result<PeerAddress, String> {
     let own = match (settings.peers_advertise.clone(), settings.peers_listen) {
         (Some(name), listen) => {
-            let others = resolve(member).await.unwrap_or_default();
-            let led = resolve_all(std::slice::from_ref(&name), None, &others).await;
+            let others = resolve(rt, member).await.unwrap_or_default();
+            let led = resolve_all(rt, std::slice::from_ref(&name), None, &others).await;
             find(&led, listen, Some(&name))?
         }
         (None, Some(listen)) if !listen.ip().is_unspecified() => PeerAddress {
@@ -166,9 +175,9 @@ pub(crate) async fn facing(
             listen,
         },
         (None, listen) => {
-            let addresses = resolve(member).await;
+            let addresses = resolve(rt, member).await;
             let address = addresses.map_err(|why| format!("{member}: {why}"))?[0];
-            let from = source(SocketAddr::new(address, member.port));
+            let from = rt.source_address(address);
             let from =
                 from.map_err(|e| format!("find this machine's address for {member}: {e}"))?;
             let port = listen.map_or(PEERS_PORT, |listen| listen.port());
@@ -226,34 +235,22 @@ fn default_kafka_listener(settings: &mut Settings, own: &PeerAddress) {
     }
 }
 
-/// The address of this machine from which it reaches another one. Nothing is sent.
-fn source(to: SocketAddr) -> io::Result<IpAddr> {
-    let any: SocketAddr = match to {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any)?;
-    socket.connect(to)?;
-    Ok(socket.local_addr()?.ip())
-}
-
 /// Resolves all names at once, because each may wait for a silent name server. `others` are addresses of other nodes.
 async fn resolve_all(
+    rt: &Runtime,
     names: &[PeerName],
     last: Option<IpAddr>,
     others: &[IpAddr],
 ) -> Vec<Resolution> {
-    let tasks = names
-        .iter()
-        .map(|name| tokio::spawn(Resolution::find(name.clone(), last)));
-    let mut led = Vec::with_capacity(names.len());
-    for task in tasks.collect::<Vec<_>>() {
-        led.push(task.await.expect("it does not panic, and nobody aborts it"));
-    }
+    let find = async move |rt: &Runtime, name| Resolution::find(rt, name, last).await;
+    let mut led = Task::for_each(rt, names.to_vec(), find).await;
     if led.iter().any(|one| one.here.len() > 1) {
         let named = led.iter().flat_map(|one| one.addresses.iter().flatten());
-        let remote = named.chain(others).copied().filter(|at| !is_here(*at));
-        let from = |to| source(SocketAddr::new(to, PEERS_PORT)).ok();
+        let remote = named
+            .chain(others)
+            .copied()
+            .filter(|at| !rt.has_address(*at));
+        let from = |to| rt.source_address(to).ok();
         let facing: Vec<IpAddr> = remote.filter_map(from).collect();
         let outward = default_route::gateway().and_then(from);
         led.iter_mut()
@@ -275,9 +272,8 @@ fn prefer(here: &mut [IpAddr], facing: &[IpAddr], outward: Option<IpAddr>) {
 ///
 /// # Errors
 /// Why it leads nowhere.
-pub(crate) async fn resolve(name: &PeerName) -> Result<Vec<IpAddr>, String> {
-    let found = tokio::net::lookup_host((name.host.as_str(), name.port));
-    match tokio::time::timeout(RESOLVE_MAX, found).await {
+pub(crate) async fn resolve(rt: &Runtime, name: &PeerName) -> Result<Vec<IpAddr>, String> {
+    match timeout(rt, RESOLVE_MAX, rt.resolve(&name.host)).await {
         Ok(found) => in_order(found),
         Err(_) => Err(format!("{UNRESOLVED}: no name server answers")),
     }
@@ -285,13 +281,13 @@ pub(crate) async fn resolve(name: &PeerName) -> Result<Vec<IpAddr>, String> {
 
 impl Resolution {
     /// A name that leads nowhere at the moment is taken to lead where it did last.
-    async fn find(name: PeerName, last: Option<IpAddr>) -> Self {
-        let addresses = resolve(&name).await;
+    async fn find(rt: &Runtime, name: PeerName, last: Option<IpAddr>) -> Self {
+        let addresses = resolve(rt, &name).await;
         let addresses = addresses.or_else(|why| last.map(|last| vec![last]).ok_or(why));
         let here = addresses.iter().flatten().copied();
         Self {
             name,
-            here: here.filter(|address| is_here(*address)).collect(),
+            here: here.filter(|address| rt.has_address(*address)).collect(),
             addresses,
         }
     }
@@ -331,18 +327,6 @@ impl Resolution {
             Err(why) => format!("{name}: {why}"),
         }
     }
-}
-
-/// With `ip_nonlocal_bind`, any address can be bound. But IPv4 has no route from an address of another machine, and
-/// IPv6 reaches an own address from that same address. A socket for datagrams takes no port from anybody, and nothing
-/// is sent.
-fn is_here(address: IpAddr) -> bool {
-    let to = SocketAddr::new(address, PEERS_PORT);
-    UdpSocket::bind((address, 0)).is_ok_and(|socket| match address {
-        _ if address.is_loopback() => true,
-        IpAddr::V4(_) => socket.connect(to).is_ok(),
-        IpAddr::V6(_) => source(to).is_ok_and(|from| from == address),
-    })
 }
 
 fn find(

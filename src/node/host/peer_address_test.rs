@@ -118,15 +118,16 @@ fn a_founder_that_does_not_resolve_is_not_blamed_on_the_hosts_file() {
     assert!(why.starts_with(says), "{why}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
+    let rt = &Runtime::housekeeping();
     let names = crate::config::peer_name::names("no-such-node.invalid:9292").unwrap();
     let find = async |last: &str, listen: &[&str]| {
         let mut settings = Settings::default();
         for listen in listen {
             settings.set("peers.listen", listen).unwrap();
         }
-        let own = locate(&mut settings, &names, last.parse().ok(), &[]).await;
+        let own = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
         own.map(|own| own.unwrap().listen.to_string())
     };
     assert_eq!(find("127.0.0.1", &[]).await, Ok("127.0.0.1:9292".into()));
@@ -134,7 +135,7 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     for last in ["", "192.0.2.1"] {
         let mut settings = Settings::default();
         settings.set("kafka.listen", "0.0.0.0:7").unwrap();
-        let own = locate(&mut settings, &names, last.parse().ok(), &[]).await;
+        let own = locate(rt, &mut settings, &names, last.parse().ok(), &[]).await;
         assert_eq!(own.unwrap().unwrap().listen.to_string(), "0.0.0.0:9292");
         let refused = find(last, &[]).await.unwrap_err();
         assert!(refused.contains("--listen-peers ADDRESS:9292"), "{refused}");
@@ -143,15 +144,16 @@ async fn a_member_listens_where_it_did_while_its_name_is_unknown() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_node_that_nobody_names_is_told_by_its_address() {
+    let rt = &Runtime::housekeeping();
     let member: PeerName = "localhost:9292".parse().unwrap();
     let check = async |set: &[(&str, &str)], expected: [&str; 2]| {
         let mut settings = Settings::default();
         for (name, value) in set {
             settings.set(name, value).unwrap();
         }
-        let own = facing(&mut settings, &member).await.unwrap();
+        let own = facing(rt, &mut settings, &member).await.unwrap();
         assert_eq!([own.name.to_string(), own.listen.to_string()], expected);
         settings.listeners().unwrap()[0].host.clone()
     };
@@ -167,8 +169,9 @@ async fn a_node_that_nobody_names_is_told_by_its_address() {
     assert_eq!(told, "localhost");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_blank_node_may_be_none_of_those_that_it_names() {
+    let rt = &Runtime::housekeeping();
     // An address for documentation belongs to no machine.
     let find = async |names: &str, listen: Option<&str>| {
         let mut settings = Settings::default();
@@ -176,7 +179,7 @@ async fn a_blank_node_may_be_none_of_those_that_it_names() {
             settings.set("peers.listen", listen).unwrap();
         }
         let names = crate::config::peer_name::names(names).unwrap();
-        match find_among(&mut settings, &names).await.unwrap() {
+        match find_among(rt, &mut settings, &names).await.unwrap() {
             Match::Here(own) => own.name.to_string(),
             Match::Elsewhere(why) => why,
         }
@@ -215,11 +218,12 @@ fn a_node_alone_listens_for_others_beside_its_clients() {
     check(&[anywhere, ("kafka.advertise", "0.0.0.0:8")], None);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn clients_are_served_under_the_same_name() {
+    let rt = &Runtime::housekeeping();
     let mut settings = Settings::default();
     let names = crate::config::peer_name::names("localhost:9292,localhost:9392").unwrap();
-    let own = locate(&mut settings, &names, None, &[]).await;
+    let own = locate(rt, &mut settings, &names, None, &[]).await;
     let own = own.unwrap().unwrap();
     assert_eq!(own.name.to_string(), "localhost:9292");
     let listeners = settings.listeners().unwrap();
@@ -228,7 +232,7 @@ async fn clients_are_served_under_the_same_name() {
     let mut settings = Settings::default();
     settings.set("kafka.listen", "127.0.0.1:7").unwrap();
     settings.set("kafka.advertise", "x:8").unwrap();
-    locate(&mut settings, &names, None, &[]).await.unwrap();
+    locate(rt, &mut settings, &names, None, &[]).await.unwrap();
     let listeners = settings.listeners().unwrap();
     assert_eq!(listeners[0].at.port(), 7);
     assert_eq!(told(&listeners[0]), "PLAINTEXT://x:8");

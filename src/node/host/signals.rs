@@ -20,14 +20,6 @@ impl Signals {
         })
     }
 
-    /// What comes of this part of the start, unless a signal ends the broker first.
-    pub(crate) async fn unless<O>(&mut self, part: impl Future<Output = O>) -> Result<O, String> {
-        tokio::select! {
-            done = part => Ok(done),
-            () = self.next() => Err("stopped while starting".into()),
-        }
-    }
-
     /// A signal that ends the broker. SIGHUP is none: it comes from terminals that close, and from
     /// people who want settings to be read again. Cancel-safe.
     pub(crate) async fn next(&mut self) {

@@ -31,21 +31,16 @@ const ALIVE: &str = "WATCHDOG=1";
 /// The node's side. Does nothing where no service manager listens.
 pub(crate) struct Systemd(watch::Sender<Node>);
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Node {
     phase: Phase,
-    /// None while the node is still loading its certificates.
-    board: Option<Arc<Board>>,
+    board: Arc<Board>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 enum Phase {
-    #[default]
     Starting,
-    Serving {
-        status: String,
-        cores: Cores,
-    },
+    Serving { status: String, cores: Cores },
     Stopping,
 }
 
@@ -58,20 +53,17 @@ pub(crate) enum Cores {
 
 impl Systemd {
     /// Call it on the housekeeping thread.
-    pub(crate) fn start() -> Self {
-        let (node, seen) = watch::channel(Node::default());
+    pub(crate) fn start(board: Arc<Board>) -> Self {
+        let (node, seen) = watch::channel(Node {
+            phase: Phase::Starting,
+            board,
+        });
         match Manager::of_environment() {
             Ok(Some(manager)) => drop(tokio::spawn(manager.attend(seen))),
             Ok(None) => {}
             Err(error) => tracing::warn!(%error, "systemd cannot be told of this node"),
         }
         Self(node)
-    }
-
-    /// From now on the status is what `/ready` says.
-    pub(crate) fn show(&self, board: &Arc<Board>) {
-        self.0
-            .send_modify(|node| node.board = Some(Arc::clone(board)));
     }
 
     /// Clients are served. `status` is shown while `/ready` has no complaint.
@@ -126,7 +118,7 @@ impl Manager {
         let (started, mut told, mut has_warned) = (Instant::now(), Told::default(), false);
         loop {
             let Node { phase, board } = seen.borrow_and_update().clone();
-            let unready = board.map_or(Some("starting".into()), |board| board.unready());
+            let unready = board.unready();
             for message in told.due(&phase, unready, started.elapsed()) {
                 match self.send(&message) {
                     Ok(()) => told.note(message),

@@ -36,16 +36,16 @@ impl Logins {
     ///
     /// # Errors
     /// A file can't be read.
-    pub(crate) async fn start(settings: &Settings) -> Result<(Self, Arc<Board>), String> {
+    pub(crate) async fn start(settings: &Settings, board: &Board) -> Result<Self, String> {
         let (logins, sources) = Self::read(settings).await?;
         for source in sources {
             tokio::spawn(source.keep_current());
         }
-        let board = Board::new();
+
         if let Some(http) = logins.http.clone() {
             board.require_logins(http);
         }
-        Ok((logins, Arc::new(board)))
+        Ok(logins)
     }
 
     /// As [`Logins::start`], but it asks no other host.

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use corelog_base::NodeId;
 use corelog_cluster::Admission;
 use corelog_peers::{Credentials, Directories, Introduction};
+use corelog_rt::{Runtime, timeout};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
 use crate::membership::metadata_link::{JoinRequest, MetadataLink};
 use crate::membership::query::{ANSWER_MAX, ask};
@@ -29,6 +29,7 @@ struct Calls {
 
 /// Lets nodes in until it is dropped. `members` hears of callers that belong to a cluster already: see [`crate::membership::split_brain`].
 pub(crate) async fn attend(
+    rt: &Runtime,
     directories: &Directories,
     credentials: &Credentials,
     link: &MetadataLink,
@@ -45,7 +46,7 @@ pub(crate) async fn attend(
         state.refused.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
-        let answer = admit_caller(&name, credentials, link, &members).await;
+        let answer = admit_caller(rt, &name, credentials, link, &members).await;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.waiting.remove(&name);
         state.refused.remove(&name);
@@ -65,12 +66,13 @@ pub(crate) fn knows(says: &Introduction, level: u16) -> bool {
 }
 
 async fn admit_caller(
+    rt: &Runtime,
     name: &str,
     credentials: &Credentials,
     link: &MetadataLink,
     members: impl Fn(Introduction),
 ) -> Result<(), String> {
-    let says = ask(name, credentials).await;
+    let says = ask(rt, name, credentials).await;
     let says = says.map_err(|why| {
         format!(
             "it cannot reach {name} ({why}). Give this node a name that leads there from all members, with \
@@ -90,7 +92,7 @@ async fn admit_caller(
     }
     // Before this node has the metadata, it can't let anybody in. It may need the next caller to get it.
     let mut member_list = link.member_list.clone();
-    let level = timeout(ANSWER_MAX, member_list.wait_for(|list| list.level > 0)).await;
+    let level = timeout(rt, ANSWER_MAX, member_list.wait_for(|list| list.level > 0)).await;
     let level = level.map_err(|_| "it is starting")?;
     let level = level
         .map(|member_list| member_list.level)
@@ -118,7 +120,7 @@ async fn admit_caller(
 #[cfg(test)]
 mod tests {
     use corelog_cluster::LEVEL;
-    use tokio::net::TcpListener;
+
     use tokio::sync::watch;
 
     use super::*;
@@ -126,9 +128,9 @@ mod tests {
     use crate::membership::responder::answer_all;
 
     /// What a node is told that knows levels up to `known` and calls a cluster at level 4.
-    async fn calls(known: u16) -> Result<(), String> {
+    async fn calls(rt: &Runtime, known: u16) -> Result<(), String> {
         let credentials = Credentials::default();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let name = listener.local_addr().unwrap().to_string();
         let about = Introduction {
             incarnation: 7,
@@ -149,8 +151,8 @@ mod tests {
             member_list,
             join_requests,
         };
+        let _answering = answer_all(rt, listener, credentials.clone(), about, drop);
         tokio::select! {
-            () = answer_all(listener.into(), credentials.clone(), about, drop) => unreachable!("it answers until it is dropped"),
             _ = async {
                 // The call comes before this node has the metadata.
                 tokio::task::yield_now().await;
@@ -159,14 +161,15 @@ mod tests {
                 request.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = admit_caller(&name, &credentials, &link, drop) => answer,
+            answer = admit_caller(rt, &name, &credentials, &link, drop) => answer,
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_node_that_does_not_know_the_clusters_level_stays_out() {
-        let why = calls(3).await.unwrap_err();
+        let rt = &Runtime::housekeeping();
+        let why = calls(rt, 3).await.unwrap_err();
         assert!(why.contains("has reached feature level 4"), "{why}");
-        assert_eq!(calls(LEVEL).await, Ok(()));
+        assert_eq!(calls(rt, LEVEL).await, Ok(()));
     }
 }

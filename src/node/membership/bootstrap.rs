@@ -3,14 +3,13 @@
 
 use std::net::SocketAddr;
 
-use corelog_base::entropy;
 use corelog_cluster::LEVELS;
 use corelog_front::http::Board;
 use corelog_peers::{ClusterView, Directories, Introduction, Relays};
+use corelog_rt::{Runtime, Task};
 
 use crate::config::Settings;
 use crate::config::peer_name::{PeerName, list};
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::{DirState, Identity, form_alone};
 use crate::data_dir::member::{Member, Peer};
 use crate::host::peer_address::{PeerAddress, resolve};
@@ -75,6 +74,7 @@ fn names_of(peers: &[Peer]) -> Vec<PeerName> {
 /// # Errors
 /// Why it cannot belong to the others, or what could not be written.
 pub(crate) async fn enter_cluster(
+    rt: &Runtime,
     settings: &Settings,
     past: DirState,
     own: Option<&PeerAddress>,
@@ -84,10 +84,19 @@ pub(crate) async fn enter_cluster(
     let dir = &settings.data;
     let member = match past {
         DirState::Member(identity, member) => {
-            return match (Reclaim::of(dir, identity, &member).await?, own) {
+            return match (Reclaim::of(rt, dir, identity, &member).await?, own) {
                 (Reclaim::Asked, Some(own)) => {
-                    let (member, formation) = reclaiming(identity, member, own, cores)?;
-                    form(dir, member, own, formation, &settings.credentials(), board).await
+                    let (member, formation) = reclaiming(rt, identity, member, own, cores)?;
+                    form(
+                        rt,
+                        dir,
+                        member,
+                        own,
+                        formation,
+                        &settings.credentials(),
+                        board,
+                    )
+                    .await
                 }
                 _ => Ok((identity, member)),
             };
@@ -99,8 +108,7 @@ pub(crate) async fn enter_cluster(
         None => (settings.join.clone(), settings.node_id),
     };
     let (Some(own), false) = (own, join.is_empty()) else {
-        let (dir, wanted) = (dir.clone(), settings.node_id);
-        return on_disk(move || form_alone(&dir, member, wanted)).await;
+        return form_alone(rt, dir, member, settings.node_id).await;
     };
     if settings.node_id.is_some() && settings.node_id != node_id {
         return Err(format!(
@@ -117,11 +125,21 @@ pub(crate) async fn enter_cluster(
         ClusterView { cluster, ..agreed }
     });
     let formation = Formation::new(me, agreed);
-    form(dir, member, own, formation, &settings.credentials(), board).await
+    form(
+        rt,
+        dir,
+        member,
+        own,
+        formation,
+        &settings.credentials(),
+        board,
+    )
+    .await
 }
 
 /// A directory that reclaims its place introduces itself as a blank one, under an incarnation that nobody knows.
 fn reclaiming(
+    rt: &Runtime,
     identity: Identity,
     member: Member,
     own: &PeerAddress,
@@ -133,7 +151,7 @@ fn reclaiming(
     let blank = Member {
         level: member.level,
         tls: member.tls,
-        ..Member::new()
+        ..Member::blank(rt.random())
     };
     let me = introduce(own, &blank, &names_of(&all), cores);
     Ok((
@@ -143,23 +161,20 @@ fn reclaiming(
 }
 
 /// Finds where the names of all members lead. One that leads nowhere at the moment keeps the address that it had.
-async fn locate(member: &mut Member, listen: SocketAddr) {
-    let looks = member.all().map(|peer| {
-        let name = peer.name.parse::<PeerName>();
-        // All at once: each waits for a name server that may be silent.
-        tokio::spawn(async move {
-            let name = name?;
-            let addresses = resolve(&name).await?;
-            // Of this node's own addresses, the one that it has chosen.
-            let own = addresses
-                .iter()
-                .find(|at| SocketAddr::new(**at, name.port) == listen);
-            Ok::<_, String>(SocketAddr::new(*own.unwrap_or(&addresses[0]), name.port))
-        })
+async fn locate(rt: &Runtime, member: &mut Member, listen: SocketAddr) {
+    let names: Vec<_> = member.all().map(|peer| peer.name.clone()).collect();
+    // All at once: each waits for a name server that may be silent.
+    let looks = Task::for_each(rt, names, async move |rt, name| {
+        let name: PeerName = name.parse()?;
+        let addresses = resolve(rt, &name).await?;
+        // Of this node's own addresses, the one that it has chosen.
+        let own = addresses
+            .iter()
+            .find(|at| SocketAddr::new(**at, name.port) == listen);
+        Ok::<_, String>(SocketAddr::new(*own.unwrap_or(&addresses[0]), name.port))
     });
-    let looks: Vec<_> = looks.collect();
-    for (peer, look) in member.all_mut().zip(looks) {
-        if let Ok(Ok(found)) = look.await {
+    for (peer, look) in member.all_mut().zip(looks.await) {
+        if let Ok(found) = look {
             peer.address = Some(found);
         }
     }
@@ -167,6 +182,7 @@ async fn locate(member: &mut Member, listen: SocketAddr) {
 
 /// What the cores need to reach other nodes. `listen` is where each does. `member` learns where its names lead.
 pub(crate) async fn transport_plan(
+    rt: &Runtime,
     settings: &Settings,
     identity: Identity,
     member: &mut Member,
@@ -174,10 +190,10 @@ pub(crate) async fn transport_plan(
     listen: Vec<SocketAddr>,
 ) -> TransportPlan {
     let before = member.clone();
-    locate(member, own.listen).await;
+    locate(rt, member, own.listen).await;
     // Where names lead is looked up at each start: a disk without room can do without the note.
     if *member != before
-        && let Err(why) = member.persist(&settings.data).await
+        && let Err(why) = member.save(rt, &settings.data).await
     {
         tracing::warn!("{why}");
     }
@@ -199,7 +215,7 @@ pub(crate) async fn transport_plan(
         founded: Some(member.founded(identity.cluster.0)),
         ..introduce(own, member, &join, cores)
     });
-    let [a, b, c, ..] = entropy().to_le_bytes();
+    let [a, b, c, ..] = rt.random().to_le_bytes();
     TransportPlan {
         listen,
         incarnation: member.incarnation,
@@ -284,8 +300,9 @@ mod tests {
     }
 
     /// Nobody lets an old directory in, also while names lead nowhere.
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn the_data_directories_of_the_others_are_known_from_the_start() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let settings = Settings {
             data: dir.path().to_owned(),
@@ -303,7 +320,8 @@ mod tests {
             name: "127.0.0.1:1".parse().unwrap(),
             listen,
         };
-        let transport_plan = transport_plan(&settings, identity, &mut member, &own, vec![listen]);
+        let transport_plan =
+            transport_plan(rt, &settings, identity, &mut member, &own, vec![listen]);
         let directories = transport_plan.await.directories;
         assert!(!directories.replace(NodeId(2), lost));
         assert!(directories.replace(NodeId(2), member.voters[1].incarnation));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, MemberInfo};
-use tokio::task::JoinSet;
+use corelog_rt::{Runtime, Task};
 
 use crate::config::Settings;
 use crate::config::peer_name::PeerName;
@@ -31,6 +31,7 @@ pub(crate) fn seeks(past: &DirState, names: &[PeerName]) -> bool {
 /// # Errors
 /// What to add to the command line, or why this node can't belong to the cluster.
 pub(crate) async fn locate(
+    rt: &Runtime,
     settings: &mut Settings,
     past: &DirState,
     names: &[PeerName],
@@ -38,44 +39,44 @@ pub(crate) async fn locate(
 ) -> Result<Option<PeerAddress>, String> {
     match past {
         DirState::Blank(_) if seeks(past, names) => loop {
-            match seek(settings, names).await? {
+            match seek(rt, settings, names).await? {
                 Match::Here(own) => return Ok(Some(own)),
                 Match::Elsewhere(waits) => say(waits),
             }
-            tokio::time::sleep(SEEK_EVERY).await;
+            rt.sleep(SEEK_EVERY).await;
         },
         DirState::Member(identity, member) => {
-            check_cluster(settings, *identity, member).await?;
+            check_cluster(rt, settings, *identity, member).await?;
             let join = settings.join.clone();
             // It was a cluster of one so far, and others are to join it.
             if member.name.is_none()
                 && !join.is_empty()
-                && let Match::Here(own) = peer_address::find_among(settings, &join).await?
+                && let Match::Here(own) = peer_address::find_among(rt, settings, &join).await?
             {
                 return Ok(Some(own));
             }
-            relocation::locate(settings, member, names).await
+            relocation::locate(rt, settings, member, names).await
         }
         DirState::Blank(member) => {
             let last = member.me().and_then(|me| me.address).map(|at| at.ip());
             let mut others = Vec::new();
-            for (_, addresses) in resolve_each(&names_of_peers(member)).await {
+            for (_, addresses) in resolve_each(rt, &names_of_peers(member)).await {
                 others.extend(addresses);
             }
-            peer_address::locate(settings, names, last, &others).await
+            peer_address::locate(rt, settings, names, last, &others).await
         }
     }
 }
 
 /// One round of questions. Each round looks the names up anew, because this node's own one may resolve late.
-async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, String> {
-    let why = match peer_address::find_among(settings, names).await? {
+async fn seek(rt: &Runtime, settings: &mut Settings, names: &[PeerName]) -> Result<Match, String> {
+    let why = match peer_address::find_among(rt, settings, names).await? {
         Match::Here(own) => return Ok(Match::Here(own)),
         Match::Elsewhere(why) => why,
     };
     let (mut silent, mut is_wrong, mut is_of_tls) = (Vec::new(), true, true);
-    for name in &each_address(names).await {
-        let answer = ask(&name.to_string(), &settings.credentials()).await;
+    for name in &each_address(rt, names).await {
+        let answer = ask(rt, &name.to_string(), &settings.credentials()).await;
         is_wrong &= answer.as_ref().is_err_and(|why| why.is_final());
         is_of_tls &= answer.as_ref().is_err_and(|why| why.is_of_tls());
         let answer = answer.map_err(|why| why.to_string());
@@ -88,9 +89,9 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
             }
         };
         let mut members = names_of(&members, name);
-        let own = match peer_address::find_among(settings, &members).await? {
+        let own = match peer_address::find_among(rt, settings, &members).await? {
             Match::Here(own) => own,
-            Match::Elsewhere(_) => peer_address::facing(settings, name).await?,
+            Match::Elsewhere(_) => peer_address::facing(rt, settings, name).await?,
         };
         if !members.contains(&own.name) {
             members.push(own.name.clone());
@@ -116,9 +117,9 @@ async fn seek(settings: &mut Settings, names: &[PeerName]) -> Result<Match, Stri
 }
 
 /// A name with several addresses may stand for several nodes: then each address is asked.
-async fn each_address(names: &[PeerName]) -> Vec<PeerName> {
+async fn each_address(rt: &Runtime, names: &[PeerName]) -> Vec<PeerName> {
     let mut all = Vec::new();
-    for (name, mut addresses) in resolve_each(names).await {
+    for (name, mut addresses) in resolve_each(rt, names).await {
         addresses.retain(|address| !address.is_loopback());
         let at = |address| PeerName::of(SocketAddr::new(address, name.port));
         match addresses.len() {
@@ -130,13 +131,12 @@ async fn each_address(names: &[PeerName]) -> Vec<PeerName> {
 }
 
 /// All at once, because each may wait for a silent name server. A name that doesn't resolve has no address.
-async fn resolve_each(names: &[PeerName]) -> Vec<(PeerName, Vec<IpAddr>)> {
-    let resolve = |name: PeerName| async move {
-        let addresses = peer_address::resolve(&name).await;
+async fn resolve_each(rt: &Runtime, names: &[PeerName]) -> Vec<(PeerName, Vec<IpAddr>)> {
+    let resolve = async |rt: &Runtime, name: PeerName| {
+        let addresses = peer_address::resolve(rt, &name).await;
         (name, addresses.unwrap_or_default())
     };
-    let tasks: JoinSet<_> = names.iter().cloned().map(resolve).collect();
-    let mut all = tasks.join_all().await;
+    let mut all = Task::for_each(rt, names.to_vec(), resolve).await;
     all.sort();
     all
 }
@@ -164,6 +164,7 @@ fn names_of(members: &[MemberInfo], asked: &PeerName) -> Vec<PeerName> {
 /// A member may repeat the `--join` of its first start, although members have come and gone since. But it must
 /// not name the nodes of another cluster.
 async fn check_cluster(
+    rt: &Runtime,
     settings: &Settings,
     identity: Identity,
     member: &Member,
@@ -179,16 +180,12 @@ async fn check_cluster(
         return Ok(());
     }
     let strangers = names.filter(|name| member.all().all(|peer| peer.name != *name));
-    let asked = strangers.map(|name| {
-        let credentials = credentials.clone();
-        // All at once: some may be silent.
-        tokio::spawn(async move {
-            let answer = ask(&name, &credentials).await;
-            (name, answer)
-        })
+    // All at once: some may be silent.
+    let asked = Task::for_each(rt, strangers, async move |rt, name| {
+        (ask(rt, &name, &credentials).await, name)
     });
-    for asked in asked.collect::<Vec<_>>() {
-        let Ok((name, Ok(answer))) = asked.await else {
+    for (answer, name) in asked.await {
+        let Ok(answer) = answer else {
             continue;
         };
         // This node was recovered without them, and they know it as it was before.
@@ -212,16 +209,18 @@ mod tests {
     use super::*;
     use corelog_base::NodeId;
     use corelog_peers::Credentials;
-    use tokio::net::{TcpListener, TcpSocket};
+    use tokio::net::TcpSocket;
     use tokio::sync::watch;
 
     use crate::membership::formation_driver::introduce;
     use crate::membership::responder::answer_all;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_blank_node_waits_until_a_member_answers() {
+        let rt = &Runtime::housekeeping();
         // It has its port, and refuses connections until it listens.
         let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseport(true).unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let listen = socket.local_addr().unwrap();
         let names = [PeerName::of(listen)];
@@ -241,12 +240,13 @@ mod tests {
             member.name = Some(name.to_string());
             let (tell, about) =
                 watch::channel(introduce(&PeerAddress { name, listen }, &member, &names, 1));
-            tokio::spawn(answer_all(
-                socket.listen(8).unwrap().into(),
+            let _answering = answer_all(
+                rt,
+                rt.listen(listen).await.unwrap(),
                 Credentials::default(),
                 about,
                 drop,
-            ));
+            );
             waits("has no cluster yet").await;
             let founded = member.alone(NodeId(1)).founded([7; 16]);
             tell.send_modify(|about| about.founded = Some(founded));
@@ -255,32 +255,34 @@ mod tests {
         let past = DirState::Blank(Member::new());
         let say = |why| drop(say.send_replace(why));
         let own = tokio::select! {
-            own = locate(&mut settings, &past, &names, say) => own.unwrap().unwrap(),
+            own = locate(rt, &mut settings, &past, &names, say) => own.unwrap().unwrap(),
             () = member => unreachable!("it is pending"),
         };
         assert_eq!(settings.join, [names[0].clone(), own.name]);
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_blank_node_with_another_secret_does_not_wait() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let rt = &Runtime::housekeeping();
+        let listener = rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let listen = listener.local_addr().unwrap();
         let (names, name) = ([PeerName::of(listen)], PeerName::of(listen));
         let about = introduce(&PeerAddress { name, listen }, &Member::new(), &names, 1);
         let (_tell, about) = watch::channel(about);
-        tokio::spawn(answer_all(
-            listener.into(),
+        let _answering = answer_all(
+            rt,
+            listener,
             Credentials {
                 secret: corelog_peers::Secret::new("another one"),
                 tls: None,
             },
             about,
             drop,
-        ));
+        );
         let mut settings = Settings::default();
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let (past, say) = (DirState::Blank(Member::new()), |why| panic!("{why}"));
-        let placed = locate(&mut settings, &past, &names, say).await;
+        let placed = locate(rt, &mut settings, &past, &names, say).await;
         let why = placed.map(drop).unwrap_err();
         assert!(why.contains("different values of cluster.secret"), "{why}");
     }

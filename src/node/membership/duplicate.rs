@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use corelog_peers::{Credentials, Introduction};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use corelog_rt::{Runtime, Task, timeout};
 
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
@@ -34,16 +33,17 @@ enum Verdict {
 /// # Errors
 /// Another process runs as this node.
 pub(crate) async fn check(
+    rt: &Runtime,
     identity: Identity,
     member: &Member,
     credentials: &Credentials,
 ) -> Result<Vec<Introduction>, String> {
-    let deadline = Instant::now() + LINGERING_MAX;
+    let deadline = rt.now() + LINGERING_MAX;
     let answers = loop {
-        let answers = ask_all(identity, member, credentials).await;
+        let answers = ask_all(rt, identity, member, credentials).await;
         match judge(identity, member.incarnation, &answers) {
             Verdict::Alone => return Ok(answers),
-            Verdict::Connected if Instant::now() < deadline => sleep(ASK_EVERY).await,
+            Verdict::Connected if rt.now() < deadline => rt.sleep(ASK_EVERY).await,
             Verdict::Connected | Verdict::Answers => break answers,
         }
     };
@@ -54,7 +54,7 @@ pub(crate) async fn check(
     let first = members.find(|one| one.incarnation == member.incarnation);
     let name = first.map_or("", |first| &first.name);
     // A call under its own name makes the other process log this. It may be out of reach.
-    drop(call(name, credentials, name).await);
+    drop(call(rt, name, credentials, name).await);
     Err(format!(
         "node {} of cluster {} is running already, as {name}, and this is a copy of its data directory. Stop that \
          process first. To add a node, start it with an empty --data DIR and --join",
@@ -64,21 +64,22 @@ pub(crate) async fn check(
 
 /// The answers of this cluster's nodes. This node's own name is asked too: this process doesn't listen yet.
 async fn ask_all(
+    rt: &Runtime,
     identity: Identity,
     member: &Member,
     credentials: &Credentials,
 ) -> Vec<Introduction> {
-    let mut queries = JoinSet::new();
-    for peer in member.all() {
-        let (name, credentials) = (peer.name.clone(), credentials.clone());
-        queries.spawn(async move {
-            timeout(ROUND_MAX, ask(&name, &credentials))
-                .await
-                .ok()?
-                .ok()
-        });
-    }
-    let answers = queries.join_all().await.into_iter().flatten();
+    let (names, credentials) = (
+        member.all().map(|peer| peer.name.clone()),
+        credentials.clone(),
+    );
+    let queries = Task::for_each(rt, names, async move |rt, name| {
+        timeout(rt, ROUND_MAX, ask(rt, &name, &credentials))
+            .await
+            .ok()?
+            .ok()
+    });
+    let answers = queries.await.into_iter().flatten();
     let is_member = |says: &Introduction| {
         says.founded
             .as_ref()

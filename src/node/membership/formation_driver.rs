@@ -3,18 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use corelog_base::{entropy, successor};
+use corelog_base::{Monotonic, successor};
 use corelog_cluster::{ClusterId, LEVELS};
 use corelog_front::http::Board;
 use corelog_peers::{Credentials, Introduction};
+use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use crate::config::peer_name::PeerName;
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::{self, Identity};
 use crate::data_dir::member::Member;
 use crate::host::peer_address::PeerAddress;
@@ -55,6 +53,7 @@ pub(crate) fn introduce(
 /// # Errors
 /// Why this node cannot belong to that cluster, or what could not be written.
 pub(crate) async fn form(
+    rt: &Runtime,
     dir: &Path,
     mut member: Member,
     own: &PeerAddress,
@@ -63,29 +62,34 @@ pub(crate) async fn form(
     board: &Board,
 ) -> Result<(Identity, Member), String> {
     member.name = Some(formation.about().name.clone());
-    let listener = corelog_front::listen(own.listen);
+    let listener = rt.listen(own.listen).await;
     let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
     let (about, told) = watch::channel(formation.about().clone());
-    let mut tasks = JoinSet::new();
+
     let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
     // A member that is not heard knocks again.
     let knocked = move |contact| drop(knock.try_send(contact));
-    tasks.spawn(answer_all(listener, credentials.clone(), told, knocked));
-    let mut listening = QuietPeriod::new(Instant::now());
+    let mut tasks = vec![answer_all(rt, listener, credentials.clone(), told, knocked)];
+    let mut listening = QuietPeriod::new(rt.now());
     let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
     let (call, called) = watch::channel(None);
     let mut asked = BTreeSet::new();
-    let mut waiting = Waiting::new(board);
+    let mut waiting = Waiting::new(rt, board);
     waiting.this_node = Some(format!("{}, listening on {}", own.name, own.listen));
     loop {
-        hear_contacts(&mut knocks, &mut listening, &mut formation);
+        hear_contacts(rt, &mut knocks, &mut listening, &mut formation);
         for name in formation.names() {
             if asked.insert(name.clone()) {
-                let (heard, called) = (heard.clone(), called.clone());
-                tasks.spawn(ask_again(name, credentials.clone(), heard, called));
+                tasks.push(ask_again(
+                    rt,
+                    name,
+                    credentials.clone(),
+                    heard.clone(),
+                    called.clone(),
+                ));
             }
         }
-        match formation.decide_unless(listening.waits(Instant::now())) {
+        match formation.decide_unless(listening.waits(rt.now())) {
             Decision::Wait(why) => waiting.say(why),
             Decision::Call { member, why } => {
                 call.send_replace(Some(Call {
@@ -96,14 +100,14 @@ pub(crate) async fn form(
             }
             Decision::Agree(founded) => {
                 member = member.of(&founded);
-                member.persist(dir).await?;
+                member.save(rt, dir).await?;
                 formation.agree(founded);
                 about.send_replace(formation.about().clone());
                 continue;
             }
             Decision::Rejoin { cluster, lost } => {
                 // Nothing is written yet: after a kill, the next start succeeds this incarnation.
-                member.incarnation = successor(lost, entropy());
+                member.incarnation = successor(lost, rt.random());
                 call.send_replace(None);
                 formation.rejoin(cluster, member.incarnation);
                 about.send_replace(formation.about().clone());
@@ -113,25 +117,25 @@ pub(crate) async fn form(
                 let mut members = founded.members.iter();
                 let is_new = members.any(|m| m.incarnation == member.incarnation && m.is_new);
                 member.replaces |= formation.is_rejoining() && !is_new;
-                let (dir, member) = (dir.to_owned(), member.of(&founded));
-                return on_disk(move || store_membership(&dir, member, founded.cluster)).await;
+                return store_membership(rt, dir, member.of(&founded), founded.cluster).await;
             }
             Decision::Refuse(why) => return Err(why),
         }
         // Without an answer it is still time to say for whom this node waits.
-        if let Ok(Some((name, answer))) = timeout(SAY_AFTER, answers.recv()).await {
+        if let Ok(Some((name, answer))) = timeout(rt, SAY_AFTER, answers.recv()).await {
             formation.hear(&name, answer);
         }
     }
 }
 
 fn hear_contacts(
+    rt: &Runtime,
     knocks: &mut mpsc::Receiver<Contact>,
     listening: &mut QuietPeriod,
     formation: &mut Formation,
 ) {
     while let Ok(contact) = knocks.try_recv() {
-        listening.hear(&contact, Instant::now());
+        listening.hear(&contact, rt.now());
         if let Contact::Named(name) = contact {
             formation.called_by(name);
         }
@@ -139,7 +143,8 @@ fn hear_contacts(
 }
 
 /// Writes down that this directory belongs to a cluster.
-fn store_membership(
+async fn store_membership(
+    rt: &Runtime,
     dir: &Path,
     member: Member,
     cluster: [u8; 16],
@@ -149,7 +154,7 @@ fn store_membership(
         node: mine.node,
         cluster: ClusterId(cluster),
     };
-    identity::store(dir, identity, &member)?;
+    identity::store(rt, dir, identity, &member).await?;
     let is_learner = member.learners.iter().any(|peer| peer.replica == mine);
     let what = match (member.replaces, is_learner) {
         (true, _) => "back in the cluster, without the state that this node had",
@@ -162,21 +167,23 @@ fn store_membership(
 
 /// Says for whom a start waits: `/ready` at once, and the log if it lasts.
 pub(crate) struct Waiting<'a> {
+    rt: &'a Runtime,
     board: &'a Board,
     why: String,
     /// Its name and its address, once they are known: the others may be looking for it elsewhere.
     this_node: Option<String>,
     /// When the log says it.
-    due: Instant,
+    due: Monotonic,
 }
 
 impl<'a> Waiting<'a> {
-    pub(crate) fn new(board: &'a Board) -> Self {
+    pub(crate) fn new(rt: &'a Runtime, board: &'a Board) -> Self {
         Self {
+            rt,
             board,
             why: String::new(),
             this_node: None,
-            due: Instant::now(),
+            due: rt.now(),
         }
     }
 
@@ -184,10 +191,10 @@ impl<'a> Waiting<'a> {
         if why != self.why {
             self.board.set_unready(Some(why.clone()));
             self.why = why;
-            self.due = Instant::now() + SAY_AFTER;
-        } else if Instant::now() >= self.due {
+            self.due = self.rt.now() + SAY_AFTER;
+        } else if self.rt.now() >= self.due {
             tracing::info!(this_node = self.this_node, "{why}");
-            self.due = Instant::now() + SAY_EVERY;
+            self.due = self.rt.now() + SAY_EVERY;
         }
     }
 }
@@ -202,23 +209,26 @@ struct Call {
     me: String,
 }
 
-async fn ask_again(
+fn ask_again(
+    rt: &Runtime,
     name: String,
     credentials: Credentials,
     heard: mpsc::Sender<Heard>,
     called: watch::Receiver<Option<Call>>,
-) {
-    loop {
-        let call = called.borrow().clone();
-        let call = call.filter(|call| call.member == name);
-        let answer = match call {
-            Some(Call { me, .. }) => self::call(&name, &credentials, &me).await,
-            None => ask(&name, &credentials).await,
-        };
-        let answer = answer.map_err(|why| why.to_string());
-        if heard.send((name.clone(), answer)).await.is_err() {
-            return;
+) -> Task<()> {
+    Task::spawn(rt, async move |rt| {
+        loop {
+            let call = called.borrow().clone();
+            let call = call.filter(|call| call.member == name);
+            let answer = match call {
+                Some(Call { me, .. }) => self::call(rt, &name, &credentials, &me).await,
+                None => ask(rt, &name, &credentials).await,
+            };
+            let answer = answer.map_err(|why| why.to_string());
+            if heard.send((name.clone(), answer)).await.is_err() {
+                return;
+            }
+            rt.sleep(ASK_EVERY).await;
         }
-        sleep(ASK_EVERY).await;
-    }
+    })
 }

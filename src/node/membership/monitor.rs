@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corelog_base::NodeId;
 use corelog_peers::{ClusterView, Credentials, Directories, Introduction};
+use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{interval, sleep, timeout};
 
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::{Member, MemberList, Peer};
@@ -24,7 +23,6 @@ use crate::membership::metadata_link::MetadataLink;
 use crate::membership::query::{ASKERS_MAX, ask, call};
 use crate::membership::sightings::{Sighted, Sightings, misses};
 use crate::membership::split_brain;
-use crate::membership::staleness::Staleness;
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -40,7 +38,6 @@ pub(crate) struct Context<'a> {
     pub(crate) peers: Option<(&'a Credentials, &'a Directories)>,
     /// Gets the reason why this node takes no more writes.
     pub(crate) split_brain: &'a OnceLock<String>,
-    pub(crate) staleness: &'a Staleness,
 }
 
 /// What nodes have said of themselves outside of the monitor's own polls.
@@ -58,6 +55,7 @@ impl Introductions {
 
 /// Runs until it is dropped, unless this data directory is out; then it says so.
 pub(crate) async fn monitor(
+    rt: &Runtime,
     context: Context<'_>,
     (identity, member): (Identity, Member),
     link: MetadataLink,
@@ -68,7 +66,7 @@ pub(crate) async fn monitor(
     };
     let Introductions { sender, receiver } = introductions;
     // A member that is not heard calls again.
-    let attending = attend(directories, credentials, &link, |says| {
+    let attending = attend(rt, directories, credentials, &link, |says| {
         drop(sender.try_send(says))
     });
     let (told, heard) = mpsc::channel(1);
@@ -79,6 +77,7 @@ pub(crate) async fn monitor(
     let delisted =
         list.wait_for(|list| is_removed(identity, &me, &list.members, list.next_replica));
     let monitor = Monitor {
+        rt,
         dir: context.dir,
         name: context.name,
         directories,
@@ -89,25 +88,26 @@ pub(crate) async fn monitor(
         sightings: Sightings::default(),
         told,
         removed: Arc::clone(&removed),
-        tasks: JoinSet::new(),
+        calls: Vec::new(),
         looks: BTreeMap::new(),
         seceded_to: BTreeSet::new(),
         older: BTreeMap::new(),
     };
     let end = tokio::select! {
-        end = monitor.run(heard, receiver, &link, context.split_brain) => end,
+        biased;
         Ok(_) = delisted => End::Removed(removal::words(identity)),
         () = removed.notified() => End::Removed(removal::words(identity)),
-        end = context.staleness.restart() => end,
+        end = monitor.run(heard, receiver, &link, context.split_brain) => end,
         () = attending => pending().await,
     };
     if let End::Removed(_) = end {
-        removal::note(context.dir, identity).await;
+        removal::note(rt, context.dir, identity).await;
     }
     end
 }
 
 struct Monitor<'a> {
+    rt: &'a Runtime,
     dir: &'a Path,
     /// By which others know this node.
     name: Option<String>,
@@ -121,9 +121,9 @@ struct Monitor<'a> {
     told: mpsc::Sender<Heard>,
     /// A poll has shown that this node was removed.
     removed: Arc<Notify>,
-    tasks: JoinSet<()>,
+    calls: Vec<Task<()>>,
     /// Who looks after each other member, and under which name.
-    looks: BTreeMap<NodeId, (String, AbortHandle)>,
+    looks: BTreeMap<NodeId, (String, Task<()>)>,
     /// Members that have left for a cluster of their own.
     seceded_to: BTreeSet<NodeId>,
     /// Members that can't come back because of their version, and the directories with which that was logged.
@@ -139,28 +139,31 @@ impl Monitor<'_> {
         link: &MetadataLink,
         split_brain: &OnceLock<String>,
     ) -> End {
-        let (mut member_list, mut looks) = (link.member_list.clone(), interval(LOOK_EVERY));
+        let (mut member_list, mut next_look) = (link.member_list.clone(), self.rt.now());
         self.tell();
         self.poll_all();
         loop {
+            // The rarer events come first, so that none starves.
             let out = tokio::select! {
-                Some(heard) = heard.recv() => self.hear(heard).await,
-                Some(says) = introductions.recv() => self.introduced(&says, split_brain).await,
+                biased;
                 Ok(()) = member_list.changed() => {
                     let member_list = member_list.borrow_and_update().clone();
                     self.update_from(member_list).await
                 }
-                _ = looks.tick() => {
-                    self.store_stage().await;
-                    if self.sightings.expire(Instant::now()) {
-                        self.tell();
-                        self.poll_all();
-                    }
-                    None
-                }
+                () = self.rt.sleep(next_look.since(self.rt.now())) => None,
+                Some(heard) = heard.recv() => self.hear(heard).await,
+                Some(says) = introductions.recv() => self.introduced(&says, split_brain).await,
             };
             if let Some(end) = out {
                 return end;
+            }
+            if self.rt.now() >= next_look {
+                self.store_stage().await;
+                if self.sightings.expire(self.rt.now()) {
+                    self.tell();
+                    self.poll_all();
+                }
+                next_look = self.rt.now() + LOOK_EVERY;
             }
         }
     }
@@ -176,7 +179,7 @@ impl Monitor<'_> {
         };
         let mut next = self.member.clone();
         next.tls = stage;
-        if let Err(why) = next.persist(self.dir).await {
+        if let Err(why) = next.save(self.rt, self.dir).await {
             return tracing::warn!("TLS between nodes stays at its stage: {why}");
         }
         self.member = next;
@@ -188,13 +191,8 @@ impl Monitor<'_> {
         let members = self.sightings.apply(self.known()).members.into_iter();
         let mut others: BTreeMap<_, _> = members.map(|one| (NodeId(one.node), one.name)).collect();
         others.remove(&self.identity.node);
-        self.looks.retain(|node, (name, task)| {
-            let stays = others.get(node) == Some(name);
-            if !stays {
-                task.abort();
-            }
-            stays
-        });
+        self.looks
+            .retain(|node, (name, _)| others.get(node) == Some(name));
         for (node, name) in others {
             if !self.looks.contains_key(&node) {
                 let poll = Poll {
@@ -204,11 +202,11 @@ impl Monitor<'_> {
                     told: self.told.clone(),
                     removed: Arc::clone(&self.removed),
                 };
-                let task = self.tasks.spawn(poll.run(node, name.clone()));
+                let polled = name.clone();
+                let task = Task::spawn(self.rt, async move |rt| poll.run(rt, node, polled).await);
                 self.looks.insert(node, (name, task));
             }
         }
-        while self.tasks.try_join_next().is_some() {}
     }
 
     /// Gives why this directory is out, if it is.
@@ -229,7 +227,8 @@ impl Monitor<'_> {
             Event::Back(incarnation) => {
                 // From here on the old directory is out, so that nothing comes of it while this is written.
                 if self.directories.replace(heard.node, incarnation) {
-                    let noted = note(self.dir, &mut self.member, heard.node, incarnation).await;
+                    let noted =
+                        note(self.rt, self.dir, &mut self.member, heard.node, incarnation).await;
                     if let Err(why) = noted {
                         tracing::warn!("a member that has lost its data has to wait: {why}");
                         return None;
@@ -275,9 +274,10 @@ impl Monitor<'_> {
     fn call(&mut self, name: String) {
         if let Some(me) = self.name.clone() {
             let credentials = self.credentials.clone();
-            self.tasks
-                .spawn(async move { drop(call(&name, &credentials, &me).await) });
-            while self.tasks.try_join_next().is_some() {}
+            self.calls.retain(|call| !call.is_finished());
+            self.calls.push(Task::spawn(self.rt, async move |rt| {
+                drop(call(rt, &name, &credentials, &me).await)
+            }));
         }
     }
 
@@ -302,7 +302,7 @@ impl Monitor<'_> {
             && noted.set(why.clone()).is_ok()
         {
             tracing::error!("{why}");
-            split_brain::note(self.dir, why).await;
+            split_brain::note(self.rt, self.dir, why).await;
         }
         None
     }
@@ -320,8 +320,7 @@ impl Monitor<'_> {
         let is_me = |node: NodeId| node == self.identity.node;
         if !founded.node_of(says.incarnation).is_some_and(is_me) {
             let known = self.known();
-            if let Some(Sighted::Moved(member)) = self.sightings.note(&known, says, Instant::now())
-            {
+            if let Some(Sighted::Moved(member)) = self.sightings.note(&known, says, self.rt.now()) {
                 tracing::info!(node = member.node, name = member.name, "a member has moved");
             }
             // At each answer: metadata that catches up may have named an earlier node with this id meanwhile.
@@ -367,7 +366,7 @@ impl Monitor<'_> {
             {
                 self.directories.admit(peer.replica.node, peer.incarnation);
             }
-            if let Err(why) = next.persist(self.dir).await {
+            if let Err(why) = next.save(self.rt, self.dir).await {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }
             self.member = next;
@@ -427,32 +426,33 @@ struct Poll {
 }
 
 impl Poll {
-    async fn run(self, node: NodeId, name: String) {
-        let mut last = Instant::now();
+    async fn run(self, rt: &Runtime, node: NodeId, name: String) {
+        let mut last = rt.now();
         for look in 1u32.. {
-            sleep(LOOK_EVERY).await;
+            rt.sleep(LOOK_EVERY).await;
             if self.directories.is_heard(node) {
-                last = Instant::now();
+                last = rt.now();
                 if !look.is_multiple_of(LOOKS_PER_QUESTION) {
                     continue;
                 }
             }
-            let Ok(says) = ask(&name, &self.credentials).await else {
-                last = Instant::now();
+            let Ok(says) = ask(rt, &name, &self.credentials).await else {
+                last = rt.now();
                 continue;
             };
             if standing(self.me.0, &self.me.1, &says) == Some(Event::Removed) {
                 return self.removed.notify_one();
             }
-            let silent = last.elapsed();
+            let silent = rt.now().since(last);
             // While the monitor waits for the disk, the polls go on.
-            drop(timeout(LOOK_EVERY, self.told.send(Heard { node, says, silent })).await);
+            drop(timeout(rt, LOOK_EVERY, self.told.send(Heard { node, says, silent })).await);
         }
     }
 }
 
 /// Writes down with which directory another member takes part. Durable when it returns.
 async fn note(
+    rt: &Runtime,
     dir: &Path,
     member: &mut Member,
     node: NodeId,
@@ -464,7 +464,7 @@ async fn note(
             peer.incarnation = incarnation;
         }
     }
-    noted.persist(dir).await?;
+    noted.save(rt, dir).await?;
     *member = noted;
     Ok(())
 }

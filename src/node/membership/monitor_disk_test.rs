@@ -49,6 +49,7 @@ fn about(node: u8, incarnation: u64) -> Introduction {
 
 /// Node 2 of a cluster with node 1.
 struct Node {
+    rt: Runtime,
     dir: TempDir,
     directories: Directories,
     credentials: Credentials,
@@ -57,6 +58,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         Self {
+            rt: Runtime::housekeeping(),
             dir: tempfile::tempdir().unwrap(),
             directories: Directories::default(),
             credentials: Credentials::default(),
@@ -72,6 +74,7 @@ impl Node {
         member.incarnation = 2;
         self.directories.introduce(about(2, 2));
         let watch = Monitor {
+            rt: &self.rt,
             dir: self.dir.path(),
             name: None,
             directories: &self.directories,
@@ -85,7 +88,7 @@ impl Node {
             sightings: Sightings::default(),
             removed: Arc::default(),
             told: mpsc::channel(1).0,
-            tasks: JoinSet::new(),
+            calls: Vec::new(),
             looks: BTreeMap::new(),
             seceded_to: BTreeSet::new(),
             older: BTreeMap::new(),
@@ -102,7 +105,7 @@ impl Node {
 
     /// Takes a step whose write hangs and then fails. Meanwhile the thread is free, and the answers stay.
     async fn hangs_in<O>(&self, step: impl Future<Output = Option<O>>) {
-        let path = self.dir.path().join("member.json.new");
+        let path = self.dir.path().join("member.json.tmp");
         let (hung, before) = (Hung::at(path.clone()), self.answers());
         let mut step = pin!(step);
         assert!(
@@ -116,7 +119,7 @@ impl Node {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_disk_that_hangs_while_a_node_joins_does_not_hold_the_thread() {
     let node = Node::new();
     let mut watch = node.watch();
@@ -126,7 +129,7 @@ async fn a_disk_that_hangs_while_a_node_joins_does_not_hold_the_thread() {
     assert_eq!(node.answers(), [1, 2, 3]);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
     let node = Node::new();
     let mut watch = node.watch();
@@ -140,7 +143,7 @@ async fn a_member_that_comes_back_is_named_only_once_it_is_written_down() {
     assert_eq!(node.answers(), [1, 2]);
     assert!(watch.hear(heard()).await.is_none());
     assert_eq!(node.answers(), [back, 2]);
-    let written = Member::load(node.dir.path()).unwrap().unwrap();
+    let written = Member::peek(node.dir.path()).unwrap().unwrap();
     assert_eq!(written.voters[0].incarnation, back);
 }
 
@@ -153,16 +156,11 @@ async fn check_removal(is_in_own_metadata: bool) {
         mut member,
         ..
     } = node.watch();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = node.rt.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let name = listener.local_addr().unwrap().to_string();
     member.voters[0].name.clone_from(&name);
     let (answer, answers) = tokio::sync::watch::channel(about(1, 1));
-    tokio::spawn(answer_all(
-        listener.into(),
-        Credentials::default(),
-        answers,
-        drop,
-    ));
+    let _answering = answer_all(&node.rt, listener, Credentials::default(), answers, drop);
     let (list, member_list_of_core) = tokio::sync::watch::channel(MemberList::default());
     let link = MetadataLink {
         member_list: member_list_of_core,
@@ -173,10 +171,10 @@ async fn check_removal(is_in_own_metadata: bool) {
         name: None,
         peers: Some((&node.credentials, &node.directories)),
         split_brain: &OnceLock::new(),
-        staleness: &Staleness::default(),
     };
-    let hung = Hung::at(node.dir.path().join("member.json.new"));
+    let hung = Hung::at(node.dir.path().join("member.json.tmp"));
     let mut running = pin!(monitor(
+        &node.rt,
         context,
         (identity, member),
         link,
@@ -186,7 +184,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         list.send_replace(member_list(nodes, next_replica));
         assert_eq!(poll_once(&mut running).await, None);
     }
-    assert!(!removal::is_noted(node.dir.path(), identity));
+    assert!(!removal::is_noted(&node.rt, node.dir.path(), identity).await);
     let without = member_list(&[1, 3], 4);
     match is_in_own_metadata {
         true => drop(list.send_replace(without)),
@@ -201,10 +199,10 @@ async fn check_removal(is_in_own_metadata: bool) {
     let end = running.await;
     hung.release();
     assert!(matches!(end, End::Removed(_)), "{end:?}");
-    assert!(removal::is_noted(node.dir.path(), identity));
+    assert!(removal::is_noted(&node.rt, node.dir.path(), identity).await);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write_hangs() {
     check_removal(true).await;
     check_removal(false).await;
@@ -212,7 +210,7 @@ async fn a_removal_is_a_planned_end_and_is_written_down_also_while_another_write
 
 /// While this node was away, node 3 joined and was removed, and another node got its id. That one is the controller, so
 /// the metadata gets no further without it.
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn metadata_that_catches_up_does_not_lock_out_the_present_owner_of_a_node_id() {
     let node = Node::new();
     let mut watch = node.watch();

@@ -6,14 +6,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{Random, entropy};
-use corelog_front::{Housekeeping, Socket};
 use corelog_peers::{
     Credentials, HandshakeFailure, Introduction, Question, Refusal, explain_handshake,
 };
-use corelog_rt::Stream;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use corelog_rt::{Runtime, Stream, Task, TcpStream, timeout};
 
 use crate::config::peer_name::{PeerName, for_others};
 use crate::host::peer_address::resolve;
@@ -78,44 +74,51 @@ impl fmt::Display for Unanswered {
     }
 }
 
-pub(crate) async fn ask(name: &str, credentials: &Credentials) -> Result<Introduction, Unanswered> {
-    query(name, credentials, None).await
+pub(crate) async fn ask(
+    rt: &Runtime,
+    name: &str,
+    credentials: &Credentials,
+) -> Result<Introduction, Unanswered> {
+    query(rt, name, credentials, None).await
 }
 
 /// Tells the node at `name` that it can ask this node, under the name `me`.
 pub(crate) async fn call(
+    rt: &Runtime,
     name: &str,
     credentials: &Credentials,
     me: &str,
 ) -> Result<Introduction, Unanswered> {
-    query(name, credentials, Some(me)).await
+    query(rt, name, credentials, Some(me)).await
 }
 
 /// Asks at all addresses of the name at once. The node that has this name counts; otherwise what comes nearest to an
 /// answer.
 async fn query(
+    rt: &Runtime,
     name: &str,
     credentials: &Credentials,
     me: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
-    let addresses = resolve(&parsed).await.map_err(Unanswered::Unreachable)?;
-    let mut queries = JoinSet::new();
+    let addresses = resolve(rt, &parsed)
+        .await
+        .map_err(Unanswered::Unreachable)?;
+    let (mut queries, (done, answers)) = (Vec::new(), flume::bounded(addresses.len()));
     for (place, address) in for_others(addresses).into_iter().enumerate() {
         let mut nonce = [0; 16];
-        Random::new(entropy()).fill(&mut nonce);
+        rt.secret_random(&mut nonce);
         let question = Question::new(nonce, credentials.secret.clone());
-        let credentials = credentials.clone();
+        let (credentials, done) = (credentials.clone(), done.clone());
         let (address, me) = (SocketAddr::new(address, parsed.port), me.map(str::to_owned));
-        queries.spawn(async move {
-            (
-                place,
-                query_at(address, &credentials, &question, me.as_deref()).await,
-            )
-        });
+        queries.push(Task::spawn(rt, async move |rt| {
+            let outcome = query_at(rt, address, &credentials, &question, me.as_deref()).await;
+            drop(done.send((place, outcome)));
+        }));
     }
+    drop(done);
     let mut outcomes = Vec::new();
-    while let Some(Ok((place, outcome))) = queries.join_next().await {
+    while let Ok((place, outcome)) = answers.recv_async().await {
         let distance = match &outcome {
             Ok(says) if says.name == name => return outcome,
             Ok(_) => 0,
@@ -129,23 +132,24 @@ async fn query(
 }
 
 async fn query_at(
+    rt: &Runtime,
     address: SocketAddr,
     credentials: &Credentials,
     question: &Question,
     me: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
-    let deadline = Instant::now() + ANSWER_MAX;
-    let stream = connect(address, deadline).await?;
+    let deadline = rt.now() + ANSWER_MAX;
+    let stream = connect(rt, address).await?;
     let asking = async {
-        let stream = credentials.dial(&Housekeeping, stream).await?;
+        let stream = credentials.dial(rt, stream).await?;
         corelog_peers::ask(&stream, question, me).await
     };
-    match timeout_at(deadline, asking).await {
+    match timeout(rt, deadline.since(rt.now()), asking).await {
         Ok(Ok(answer)) => answer.map_err(Unanswered::Refused),
         Ok(Err(error)) if let Some(failure) = HandshakeFailure::of(&error) => {
             Err(Unanswered::Handshake(failure, explain_handshake(&error)))
         }
-        Ok(Err(_)) => match timeout_at(deadline, is_kafka(address)).await {
+        Ok(Err(_)) => match timeout(rt, deadline.since(rt.now()), is_kafka(rt, address)).await {
             Ok(Ok(true)) => Err(Unanswered::Kafka),
             _ => Err(Unanswered::Closed),
         },
@@ -155,8 +159,8 @@ async fn query_at(
 
 /// A listener for Kafka's clients takes a question for a request that is too long, and closes. People name it often,
 /// because it is the port that they know.
-async fn is_kafka(address: SocketAddr) -> io::Result<bool> {
-    let stream = corelog_front::connect(address).await?;
+async fn is_kafka(rt: &Runtime, address: SocketAddr) -> io::Result<bool> {
+    let stream = rt.connect(address).await?;
     stream.send(vec![Bytes::from_static(API_VERSIONS)]).await?;
     // The length of the response, and its correlation id.
     let mut start = BytesMut::with_capacity(8);
@@ -170,8 +174,8 @@ async fn is_kafka(address: SocketAddr) -> io::Result<bool> {
     Ok(start[4..8] == API_VERSIONS[8..12])
 }
 
-async fn connect(address: SocketAddr, deadline: Instant) -> Result<Socket, Unanswered> {
-    let why = match timeout_at(deadline, corelog_front::connect(address)).await {
+async fn connect(rt: &Runtime, address: SocketAddr) -> Result<TcpStream, Unanswered> {
+    let why = match timeout(rt, ANSWER_MAX, rt.connect(address)).await {
         Ok(Ok(stream)) => return Ok(stream),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => "not started".into(),
         Ok(Err(error)) => error.to_string(),

@@ -8,17 +8,16 @@
 //! "incarnation":"<16 hex digits>"}`. While `member.json` has this incarnation, a start asks for the place. The file goes
 //! once the logs say that their replicas have lost their state.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
 use corelog_base::NodeId;
 use corelog_cluster::ClusterId;
 use corelog_peers::ClusterView;
+use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::blocking::on_disk;
-use crate::data_dir::identity::{Identity, known, lock};
+use crate::data_dir::identity::{Identity, known};
 use crate::data_dir::member::Member;
 use crate::data_dir::sealed::{unseal_at, write};
 use crate::membership::replacement::named;
@@ -50,13 +49,12 @@ pub(crate) struct FormerPlace {
     pub(crate) replica: u64,
 }
 
-/// Lets the next start of this directory take its place again. Gives the node and its cluster.
+/// Lets the next start of this directory take its place again. Gives the node and its cluster. No node may run on it.
 ///
 /// # Errors
-/// The directory is in use, or has no other members; or what could not be written.
-pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), String> {
-    let _lock = lock(dir)?;
-    let (identity, member) = known(dir)?;
+/// The directory has no other members; or what could not be written.
+pub async fn reclaim(rt: &Runtime, dir: &Path) -> Result<(NodeId, ClusterId), String> {
+    let (identity, member) = known(rt, dir).await?;
     if member.all().count() < 2 {
         return Err(format!(
             "{} is a cluster of one: start it as it is",
@@ -68,7 +66,9 @@ pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), String> {
         cluster_id: identity.cluster.to_string(),
         incarnation: format!("{:016x}", member.incarnation),
     };
-    write(dir, NAME, &stored).map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))?;
+    write(rt, dir, NAME, &stored)
+        .await
+        .map_err(|e| format!("write {}: {e}", dir.join(NAME).display()))?;
     Ok((identity.node, identity.cluster))
 }
 
@@ -76,6 +76,7 @@ impl Reclaim {
     /// # Errors
     /// The file is there and can't be read. Going on might count the votes of a directory that has lost them.
     pub(crate) async fn of(
+        rt: &Runtime,
         dir: &Path,
         identity: Identity,
         member: &Member,
@@ -88,7 +89,7 @@ impl Reclaim {
                 path.display()
             )
         };
-        let bytes = match on_disk(move || fs::read(path)).await {
+        let bytes = match rt.read_small(&path).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::NotAsked),
             Err(error) => return Err(again(format!("cannot be read ({error})"))),
@@ -109,9 +110,13 @@ impl Reclaim {
 ///
 /// # Errors
 /// What could not be removed. Each later start would lose its state again.
-pub(crate) fn finish(dir: &Path) -> Result<(), String> {
+pub(crate) async fn finish(rt: &Runtime, dir: &Path) -> Result<(), String> {
     let path = dir.join(NAME);
-    match fs::remove_file(&path).and_then(|()| File::open(dir)?.sync_all()) {
+    let removing = async {
+        rt.remove_file(&path).await?;
+        rt.sync_dir(dir).await
+    };
+    match removing.await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(format!("remove {}: {error}", path.display()))
         }
@@ -152,30 +157,31 @@ mod tests {
         member
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_start_goes_on_where_the_last_one_was_killed() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
         let (dir, mut member) = (dir.path(), member());
-        store(dir, IDENTITY, &member).unwrap();
+        store(rt, dir, IDENTITY, &member).await.unwrap();
         assert_eq!(
-            Reclaim::of(dir, IDENTITY, &member).await,
+            Reclaim::of(rt, dir, IDENTITY, &member).await,
             Ok(Reclaim::NotAsked)
         );
-        reclaim(dir).unwrap();
+        reclaim(rt, dir).await.unwrap();
         assert_eq!(
-            Reclaim::of(dir, IDENTITY, &member).await,
+            Reclaim::of(rt, dir, IDENTITY, &member).await,
             Ok(Reclaim::Asked)
         );
         member.incarnation ^= 2;
         assert_eq!(
-            Reclaim::of(dir, IDENTITY, &member).await,
+            Reclaim::of(rt, dir, IDENTITY, &member).await,
             Ok(Reclaim::Granted)
         );
-        fs::write(dir.join(NAME), "{").unwrap();
-        assert!(Reclaim::of(dir, IDENTITY, &member).await.is_err());
-        finish(dir).unwrap();
+        std::fs::write(dir.join(NAME), "{").unwrap();
+        assert!(Reclaim::of(rt, dir, IDENTITY, &member).await.is_err());
+        finish(rt, dir).await.unwrap();
         assert_eq!(
-            Reclaim::of(dir, IDENTITY, &member).await,
+            Reclaim::of(rt, dir, IDENTITY, &member).await,
             Ok(Reclaim::NotAsked)
         );
     }

@@ -12,6 +12,8 @@
 
 use std::net::IpAddr;
 
+use corelog_rt::Runtime;
+
 use crate::config::Settings;
 use crate::config::peer_name::PeerName;
 use crate::data_dir::member::Member;
@@ -22,6 +24,7 @@ use crate::host::peer_address::{self, Fit, Match, PeerAddress};
 /// # Errors
 /// What to add to the command line.
 pub(super) async fn locate(
+    rt: &Runtime,
     settings: &mut Settings,
     member: &Member,
     names: &[PeerName],
@@ -36,7 +39,7 @@ pub(super) async fn locate(
     };
     if let ([before], None) = (names, &settings.peers_advertise) {
         let taken: Vec<PeerName> = others().filter_map(|peer| peer.name.parse().ok()).collect();
-        if let Some(moved) = new_name(settings, before, last, &taken).await? {
+        if let Some(moved) = new_name(rt, settings, before, last, &taken).await? {
             let name = &moved.name;
             if taken.contains(name) {
                 return Err(format!(
@@ -50,18 +53,19 @@ pub(super) async fn locate(
     let others: Vec<IpAddr> = others()
         .filter_map(|peer| Some(peer.address?.ip()))
         .collect();
-    peer_address::locate(settings, names, last, &others).await
+    peer_address::locate(rt, settings, names, last, &others).await
 }
 
 /// None if the node keeps its name. `taken` are the names of the other members.
 async fn new_name(
+    rt: &Runtime,
     settings: &mut Settings,
     before: &PeerName,
     last: Option<IpAddr>,
     taken: &[PeerName],
 ) -> Result<Option<PeerAddress>, String> {
     let listen = settings.peers_listen;
-    let fit = peer_address::fit(before, last, listen).await;
+    let fit = peer_address::fit(rt, before, last, listen).await;
     if fit == Fit::Exact {
         return Ok(None);
     }
@@ -69,7 +73,7 @@ async fn new_name(
     unknown.retain(|name| name != before && !taken.contains(name));
     if !unknown.is_empty()
         && !settings.join.contains(before)
-        && let Match::Here(own) = peer_address::find_among(settings, &unknown).await?
+        && let Match::Here(own) = peer_address::find_among(rt, settings, &unknown).await?
     {
         return Ok(Some(own));
     }
@@ -81,14 +85,14 @@ async fn new_name(
             port,
             ..before.clone()
         };
-        return peer_address::locate(settings, &[name], last, &[]).await;
+        return peer_address::locate(rt, settings, &[name], last, &[]).await;
     }
     let is_told_where = listen.is_some() || !settings.kafka_listen.is_empty();
     let may_be_right = fit == Fit::OtherMachine && is_told_where && other_port.is_none();
     let is_address = before.host.parse::<IpAddr>().is_ok();
     match taken.iter().chain(&unknown).next() {
         Some(member) if is_address && !may_be_right => {
-            peer_address::facing(settings, member).await.map(Some)
+            peer_address::facing(rt, settings, member).await.map(Some)
         }
         _ => Ok(None),
     }
@@ -102,6 +106,7 @@ mod tests {
 
     /// The other member is 127.0.0.1:7000.
     async fn check(before: &str, set: &[(&str, &str)], expected: Result<&str, &str>) {
+        let rt = &Runtime::housekeeping();
         let mut member = Member::new();
         member.name = Some(before.into());
         let mut member = member.alone(NodeId(1));
@@ -115,14 +120,14 @@ mod tests {
             .peers_advertise
             .clone()
             .unwrap_or(before.parse().unwrap());
-        match (locate(&mut settings, &member, &[name]).await, expected) {
+        match (locate(rt, &mut settings, &member, &[name]).await, expected) {
             (Ok(own), Ok(name)) => assert_eq!(own.unwrap().name.to_string(), name),
             (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
             (found, _) => panic!("{found:?}, not {expected:?}"),
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn a_member_keeps_its_name_while_that_can_be_right() {
         let listen = |at| [("peers.listen", at)];
         let (here, named) = ("127.0.0.1:9292", "localhost:9292");

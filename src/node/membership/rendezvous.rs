@@ -2,13 +2,12 @@
 //! other members tell it. All members that it knew may have moved or been replaced meanwhile.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corelog_cluster::ClusterId;
 use corelog_peers::{Credentials, Introduction, MemberInfo};
+use corelog_rt::{Runtime, Task};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use crate::config::Settings;
 use crate::data_dir::identity::Identity;
@@ -41,6 +40,7 @@ impl Rendezvous<'_> {
     /// this data has nothing to do with the nodes that run.
     pub(crate) async fn run(
         &self,
+        rt: &Runtime,
         waits: &watch::Sender<Option<String>>,
         monitor: mpsc::Sender<Introduction>,
     ) -> String {
@@ -56,14 +56,17 @@ impl Rendezvous<'_> {
         let join = self.settings.join.iter().map(ToString::to_string);
         let mut names: Vec<String> = voters.map(|voter| voter.name).chain(join).collect();
         let (told, mut answers) = mpsc::channel(ASKERS_MAX);
-        let (mut heard, mut tasks) = (BTreeMap::new(), JoinSet::new());
+        let (mut heard, mut tasks) = (BTreeMap::new(), Vec::new());
         loop {
             for name in std::mem::take(&mut names) {
                 if !heard.contains_key(&name) && heard.len() < NAMES_MAX {
                     heard.insert(name.clone(), Err(NOT_ASKED.to_owned()));
                     let (credentials, cluster) =
                         (self.settings.credentials(), self.identity.cluster);
-                    tasks.spawn(seek(name, credentials, (cluster, me.clone()), told.clone()));
+                    let (me, told) = ((cluster, me.clone()), told.clone());
+                    tasks.push(Task::spawn(rt, async |rt| {
+                        seek(rt, name, credentials, me, told).await
+                    }));
                 }
             }
             waits.send_replace(Some(words(
@@ -132,17 +135,18 @@ impl Rendezvous<'_> {
 
 /// Asks one name again and again. An answer's `refuses` says why that member can't reach this node.
 async fn seek(
+    rt: &Runtime,
     name: String,
     credentials: Credentials,
     (cluster, me): (ClusterId, MemberInfo),
     told: mpsc::Sender<Heard>,
 ) {
-    let (mut called, mut refuses, mut every) = (Instant::now(), None, None);
+    let (mut called, mut refuses, mut every) = (rt.now(), None, None);
     loop {
-        let is_due = every.is_some_and(|every| called.elapsed() >= every);
+        let is_due = every.is_some_and(|every| rt.now().since(called) >= every);
         let mut answer = match is_due {
-            true => call(&name, &credentials, &me.name).await,
-            false => ask(&name, &credentials).await,
+            true => call(rt, &name, &credentials, &me.name).await,
+            false => ask(rt, &name, &credentials).await,
         };
         every = None;
         if let Ok(says) = &mut answer
@@ -153,7 +157,7 @@ async fn seek(
             && says.incarnation != me.incarnation
         {
             if is_due {
-                (called, refuses) = (Instant::now(), says.refuses.take());
+                (called, refuses) = (rt.now(), says.refuses.take());
             }
             says.refuses.clone_from(&refuses);
             every = Some(if misses(says, cluster.0, &me) {
@@ -166,7 +170,7 @@ async fn seek(
         if told.send((name.clone(), answer)).await.is_err() {
             return;
         }
-        sleep(ASK_EVERY).await;
+        rt.sleep(ASK_EVERY).await;
     }
 }
 

@@ -1,18 +1,15 @@
 //! A node without a cluster answers questions, and notes who takes it for a member.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use corelog_base::NodeId;
+use corelog_base::{Monotonic, NodeId};
 use corelog_cluster::ClusterId;
-use corelog_front::{Housekeeping, SocketListener};
 use corelog_peers::{Credentials, Introduction, Knock, REDIAL_MAX, respond};
-use corelog_rt::Stream;
+use corelog_rt::{Listener, Runtime, Stream, Task, TcpStream, timeout};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
-use crate::membership::query::{ANSWER_MAX, ASK_EVERY, ASKERS_MAX};
+use crate::membership::query::{ANSWER_MAX, ASKERS_MAX};
 
 /// If no member has dialed this node for so long, none is running.
 const QUIET_MIN: Duration = REDIAL_MAX.saturating_mul(2);
@@ -32,12 +29,12 @@ pub(crate) enum Contact {
 
 /// The time for which a node that names only itself listens before it forms a cluster.
 pub(crate) struct QuietPeriod {
-    until: Instant,
+    until: Monotonic,
     why: String,
 }
 
 impl QuietPeriod {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Monotonic) -> Self {
         Self {
             until: now + QUIET_MIN,
             why: "listens for members of an existing cluster before it forms a new one".into(),
@@ -45,7 +42,7 @@ impl QuietPeriod {
     }
 
     /// The time starts again.
-    pub(crate) fn hear(&mut self, contact: &Contact, now: Instant) {
+    pub(crate) fn hear(&mut self, contact: &Contact, now: Monotonic) {
         self.until = now + QUIET_MIN;
         if let Contact::Dialing {
             cluster,
@@ -61,49 +58,40 @@ impl QuietPeriod {
     }
 
     /// Why the node forms no cluster yet. None once it may.
-    pub(crate) fn waits(&self, now: Instant) -> Option<String> {
+    pub(crate) fn waits(&self, now: Monotonic) -> Option<String> {
         (now < self.until).then(|| self.why.clone())
     }
 }
 
-/// Answers other nodes until it is dropped.
-pub(crate) async fn answer_all(
-    listener: SocketListener,
+/// Answers other nodes until the task is dropped.
+pub(crate) fn answer_all(
+    rt: &Runtime,
+    listener: Listener,
     credentials: Credentials,
     about: watch::Receiver<Introduction>,
-    knocked: impl Fn(Contact) + Clone + Send + Sync + 'static,
-) {
-    let mut askers = JoinSet::new();
-    loop {
-        if askers.len() >= ASKERS_MAX {
-            askers.join_next().await;
-        }
-        while askers.try_join_next().is_some() {}
-        let Ok(stream) = listener.accept().await else {
-            // No descriptors: some will be free again.
-            sleep(ASK_EVERY).await;
-            continue;
+    knocked: impl Fn(Contact) + Clone + 'static,
+) -> Task<()> {
+    let answer = async move |rt: &Runtime, stream: TcpStream| {
+        let about = about.borrow().clone();
+        let from = stream.peer_addr().ip();
+        let knocked = |knock| match knock {
+            Knock::Hello { cluster, node } => knocked(Contact::Dialing {
+                cluster: ClusterId(cluster),
+                node,
+                from,
+            }),
+            Knock::Call(name) => knocked(Contact::Named(name)),
         };
-        let (credentials, about, knocked) =
-            (credentials.clone(), about.borrow().clone(), knocked.clone());
-        askers.spawn(async move {
-            let from = stream.peer_addr().ip();
-            let knocked = |knock| match knock {
-                Knock::Hello { cluster, node } => knocked(Contact::Dialing {
-                    cluster: ClusterId(cluster),
-                    node,
-                    from,
-                }),
-                Knock::Call(name) => knocked(Contact::Named(name)),
-            };
-            let answering = async {
-                let stream = credentials.accept(&Housekeeping, stream).await?;
-                respond(&stream, &credentials, &about, knocked).await
-            };
-            // Whoever asked will ask again.
-            let _ = timeout(ANSWER_MAX, answering).await;
-        });
-    }
+        let answering = async {
+            let stream = credentials.accept(rt, stream).await?;
+            respond(&stream, &credentials, &about, knocked).await
+        };
+        // Whoever asked will ask again.
+        let _ = timeout(rt, ANSWER_MAX, answering).await;
+    };
+    Task::spawn(rt, async |rt| {
+        listener.serve(rt, ASKERS_MAX as u64, answer).await
+    })
 }
 
 #[cfg(test)]
@@ -112,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_node_listens_until_no_member_has_dialed_it_for_two_intervals() {
-        let start = Instant::now();
+        let start = Monotonic(0);
         let mut listening = QuietPeriod::new(start);
         assert!(listening.waits(start + REDIAL_MAX).is_some());
         assert_eq!(listening.waits(start + 2 * REDIAL_MAX), None);

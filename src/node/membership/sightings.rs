@@ -7,15 +7,16 @@
 //! Sightings are never stored. One that is not renewed ends, and the metadata counts again.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_peers::{ClusterView, Introduction, MemberInfo};
 
 /// A member that is up is asked at least three times within this time.
 const KEPT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
-pub(super) struct Sightings(BTreeMap<i32, (MemberInfo, Instant)>);
+pub(super) struct Sightings(BTreeMap<i32, (MemberInfo, Monotonic)>);
 
 /// How a member differs from what this node knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +32,7 @@ impl Sightings {
         &mut self,
         known: &ClusterView,
         says: &Introduction,
-        now: Instant,
+        now: Monotonic,
     ) -> Option<Sighted> {
         let theirs = says
             .founded
@@ -65,7 +66,7 @@ impl Sightings {
     }
 
     /// Whether any has ended.
-    pub(super) fn expire(&mut self, now: Instant) -> bool {
+    pub(super) fn expire(&mut self, now: Monotonic) -> bool {
         let before = self.0.len();
         self.0.retain(|_, (_, seen)| now < *seen + KEPT);
         self.0.len() < before
@@ -162,7 +163,7 @@ mod tests {
 
     #[track_caller]
     fn check(says: &Introduction, expected: &[Row<'_>]) {
-        let (known, now) = (cluster(&KNOWN, 5), Instant::now());
+        let (known, now) = (cluster(&KNOWN, 5), Monotonic(0));
         let mut sightings = Sightings::default();
         assert_eq!(
             sightings.note(&known, says, now).is_some(),
@@ -197,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_member_that_moves_back_or_is_removed_is_not_kept() {
-        let (known, now) = (cluster(&KNOWN, 5), Instant::now());
+        let (known, now) = (cluster(&KNOWN, 5), Monotonic(0));
         let mut sightings = Sightings::default();
         for row in [(2, "c:2", 3), KNOWN[1], (3, "c:1", 6)] {
             let _ = sightings.note(&known, &says(row), now);

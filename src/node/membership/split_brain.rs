@@ -6,14 +6,12 @@
 //! `rival` in the data directory has the sentence that says so. A start that finds the file takes no records either,
 //! until an operator deletes the file.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
 
 use corelog_cluster::ClusterId;
 use corelog_peers::Introduction;
+use corelog_rt::Runtime;
 
-use crate::data_dir::blocking::on_disk;
 use crate::data_dir::identity::Identity;
 use crate::data_dir::member::Member;
 
@@ -45,15 +43,9 @@ pub(crate) fn judge(
 }
 
 /// Writes it down for later starts, if the disk allows that.
-pub(crate) async fn note(dir: &Path, why: String) {
-    let (dir, path) = (dir.to_owned(), dir.join(NAME));
-    let write = move || -> io::Result<()> {
-        let mut file = File::create(dir.join(NAME))?;
-        file.write_all(why.as_bytes())?;
-        file.sync_all()?;
-        File::open(dir)?.sync_all()
-    };
-    if let Err(error) = on_disk(write).await {
+pub(crate) async fn note(rt: &Runtime, dir: &Path, why: String) {
+    let path = dir.join(NAME);
+    if let Err(error) = rt.write_small(&path, why.into()).await {
         let path = path.display();
         tracing::warn!(
             "the next start takes writes until it is called again: write {path}: {error}"
@@ -62,9 +54,9 @@ pub(crate) async fn note(dir: &Path, why: String) {
 }
 
 /// What an earlier start has noted. A file that was cut short says nothing: the rival calls again.
-pub(crate) async fn noted(dir: &Path) -> Option<String> {
+pub(crate) async fn noted(rt: &Runtime, dir: &Path) -> Option<String> {
     let path = dir.join(NAME);
-    let why = on_disk(move || fs::read_to_string(path)).await.ok()?;
+    let why = String::from_utf8(rt.read_small(&path).await.ok()?).ok()?;
     (!why.is_empty()).then_some(why)
 }
 

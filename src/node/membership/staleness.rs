@@ -1,8 +1,6 @@
 //! What a node does whose data directory is a restored copy. [`AgeKeeper`] finds that out.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,6 +9,7 @@ use corelog_rt::Runtime;
 use tokio::sync::Notify;
 
 use crate::end::End;
+use crate::host::machine::Machine;
 use crate::membership::transport::Transport;
 
 /// All threads of the node share it.
@@ -32,17 +31,12 @@ impl Staleness {
 
     /// Waits until the directory is found outdated while its replicas run. Nothing that they remember can be trusted
     /// then, so this process becomes a new one, as after a kill. Returns only if that fails.
-    pub(crate) async fn restart(&self) -> End {
+    pub(crate) async fn restart(&self, machine: &dyn Machine) -> End {
         self.later.notified().await;
         let why = "the other nodes have heard from a later state of this node, so it runs on a restored copy or a \
             resumed snapshot";
         tracing::warn!("{why}: it starts again");
-        let mut arguments = std::env::args_os();
-        let called = arguments.next().unwrap_or_default();
-        let error = match std::env::current_exe() {
-            Ok(program) => Command::new(program).arg0(called).args(arguments).exec(),
-            Err(error) => error,
-        };
+        let error = machine.restart().await;
         End::Failed(format!(
             "{why}. It could not start again by itself ({error}): start it, and the others repair it"
         ))

@@ -159,7 +159,7 @@ impl Transport {
             if (is_missing || self.peers.fails(node.id))
                 && let Some(Endpoint { host, port }) = name()
             {
-                let addresses = self.resolver.addresses(&host).await.into_iter();
+                let addresses = self.resolver.addresses(&self.rt, &host).await.into_iter();
                 let addresses: Vec<_> = addresses.map(|at| SocketAddr::new(at, port)).collect();
                 let is_news = found.with(|found| found[slot] != addresses);
                 if is_news && !addresses.is_empty() && is_latest() {
@@ -362,11 +362,11 @@ mod tests {
         let port = there.local_addr().unwrap().port();
         // The first answer is the address that it had before.
         let moved = AtomicBool::new(false);
-        let find = move |_: &str| match moved.swap(true, Ordering::Relaxed) {
-            false => Ok(vec![IpAddr::from([127, 0, 0, 1])]),
-            true => Ok(vec![IpAddr::from([127, 0, 0, 2])]),
+        let find = move || match moved.swap(true, Ordering::Relaxed) {
+            false => vec![IpAddr::from([127, 0, 0, 1])],
+            true => vec![IpAddr::from([127, 0, 0, 2])],
         };
-        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
+        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
         check(&transport_plan, there, move |transport| async move {
             transport.know(&node(2, port));
         });
@@ -376,8 +376,8 @@ mod tests {
     fn a_node_is_found_at_the_last_of_its_addresses() {
         let there = TcpListener::bind("127.0.0.3:0").unwrap();
         let port = there.local_addr().unwrap().port();
-        let find = |_: &str| Ok([1, 2, 3].map(|n| IpAddr::from([127, 0, 0, n])).to_vec());
-        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
+        let find = || [1, 2, 3].map(|n| IpAddr::from([127, 0, 0, n])).to_vec();
+        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
         check(&transport_plan, there, move |transport| async move {
             transport.know(&node(2, port));
         });
@@ -387,8 +387,8 @@ mod tests {
     fn a_member_that_others_tell_of_is_found_without_the_metadata() {
         let there = TcpListener::bind("127.0.0.1:0").unwrap();
         let name = there.local_addr().unwrap().to_string();
-        let find = |_: &str| Ok(vec![IpAddr::from([127, 0, 0, 1])]);
-        let transport_plan = transport_plan(Resolver::with(Duration::ZERO, find));
+        let find = || vec![IpAddr::from([127, 0, 0, 1])];
+        let transport_plan = transport_plan(Resolver::answering(Duration::ZERO, find));
         let about = format!(
             r#"{{"incarnation":1,"name":"a","join":[],"cores":1,"versions":{{"start":1,"end":1}},"founded":
             {{"cluster":{:?},"members":[{{"node":2,"name":"{name}","incarnation":2}}]}}}}"#,

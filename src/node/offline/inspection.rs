@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use corelog_log::JournalId;
+use corelog_rt::Runtime;
 
 use crate::data_dir::identity;
 use crate::data_dir::placement::{self, Placement};
@@ -21,15 +22,15 @@ pub(crate) struct Flaw {
 ///
 /// # Errors
 /// If the directory cannot be listed.
-pub(crate) fn inspect(dir: &Path) -> io::Result<Vec<Flaw>> {
+pub(crate) async fn inspect(rt: &Runtime, dir: &Path) -> io::Result<Vec<Flaw>> {
     let mut flaws = Vec::new();
-    for (name, what) in identity::flaws(dir) {
+    for (name, what) in identity::flaws(rt, dir).await {
         let path = dir.join(name);
         flaws.push(Flaw { path, what });
     }
-    let present = placement::journals(dir)?;
+    let present = placement::journals(rt, dir).await?;
     let path = dir.join(placement::NAME);
-    match Placement::load(dir) {
+    match Placement::load(rt, dir).await {
         Err(error) => flaws.push(Flaw {
             path,
             what: format!("is corrupt ({error})"),
@@ -54,47 +55,53 @@ mod tests {
     use super::*;
     use crate::data_dir::identity::{DirState, read_state};
 
-    fn check(change: impl Fn(&Path), expected: &[&str]) {
+    async fn check(rt: &Runtime, change: impl Fn(&Path), expected: &[&str]) {
         let dir = tempfile::tempdir().unwrap();
-        let Ok(DirState::Blank(member)) = read_state(dir.path(), None) else {
+        let Ok(DirState::Blank(member)) = read_state(rt, dir.path(), None).await else {
             panic!("a new directory is blank");
         };
-        identity::form_alone(dir.path(), member, None).unwrap();
-        let placement = Placement::for_cores(None, 1);
+        identity::form_alone(rt, dir.path(), member, None)
+            .await
+            .unwrap();
+        let placement = Placement::for_cores(rt, None, 1);
         let journal = format!("journal/{:016x}", placement.journals[0].0);
         fs::create_dir_all(dir.path().join(journal)).unwrap();
-        placement.commit(dir.path()).unwrap();
+        placement.commit(rt, dir.path()).await.unwrap();
         change(dir.path());
-        let flaws = inspect(dir.path()).unwrap();
+        let flaws = inspect(rt, dir.path()).await.unwrap();
         let names: Vec<_> = flaws
             .iter()
             .map(|flaw| flaw.path.strip_prefix(dir.path()).unwrap())
             .map(|path| path.to_str().unwrap().split('/').next().unwrap())
             .collect();
         assert_eq!(names, expected);
-        let refused = read_state(dir.path(), None).is_err();
+        let refused = read_state(rt, dir.path(), None).await.is_err();
         let own = ["node.json", "member.json"];
         assert_eq!(refused, own.iter().any(|name| expected.contains(name)));
     }
 
-    #[test]
-    fn what_is_damaged_or_gone_is_named() {
-        check(|_| (), &[]);
+    #[tokio::test(flavor = "local")]
+    async fn what_is_damaged_or_gone_is_named() {
+        let rt = &Runtime::housekeeping();
+        check(rt, |_| (), &[]).await;
         for name in ["node.json", "member.json", "placement"] {
-            check(|dir| fs::write(dir.join(name), "{}").unwrap(), &[name]);
+            check(rt, |dir| fs::write(dir.join(name), "{}").unwrap(), &[name]).await;
         }
         for name in ["node.json", "member.json"] {
-            check(|dir| fs::remove_file(dir.join(name)).unwrap(), &[name]);
+            check(rt, |dir| fs::remove_file(dir.join(name)).unwrap(), &[name]).await;
         }
         check(
+            rt,
             |dir| fs::remove_dir_all(dir.join("journal")).unwrap(),
             &["journal"],
-        );
+        )
+        .await;
     }
 
-    #[test]
-    fn an_empty_directory_has_no_flaws() {
+    #[tokio::test(flavor = "local")]
+    async fn an_empty_directory_has_no_flaws() {
+        let rt = &Runtime::housekeeping();
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(inspect(dir.path()).unwrap(), vec![]);
+        assert_eq!(inspect(rt, dir.path()).await.unwrap(), vec![]);
     }
 }

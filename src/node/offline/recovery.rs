@@ -8,22 +8,19 @@
 //! From the first change on, `member.json` says that this is under way, and the node doesn't start. Each step may be
 //! repeated. The last one writes `node.json` and `member.json` of the new cluster.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use corelog_base::NodeId;
 use corelog_broker::{Left, Remains as Found};
 use corelog_cluster::{ClusterId, LEVEL, core_of};
 use corelog_log::{Options, scan};
-use corelog_peers::{Credentials, Introduction, Secret};
+use corelog_peers::{Credentials, Introduction};
+use corelog_rt::{BoxFuture, Runtime};
 
-use crate::data_dir::identity::{Identity, known, lock, new_cluster, store_recovered};
-use crate::data_dir::member::{self, Member, Peer};
+use crate::data_dir::identity::{Identity, known, new_cluster, store_recovered};
+use crate::data_dir::member::{Member, Peer};
 use crate::data_dir::placement::Placement;
 use crate::membership::query::{Unanswered, ask};
-use crate::offline::log_tools::on_core;
-use crate::security::tls_of_a_tool;
 
 /// Free space that each core's log needs, beside what is not in segments yet.
 const SPACE_BYTES: u64 = 64 << 20;
@@ -41,19 +38,26 @@ pub struct Remains {
 }
 
 /// Lists what a stopped node has of its cluster's partitions, and changes nothing. If all other members are `lost`,
-/// it goes on alone with that.
+/// it goes on alone with that. `rt` is a core.
 ///
 /// # Errors
 /// Why that cannot be, in words. If it was cut short, it can be done again.
-pub async fn recover(dir: &Path, lost: Option<&[i32]>) -> Result<Remains, String> {
-    let _lock = match lost {
-        Some(_) => {
-            is_own(dir)?;
-            Some(lock(dir)?)
-        }
-        None => None,
-    };
-    let (identity, mut member) = known(dir)?;
+pub fn recover<'a>(
+    rt: &'a Runtime,
+    dir: &'a Path,
+    lost: Option<&'a [i32]>,
+    credentials: &'a Credentials,
+) -> BoxFuture<'a, Result<Remains, String>> {
+    Box::pin(list_or_recover(rt, dir, lost, credentials))
+}
+
+async fn list_or_recover(
+    rt: &Runtime,
+    dir: &Path,
+    lost: Option<&[i32]>,
+    credentials: &Credentials,
+) -> Result<Remains, String> {
+    let (identity, mut member) = known(rt, dir).await?;
     let me = member.me().ok_or("this node is no member any more")?;
     let me = me.clone();
     let others = member.all().filter(|peer| peer.replica != me.replica);
@@ -64,22 +68,24 @@ pub async fn recover(dir: &Path, lost: Option<&[i32]>) -> Result<Remains, String
             "node {node} is the only member of its cluster: start it"
         ));
     }
-    let credentials = credentials(dir, &member)?;
-    let is_copy = lost.is_some() && is_running(&me, &credentials).await;
+
+    let is_copy = lost.is_some() && is_running(rt, &me, credentials).await;
     if let Some(lost) = lost.filter(|_| !is_copy) {
         judge(lost, &member, &others)?;
-        are_gone(identity, &member, &others, &credentials).await?;
+        are_gone(rt, identity, &member, &others, credentials).await?;
     }
-    let placement = Placement::load(dir).map_err(|e| format!("read the placement: {e}"))?;
+    let placement = Placement::load(rt, dir)
+        .await
+        .map_err(|e| format!("read the placement: {e}"))?;
     let placement = placement.ok_or("this node has never served")?;
-    let found = look(dir, identity.node, &placement)?;
+    let found = Found::look(rt, identity.node, options(dir), &placement.journals).await?;
     let partitions = found.list();
     let mut alone = None;
     if lost.is_some() {
-        has_space(dir, found.unsettled_bytes, &placement)?;
-        let cluster = *member.recovers.get_or_insert_with(new_cluster);
-        member.save(dir)?;
-        go_on_alone(dir, found, (cluster, me.replica), placement)?;
+        has_space(rt, dir, found.unsettled_bytes, &placement).await?;
+        let cluster = *member.recovers.get_or_insert_with(|| new_cluster(rt));
+        member.save(rt, dir).await?;
+        go_on_alone(rt, dir, found, (cluster, me.replica), placement).await?;
         let me = match is_copy {
             true => Peer {
                 name: String::new(),
@@ -99,7 +105,7 @@ pub async fn recover(dir: &Path, lost: Option<&[i32]>) -> Result<Remains, String
             ..member
         };
         let node = identity.node;
-        store_recovered(dir, Identity { node, cluster }, &member)?;
+        store_recovered(rt, dir, Identity { node, cluster }, &member).await?;
         alone = Some(cluster.to_string());
     }
     let others = others.into_iter();
@@ -147,14 +153,6 @@ fn judge(lost: &[i32], member: &Member, others: &[Peer]) -> Result<(), String> {
 const NEEDS_SECRET: &str = "if the cluster has a secret, this command needs it in CORELOG_CLUSTER__SECRET; and if it uses TLS, \
     the node's security directory in CORELOG_SECURITY__DIR";
 
-fn credentials(dir: &Path, member: &Member) -> Result<Credentials, String> {
-    let said = std::env::var("CORELOG_CLUSTER__SECRET");
-    Ok(Credentials {
-        secret: said.map_or_else(|_| Secret::default(), |said| Secret::new(&said)),
-        tls: tls_of_a_tool(dir, member.tls)?,
-    })
-}
-
 fn is_member(identity: Identity, says: &Introduction) -> bool {
     let founded = says.founded.as_ref();
     founded.is_some_and(|founded| founded.cluster == identity.cluster.0)
@@ -163,14 +161,15 @@ fn is_member(identity: Identity, says: &Introduction) -> bool {
 /// The node runs, and not from here: this is a copy of its directory. Nothing is given up with that. It gets no
 /// name, because that one is in use. The node may have been recovered itself since the copy was made, so its cluster
 /// says nothing.
-async fn is_running(me: &Peer, credentials: &Credentials) -> bool {
-    let says = ask(&me.name, credentials).await;
+async fn is_running(rt: &Runtime, me: &Peer, credentials: &Credentials) -> bool {
+    let says = ask(rt, &me.name, credentials).await;
     says.is_ok_and(|says| says.incarnation == me.incarnation)
 }
 
 /// None of the others runs. A blank node that waits to take the place of one is none of them, nor is one that was
 /// recovered alone.
 async fn are_gone(
+    rt: &Runtime,
     identity: Identity,
     member: &Member,
     others: &[Peer],
@@ -182,7 +181,7 @@ async fn are_gone(
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
     for peer in others {
-        let why = match ask(&peer.name, credentials).await {
+        let why = match ask(rt, &peer.name, credentials).await {
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,
@@ -197,27 +196,17 @@ async fn are_gone(
     Ok(())
 }
 
-/// The node could not read files that another user has made.
-fn is_own(dir: &Path) -> Result<(), String> {
-    let owner = |path: &Path| fs::metadata(path).map(|found| found.uid());
-    let (Ok(theirs), Ok(mine)) = (
-        owner(&dir.join(member::NAME)),
-        owner(Path::new("/proc/self")),
-    ) else {
-        return Ok(());
-    };
-    if theirs == mine {
-        return Ok(());
-    }
-    Err(format!(
-        "{} belongs to the user with the id {theirs}: run this command as that user, such as with `sudo -u '#{theirs}'`",
-        dir.display()
-    ))
-}
-
 /// On a full disk, the logs would wait for space without a word.
-fn has_space(dir: &Path, unsettled_bytes: u64, placement: &Placement) -> Result<(), String> {
-    let space = corelog_rt::space(dir).map_err(|e| format!("look at the free space: {e}"))?;
+async fn has_space(
+    rt: &Runtime,
+    dir: &Path,
+    unsettled_bytes: u64,
+    placement: &Placement,
+) -> Result<(), String> {
+    let space = rt
+        .space(dir)
+        .await
+        .map_err(|e| format!("look at the free space: {e}"))?;
     let needed = unsettled_bytes + SPACE_BYTES * placement.journals.len() as u64;
     if space.free_bytes >= needed {
         return Ok(());
@@ -238,15 +227,8 @@ fn options(dir: &Path) -> Options {
     }
 }
 
-fn look(dir: &Path, node: NodeId, placement: &Placement) -> Result<Found, String> {
-    let (options, journals) = (options(dir), placement.journals.clone());
-    on_core(move |rt| {
-        let (options, journals) = (options.clone(), journals.clone());
-        Box::pin(async move { Found::look(&rt, node, options, &journals).await })
-    })?
-}
-
-fn go_on_alone(
+async fn go_on_alone(
+    rt: &Runtime,
     dir: &Path,
     found: Found,
     alone: (ClusterId, corelog_base::Member),
@@ -254,16 +236,12 @@ fn go_on_alone(
 ) -> Result<(), String> {
     let cores = u16::try_from(placement.journals.len()).map_err(|e| e.to_string())?;
     let options = options(dir);
-    on_core(move |rt| {
-        let (found, options, placement) = (found.clone(), options.clone(), placement.clone());
-        Box::pin(async move {
-            let scanned = scan(&rt, &options.dir, &placement.journals).await;
-            let scanned = scanned.map_err(|error| error.to_string())?;
-            let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
-            let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
-            found.go_on_alone(&rt, alone, options, shares).await
-        })
-    })?
+
+    let scanned = scan(rt, &options.dir, &placement.journals).await;
+    let scanned = scanned.map_err(|error| error.to_string())?;
+    let owner = |group: &corelog_log::RestoredGroup| core_of(group.group, cores);
+    let shares = scanned.share_out(&placement.journals, placement.epoch, owner);
+    found.go_on_alone(rt, alone, options, shares).await
 }
 
 #[cfg(test)]
@@ -319,8 +297,9 @@ mod tests {
     }
 
     /// Somebody is at each other member's name, and says nothing.
-    #[tokio::test]
+    #[tokio::test(flavor = "local")]
     async fn after_a_try_that_was_cut_short_only_the_copy_can_join_the_others_again() {
+        let rt = &Runtime::housekeeping();
         let somebody = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let name = somebody.local_addr().unwrap().to_string();
         let mut member = member(&cluster(7, 3, 3));
@@ -339,7 +318,7 @@ mod tests {
             (Some(ClusterId([8; 16])), "put back the copy"),
         ] {
             member.recovers = recovers;
-            let gone = are_gone(identity, &member, &others, &credentials);
+            let gone = are_gone(rt, identity, &member, &others, &credentials);
             let hangs_up = async {
                 loop {
                     drop(somebody.accept().await);

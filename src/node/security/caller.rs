@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use corelog_front::Housekeeping;
 use corelog_peers::{HandshakeFailure, Refusal, dial_tls, explain_handshake};
+use corelog_rt::TokioSocket;
 use corelog_tls::Connector;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::config::peer_name::{PeerName, for_others};
-use crate::host::peer_address::resolve;
+use crate::config::peer_name::{PeerName, for_others, in_order};
+use crate::host::peer_address::RESOLVE_MAX;
 use crate::security::messages::{Reply, Request};
 
 /// For one address of a name.
@@ -61,7 +63,10 @@ pub(super) async fn send(
     let name: PeerName = name.parse().map_err(NoReply::new)?;
     let content = serde_json::to_vec(request).expect("numbers and text are JSON");
     let mut failure = NoReply::new("it has no address");
-    for address in for_others(resolve(&name).await.map_err(NoReply::new)?) {
+    let found = timeout(RESOLVE_MAX, lookup_host((&*name.host, name.port))).await;
+    let found = found.unwrap_or_else(|_| Err(io::Error::other("no name server answers")));
+    let found = found.map(|all| all.map(|address| address.ip()).collect());
+    for address in for_others(in_order(found).map_err(NoReply::new)?) {
         let sending = send_to(SocketAddr::new(address, name.port), connector, &content);
         let sent = timeout(REPLY_MAX, sending).await;
         match sent.unwrap_or_else(|_| Err(NoReply::new("no answer"))) {
@@ -79,7 +84,7 @@ async fn send_to(
     connector: &Connector,
     content: &[u8],
 ) -> Result<Reply, NoReply> {
-    let stream = corelog_front::connect(address).await?;
+    let stream = TokioSocket::new(TcpStream::connect(address).await?, address);
     let stream = dial_tls(&Housekeeping, connector, stream).await?;
     let reply = corelog_peers::request(&stream, content).await?;
     let reply = reply.map_err(NoReply::new)?;

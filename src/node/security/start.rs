@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_peers::{Directories, Stage};
+use corelog_rt::Runtime;
 use corelog_tls::authority::{Authority, Directory, Holder, NodeAddress, Token};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -67,6 +68,7 @@ pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Str
 /// # Errors
 /// The token is refused, or what could not be read or written.
 pub(crate) async fn start(
+    rt: &Runtime,
     settings: &mut Settings,
     past: &mut DirState,
 ) -> Result<Option<Security>, String> {
@@ -100,7 +102,7 @@ pub(crate) async fn start(
     let keeper = keeper.await?;
     if member.tls != stage {
         member.tls = stage;
-        member.persist(&settings.data).await?;
+        member.save(rt, &settings.data).await?;
     }
     settings.start_security(Some((dir.clone(), keeper.tls())));
     let attendant = keeper.attendant();
@@ -192,7 +194,7 @@ pub(crate) async fn leave(settings: &Settings) {
 
 /// The directory may serve a new node by now, and somebody has started the old data directory by mistake.
 fn is_of(dir: &Directory, data: &Path) -> bool {
-    let (Some(key), Ok(Some(member))) = (dir.node_key(), Member::load(data)) else {
+    let (Some(key), Ok(Some(member))) = (dir.node_key(), Member::peek(data)) else {
         return false;
     };
     key.chain().first().map(|leaf| Holder::of(leaf)) == Some(holder(&member))

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use super::dispatch::{Backend, Operation, inline_on_ring};
 use super::file::File;
 use super::socket::{Listener, TcpStream};
 use crate::backend::{Boxed, RuntimeBackend};
+use crate::housekeeping::Housekeeping;
 use crate::ring::RingRuntime;
 use crate::{
     CorePlan, Cores, DirEntry, OpenMode, Options, RuntimeKind, Space, epoll, glommio, ring,
@@ -57,6 +58,11 @@ fn start_boxed(
 impl Runtime {
     pub fn new(backend: impl RuntimeBackend) -> Self {
         Self(Backend::new(backend, |rt| Rc::new(rt) as _))
+    }
+
+    /// The calling thread, which runs a `LocalRuntime` or a `LocalSet` of tokio. It can't [open](Self::open) files.
+    pub fn housekeeping() -> Self {
+        Self::new(Housekeeping)
     }
 
     /// What [`Runtime::new`] was given. None if that has another type.
@@ -217,6 +223,21 @@ impl Runtime {
         typed(self.erased().crypto(Box::new(move || Box::new(work()))))
     }
 
+    /// The addresses of a host, which may be given as an address. It waits for as long as the name server takes.
+    pub fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
+        self.erased().resolve(host)
+    }
+
+    /// The address from which this machine reaches another one. Nothing is sent.
+    pub fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
+        self.erased().source_address(to)
+    }
+
+    /// Whether the address belongs to this machine. Nothing is sent.
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        self.erased().has_address(address)
+    }
+
     /// Listens with SO_REUSEPORT, so that each core accepts on its own.
     pub fn listen(
         &self,
@@ -283,6 +304,9 @@ trait DynRuntime: Any {
     fn space(&self, path: &Path) -> Boxed<io::Result<Space>>;
     fn compute(&self, job: Job) -> Boxed<io::Result<Output>>;
     fn crypto(&self, job: Job) -> Boxed<io::Result<Output>>;
+    fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>>;
+    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr>;
+    fn has_address(&self, address: IpAddr) -> bool;
     fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>>;
     fn connect(&self, address: SocketAddr) -> Boxed<io::Result<TcpStream>>;
 }
@@ -371,6 +395,18 @@ impl<B: RuntimeBackend> DynRuntime for B {
 
     fn crypto(&self, job: Job) -> Boxed<io::Result<Output>> {
         Box::pin(RuntimeBackend::crypto(self, job))
+    }
+
+    fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
+        RuntimeBackend::resolve(self, host)
+    }
+
+    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
+        RuntimeBackend::source_address(self, to)
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        RuntimeBackend::has_address(self, address)
     }
 
     fn listen(&self, address: SocketAddr) -> Boxed<io::Result<Listener>> {

@@ -1,5 +1,4 @@
-//! Sockets of the housekeeping thread, behind the same traits as those of the cores. Protocols are written against
-//! [`Stream`], so whatever wraps a stream serves both.
+//! Sockets of the housekeeping thread.
 
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr};
@@ -7,25 +6,27 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use corelog_rt::Stream;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::Stream;
+use crate::backend::ListenerBackend;
 
 const BACKLOG: u32 = 1024;
 
 /// A connection. It ends with its last clone.
 #[derive(Clone)]
-pub struct Socket {
+pub struct TokioSocket {
     stream: Arc<TcpStream>,
     peer: SocketAddr,
 }
 
-pub struct SocketListener(Arc<TcpListener>);
+pub(crate) struct TokioListener(Arc<TcpListener>);
 
 /// Listens beside the cores' own listeners, which come later.
 ///
 /// # Errors
 /// What the kernel says.
-pub fn listen(address: SocketAddr) -> io::Result<SocketListener> {
+pub(super) fn listen(address: SocketAddr) -> io::Result<TokioListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -33,37 +34,36 @@ pub fn listen(address: SocketAddr) -> io::Result<SocketListener> {
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG).map(SocketListener::from)
+    Ok(TokioListener(Arc::new(socket.listen(BACKLOG)?)))
 }
 
 /// # Errors
 /// What the kernel says.
-pub async fn connect(address: SocketAddr) -> io::Result<Socket> {
-    Ok(Socket::new(TcpStream::connect(address).await?, address))
+pub(super) async fn connect(address: SocketAddr) -> io::Result<TokioSocket> {
+    Ok(TokioSocket::new(
+        TcpStream::connect(address).await?,
+        address,
+    ))
 }
 
-impl From<TcpListener> for SocketListener {
-    fn from(listener: TcpListener) -> Self {
-        Self(Arc::new(listener))
-    }
-}
+impl ListenerBackend for TokioListener {
+    type Stream = TokioSocket;
 
-impl SocketListener {
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
 
-    pub fn accept(&self) -> impl Future<Output = io::Result<Socket>> + 'static {
+    fn accept(&self) -> impl Future<Output = io::Result<TokioSocket>> + 'static {
         let listener = Arc::clone(&self.0);
         async move {
             let (stream, peer) = listener.accept().await?;
-            Ok(Socket::new(stream, peer))
+            Ok(TokioSocket::new(stream, peer))
         }
     }
 }
 
-impl Socket {
-    pub(crate) fn new(stream: TcpStream, peer: SocketAddr) -> Self {
+impl TokioSocket {
+    pub fn new(stream: TcpStream, peer: SocketAddr) -> Self {
         // It only fails for a connection that has ended, and the first read says so.
         drop(stream.set_nodelay(true));
         let stream = Arc::new(stream);
@@ -71,7 +71,7 @@ impl Socket {
     }
 }
 
-impl Stream for Socket {
+impl Stream for TokioSocket {
     fn peer_addr(&self) -> SocketAddr {
         self.peer
     }

@@ -1,0 +1,263 @@
+//! `corelog serve` on a real host: its checks, threads, ports, signals and HTTP. The node itself is in `server.rs`.
+
+use std::cell::Cell;
+use std::io;
+use std::mem::ManuallyDrop;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use corelog_base::{CoreId, entropy};
+use corelog_front::http::{self, Board};
+use corelog_log::JournalId;
+use corelog_rt::backend::Boxed;
+use corelog_rt::{
+    BoxFuture, CorePlan, Cores, Heartbeats, HeldPort, Options, Runtime, RuntimeKind, Shared,
+};
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::Mutex;
+
+use crate::banner::print_banner;
+use crate::config::Settings;
+use crate::config::listeners::HostPort;
+use crate::config::protocols::{HTTP, ListenerKind};
+use crate::cores::plan::Plan;
+use crate::data_dir::blocking::on_disk;
+use crate::data_dir::empty_folders::remove_empty_topic_folders;
+use crate::data_dir::foreign::check_owner;
+use crate::data_dir::identity::lock;
+use crate::data_dir::placement::unshare;
+use crate::end::End;
+use crate::host::checks::{
+    check_host, hold_if_free, hold_ports, place_cores, segment_files_max, wait_for_http_port,
+};
+use crate::host::latency::LatencyHold;
+use crate::host::machine::{CoreMain, Machine, Resources};
+use crate::host::memory::memory_bytes;
+use crate::host::panics::tell_panics;
+use crate::host::peer_address::{PeerAddress, by_default};
+use crate::host::runtime::{commit_mode, with_runtime};
+use crate::host::signals::Signals;
+use crate::host::systemd::Systemd;
+use crate::metrics_listener::open_metrics;
+use crate::security::start::leave;
+use crate::server::Server;
+
+/// How long memory that was freed is kept for the next allocation.
+const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
+const LANE_PARCELS_MAX: usize = 64;
+/// Containers are told that of their machine.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Runs a broker until SIGTERM or SIGINT. A second signal ends the process at once.
+///
+/// # Errors
+/// Why it has ended by itself, or what failed.
+pub fn serve(settings: &Settings) -> Result<(), End> {
+    settings.check()?;
+    corelog_logging::configure(settings.log_level, settings.log_format);
+    tell_panics();
+    corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
+    check_owner(&settings.data)?;
+    let settings = &with_runtime(settings)?;
+    let descriptors = check_host(settings)?;
+    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    let _lock = ManuallyDrop::new(lock(&settings.data)?);
+    let _latency = LatencyHold::take(settings.latency)?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default());
+    let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
+    let served = runtime.block_on(async {
+        let (rt, process) = (
+            Runtime::housekeeping(),
+            Process::new(settings, descriptors)?,
+        );
+        Server::in_process(&rt, &process)
+            .run(settings.clone())
+            .await
+    });
+    if let Err(End::Removed(_) | End::StaysRemoved(_)) = served {
+        runtime.block_on(leave(settings));
+    }
+    // A start that was stopped may leave work on files behind. Nobody waits for its end.
+    runtime.shutdown_background();
+    corelog_logging::flush_repeats();
+    served
+}
+
+/// Lives on the housekeeping thread.
+pub(crate) struct Process {
+    started: Instant,
+    resources: Resources,
+    /// Of each core.
+    cpus: Vec<Option<usize>>,
+    runtime: RuntimeKind,
+    options: Cell<Options>,
+    cores: Shared<Option<Cores>>,
+    ports: Cell<Vec<HeldPort>>,
+    signals: Mutex<Signals>,
+    systemd: Systemd,
+    board: Arc<Board>,
+    has_http: Cell<bool>,
+}
+
+impl Process {
+    fn new(settings: &Settings, descriptors: u64) -> Result<Self, String> {
+        let (signals, board) = (Signals::new()?, Arc::new(Board::new()));
+        let allowed = corelog_rt::allowed_cpus();
+        let cpus = place_cores(&settings.cores, &allowed, corelog_rt::cpus_in_time())?;
+        let cores = u16::try_from(cpus.len()).map_err(|_| "more cores than can be counted")?;
+        Ok(Self {
+            started: Instant::now(),
+            resources: Resources {
+                cores,
+                memory_bytes: memory_bytes(Path::new("/")),
+                descriptors,
+                segment_files_max: segment_files_max(descriptors, cores),
+                lane_parcels_max: LANE_PARCELS_MAX,
+            },
+            cpus,
+            runtime: settings.runtime(),
+            options: Cell::default(),
+            cores: Shared::new(None),
+            ports: Cell::default(),
+            signals: Mutex::new(signals),
+            systemd: Systemd::start(Arc::clone(&board)),
+            board,
+            has_http: Cell::new(false),
+        })
+    }
+
+    pub(crate) fn board(&self) -> &Board {
+        &self.board
+    }
+
+    pub(crate) fn systemd(&self) -> &Systemd {
+        &self.systemd
+    }
+
+    pub(crate) fn heartbeats(&self) -> Heartbeats {
+        self.cores
+            .with(|cores| cores.as_ref().expect("the cores run").heartbeats())
+    }
+
+    /// Takes all ports for this process. A node that nobody has told to listen for others does so where it can.
+    pub(crate) async fn hold_ports(
+        &self,
+        rt: &Runtime,
+        settings: &Settings,
+        mut own: Option<PeerAddress>,
+    ) -> Result<Option<PeerAddress>, String> {
+        let (asked, cores) = (Instant::now(), self.resources.cores);
+        let mut ports = hold_ports(rt, settings, own.as_ref().map(|own| own.listen), cores).await?;
+        if let (None, Some(default)) = (&own, by_default(settings, cores))
+            && let Some((default, held)) =
+                hold_if_free(rt, settings, default, cores, asked.elapsed()).await
+        {
+            ports.extend(held);
+            own = Some(default);
+        }
+        self.ports.set(ports);
+        Ok(own)
+    }
+
+    /// Answers HTTP from the first call until the process ends.
+    pub(crate) async fn open_http(&self, rt: &Runtime, settings: &Settings) -> Result<(), String> {
+        if self.has_http.replace(true) {
+            return Ok(());
+        }
+        wait_for_http_port(rt, settings).await?;
+        let listener = http::listen(settings.http_listen).await;
+        let listener = listener.map_err(|e| format!("listen on {}: {e}", settings.http_listen))?;
+        open_metrics(rt, settings, &self.board).await?;
+        let tls = settings.tls_listeners()?.of(ListenerKind::Http, HTTP);
+        tokio::spawn(http::serve(
+            http::Port { listener, tls },
+            Arc::clone(&self.board),
+            settings.http_wait,
+        ));
+        Ok(())
+    }
+
+    /// Finds how the cores are to run on this disk.
+    pub(crate) async fn probe_disk(&self, settings: &Settings) -> Result<(), String> {
+        let (spin, settings) = (settings.spin, settings.clone());
+        let commit = on_disk(move || commit_mode(&settings)).await?;
+        self.options.set(Options { spin, commit });
+        Ok(())
+    }
+
+    /// Tells the terminal and systemd that clients are served.
+    pub(crate) fn announce(&self, settings: &Settings, plan: &Plan, own: Option<&PeerAddress>) {
+        let _ = print_banner(settings, plan, own, self.started.elapsed());
+        let (node, address) = (
+            plan.node.id,
+            HostPort::of(plan.node.host.clone(), plan.node.port),
+        );
+        self.systemd
+            .ready(format!("node {node} serves clients at {address}"));
+        tokio::spawn(remove_empty_topic_folders(plan.dir.clone()));
+    }
+
+    /// Tells systemd that the node drains. The next signal ends the process at once.
+    pub(crate) async fn stopping(&self) -> ! {
+        self.systemd.stopping();
+        self.stop_signal().await;
+        std::process::exit(1)
+    }
+}
+
+impl Machine for Process {
+    fn resources(&self) -> Resources {
+        self.resources
+    }
+
+    /// Where the kernel doesn't say, each start is taken for one under another boot.
+    fn boot_id(&self) -> String {
+        let boot = std::fs::read_to_string(BOOT_ID);
+        boot.map_or_else(
+            |_| format!("{:016x}", entropy()),
+            |boot| boot.trim().to_owned(),
+        )
+    }
+
+    fn start_cores(&self, main: CoreMain) -> io::Result<()> {
+        let plans = (0..)
+            .map(CoreId)
+            .zip(&self.cpus)
+            .map(|(core, &cpu)| CorePlan { core, cpu });
+        let main = move |rt| main(rt, Box::new(|_| {}));
+        let started = corelog_rt::start(self.runtime, plans.collect(), self.options.get(), main)?;
+        self.cores.with(|cores| *cores = Some(started));
+        Ok(())
+    }
+
+    fn join_cores(&self) {
+        if let Some(cores) = self.cores.with(Option::take) {
+            cores.join();
+        }
+    }
+
+    fn unshare(&self, dir: &Path, journals: &[JournalId]) -> Boxed<()> {
+        let (dir, journals) = (dir.to_owned(), journals.to_vec());
+        Box::pin(on_disk(move || unshare(&dir, &journals)))
+    }
+
+    fn stop_signal(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.signals.lock().await.next().await })
+    }
+
+    fn restart(&self) -> BoxFuture<'_, io::Error> {
+        let mut arguments = std::env::args_os();
+        let called = arguments.next().unwrap_or_default();
+        Box::pin(async {
+            match std::env::current_exe() {
+                Ok(program) => Command::new(program).arg0(called).args(arguments).exec(),
+                Err(error) => error,
+            }
+        })
+    }
+}
