@@ -1,6 +1,7 @@
 //! A machine: it starts, it is killed, its power fails.
 
 use std::future::Future;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use corelog_rt::Runtime;
 use crate::disk::Disk;
 use crate::executor::Sim;
 use crate::request::End;
+use crate::stream::host_address;
 use crate::watch::Removal;
 
 /// A machine with cores, one disk, and an address. Clones are the same machine.
@@ -27,6 +29,16 @@ impl Host {
     /// The host's number, by the order in which hosts were added; as [`crate::Links`] names it.
     pub fn index(&self) -> usize {
         self.index
+    }
+
+    pub fn address(&self) -> IpAddr {
+        host_address(self.index).into()
+    }
+
+    /// Another one after each loss of power.
+    pub fn boot_id(&self) -> String {
+        let boot = self.sim.0.with(|world| world.host(self.index).boot);
+        format!("{}-{boot}", self.index)
     }
 
     pub fn sim(&self) -> &Sim {
@@ -89,6 +101,7 @@ impl Host {
                 operation.interrupt(&mut host.disk, &mut world.random);
             }
             if end == End::PowerLoss {
+                host.boot += 1;
                 host.disk.power_loss(&mut world.random);
             }
             world.trace(self.index as u64);

@@ -41,6 +41,8 @@
 //! connections. A killed process closes its own; a machine that loses its power does not, and the
 //! other end notices nothing until it has sent something and that machine runs again.
 //!
+//! **Names** ([`NameServer`]): a name gets other addresses, or no look-up succeeds for a while.
+//!
 //! **Clocks**: the monotonic clock of all hosts is one; wall clocks can be set apart.
 //! **Pauses**: a core, or a whole host, stands still for a while ([`Host::pause`]).
 
@@ -50,6 +52,7 @@ mod file;
 mod host;
 mod links;
 mod listener;
+mod names;
 mod pipe;
 mod request;
 mod runtime;
@@ -74,6 +77,7 @@ pub use disk::{Bandwidth, Disk, DiskFaults, Site, Snapshot, StoredFile};
 pub use executor::Sim;
 pub use host::Host;
 pub use links::{Links, Weather};
+pub use names::NameServer;
 pub use runtime::Simulated;
 pub use watch::{Removal, Whereabouts};
 pub use world::Options;

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -260,6 +260,21 @@ impl RuntimeBackend for SimRuntime {
             rt.yield_now().await;
             Ok(work())
         }
+    }
+
+    fn resolve(&self, host: &str) -> Boxed<io::Result<Vec<IpAddr>>> {
+        Box::pin(crate::names::resolve(self.clone(), host.to_owned()))
+    }
+
+    fn source_address(&self, to: IpAddr) -> io::Result<IpAddr> {
+        Ok(match to.is_loopback() {
+            true => Ipv4Addr::LOCALHOST.into(),
+            false => self.host().address(),
+        })
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        address.is_loopback() || address == self.host().address()
     }
 
     fn listen(

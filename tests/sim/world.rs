@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use corelog_base::{CoreId, Monotonic, Random};
+use corelog_base::{CoreId, IdMap, Monotonic, Random};
 
 use crate::disk::Disk;
 use crate::executor::Sim;
 use crate::links::Links;
 use crate::listener::Backlog;
+use crate::names::NameServer;
 use crate::request::Underway;
 use crate::watch::{Watcher, Whereabouts};
 use corelog_rt::Shared;
@@ -116,6 +117,8 @@ impl Core {
 
 pub(crate) struct HostState {
     pub(crate) life: u64,
+    /// How often it has lost its power.
+    pub(crate) boot: u64,
     pub(crate) disk: Disk,
     /// Disk operations in flight, by number.
     pub(crate) underway: BTreeMap<u64, Underway>,
@@ -136,13 +139,14 @@ pub(crate) struct World {
     pub(crate) hash: u64,
     events: BTreeMap<EventKey, Event>,
     next_event: u64,
-    pub(crate) tasks: BTreeMap<u64, TaskCell>,
+    pub(crate) tasks: IdMap<u64, TaskCell>,
     next_task: u64,
     pub(crate) cores: Vec<Core>,
     /// Those cores whose process lives.
     running: Vec<usize>,
     pub(crate) hosts: Vec<HostState>,
     pub(crate) links: Links,
+    pub(crate) names: NameServer,
     pub(crate) next_operation: u64,
     pub(crate) whereabouts: Whereabouts,
     woken: Woken,
@@ -170,12 +174,13 @@ impl World {
             hash: seed,
             events: BTreeMap::new(),
             next_event: 0,
-            tasks: BTreeMap::new(),
+            tasks: IdMap::default(),
             next_task: 0,
             cores: Vec::new(),
             running: Vec::new(),
             hosts: Vec::new(),
             links: Links::default(),
+            names: NameServer::default(),
             next_operation: 0,
             whereabouts: Whereabouts::default(),
             woken: Woken::default(),
@@ -191,6 +196,7 @@ impl World {
     pub(crate) fn add_host(&mut self) -> usize {
         self.hosts.push(HostState {
             life: 0,
+            boot: 0,
             disk: Disk::default(),
             underway: BTreeMap::new(),
             wall_skew_ms: 0,
@@ -273,7 +279,8 @@ impl World {
     /// The tasks of a core, taken out; the caller drops them outside.
     pub(crate) fn take_tasks(&mut self, core: usize) -> Vec<TaskCell> {
         let mine = self.tasks.iter().filter(|(_, cell)| cell.core == core);
-        let gone: Vec<u64> = mine.map(|(task, _)| *task).collect();
+        let mut gone: Vec<u64> = mine.map(|(task, _)| *task).collect();
+        gone.sort_unstable();
         let cells = gone.iter().filter_map(|task| self.tasks.remove(task));
         cells.collect()
     }

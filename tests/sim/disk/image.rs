@@ -17,6 +17,10 @@ fn page_of(bytes: &[u8]) -> Page {
     if *bytes == [0; PAGE_BYTES][..bytes.len()] {
         return None;
     }
+    if bytes.len() == PAGE_BYTES {
+        // One copy, straight to the heap.
+        return Rc::<[u8]>::from(bytes).try_into().ok();
+    }
     let mut page = [0; PAGE_BYTES];
     page[..bytes.len()].copy_from_slice(bytes);
     Some(Rc::new(page))
