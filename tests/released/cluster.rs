@@ -15,24 +15,17 @@ use corelog_faults::pause;
 use serde_json::{Value, json};
 
 use crate::node::{BINARY, Node, Process};
-use crate::{archives, compare, groups, unpack};
+use crate::{compare, groups, unpack};
 
-const MEMBERS: [u16; 3] = [1, 2, 3];
+pub(crate) const MEMBERS: [u16; 3] = [1, 2, 3];
 /// Tells a test that its network is its own.
 const ENTERED: &str = "RELEASED_NETWORK";
 const WITHIN: Duration = Duration::from_secs(180);
+/// The counter in the file `age` rises by at least this much if the directory is taken for outdated.
+const AGE_JUMP: u64 = 1 << 32;
 
-#[test]
-fn a_stopped_cluster_opens_whole() {
-    check("cluster::a_stopped_cluster_opens_whole", "stopped");
-}
-
-#[test]
-fn a_killed_cluster_opens_whole() {
-    check("cluster::a_killed_cluster_opens_whole", "killed");
-}
-
-fn check(test: &str, variant: &str) {
+/// Runs `check`, the body of the test with this name, where the ports of the members are free.
+pub(crate) fn in_own_network(test: &str, check: impl Future<Output = ()>) {
     let mut turn = None;
     if std::env::var_os(ENTERED).is_none() {
         if has_passed_in_own_network(test) {
@@ -41,13 +34,7 @@ fn check(test: &str, variant: &str) {
         let lock = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released.lock");
         turn.insert(File::create(lock).unwrap()).lock().unwrap();
     }
-    let (clusters, _) = archives();
-    assert!(!clusters.is_empty());
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    for facts in &clusters {
-        runtime.block_on(together(facts, variant));
-        runtime.block_on(alone(facts, variant));
-    }
+    tokio::runtime::Runtime::new().unwrap().block_on(check);
 }
 
 /// Runs the test again in a new network namespace. False if there is none to be had.
@@ -77,11 +64,11 @@ fn has_passed_in_own_network(test: &str) -> bool {
 }
 
 /// Kafka's. The next ones are HTTP's and those for other nodes.
-fn port(node: u16) -> u16 {
+pub(crate) fn port(node: u16) -> u16 {
     23_800 + 10 * node
 }
 
-fn start(facts: &Value, dir: &Path, node: u16) -> Process {
+fn start(facts: &Value, variant: &str, dir: &Path, node: u16) -> Process {
     let of = |node: u16, key: &str| facts["nodes"][node.to_string()][key].as_str().unwrap();
     let join = MEMBERS.map(|member| of(member, "name")).join(",");
     let line = format!(
@@ -91,23 +78,35 @@ fn start(facts: &Value, dir: &Path, node: u16) -> Process {
         of(node, "rack"),
         of(node, "name")
     );
-    Process::start(dir, port(node), &line.split(' ').collect::<Vec<_>>())
+    let file = match node {
+        1 => facts["variants"][variant]["file"].clone(),
+        _ => Value::Null,
+    };
+    Process::start(dir, port(node), &file, &line.split(' ').collect::<Vec<_>>())
 }
 
 /// Repeats a command at a node until it succeeds, and gives what it has printed.
 async fn until(node: u16, line: &str) -> String {
+    until_done(&mut command_at(node, line)).await
+}
+
+pub(crate) fn command_at(node: u16, line: &str) -> Command {
+    let mut command = Command::new(BINARY);
+    let address = format!("127.0.0.1:{}", port(node));
+    command.args(line.split(' ')).args(["-b", &address]);
+    command
+}
+
+pub(crate) async fn until_done(command: &mut Command) -> String {
     let since = Instant::now();
     loop {
-        let mut command = Command::new(BINARY);
-        let address = format!("127.0.0.1:{}", port(node));
-        command.args(line.split(' ')).args(["-b", &address]);
         let ended = command.output().unwrap();
         if ended.status.success() {
             return String::from_utf8(ended.stdout).unwrap();
         }
         let said = [ended.stdout, ended.stderr].concat();
         let said = String::from_utf8_lossy(&said);
-        assert!(since.elapsed() < WITHIN, "{line}: {said}");
+        assert!(since.elapsed() < WITHIN, "{command:?}: {said}");
         pause(Duration::from_millis(200)).await;
     }
 }
@@ -143,9 +142,10 @@ async fn refusal(mut process: Process) -> i32 {
 }
 
 /// All three nodes, then without one after the other, and at last at the present level.
-async fn together(facts: &Value, variant: &str) {
+pub(crate) async fn together(facts: &Value, variant: &str) {
     let dir = unpack(facts, &[variant, "removed", "replaced"]);
-    let start_member = |n| start(facts, &dir.path().join(format!("{variant}/node{n}")), n);
+    let data = |n: u16| dir.path().join(format!("{variant}/node{n}"));
+    let start_member = |n| start(facts, variant, &data(n), n);
     let expected = &facts["variants"][variant];
     let name = format!("{} {variant}", facts["name"]);
     let mut running = BTreeMap::from(MEMBERS.map(|n| (n, start_member(n))));
@@ -154,7 +154,7 @@ async fn together(facts: &Value, variant: &str) {
     let node = Node::connect(port(1)).await;
     check_cluster(&name, &node, expected).await;
     compare(&name, &node, expected).await;
-    let removed = start(facts, &dir.path().join("removed"), 4);
+    let removed = start(facts, variant, &dir.path().join("removed"), 4);
     assert_eq!(refusal(removed).await, 2, "{name}");
     until(
         1,
@@ -171,7 +171,7 @@ async fn together(facts: &Value, variant: &str) {
         compare(&name, &Node::connect(port(other)).await, &served).await;
         write_later(other, away).await;
         if away == 2 {
-            let replaced = start(facts, &dir.path().join("replaced"), away);
+            let replaced = start(facts, variant, &dir.path().join("replaced"), away);
             assert_ne!(refusal(replaced).await, 0, "{name}");
         }
         let back = running.entry(away).or_insert_with(|| start_member(away));
@@ -180,14 +180,50 @@ async fn together(facts: &Value, variant: &str) {
     }
     until(1, "cluster upgrade finalize").await;
     until_healthy().await;
-    compare(
-        &format!("{name} finalized"),
-        &Node::connect(port(1)).await,
-        expected,
-    )
-    .await;
+    let node = Node::connect(port(1)).await;
+    compare(&format!("{name} finalized"), &node, expected).await;
+    check_pinned(&name, &node, expected).await;
     assert_eq!(until(1, "consume later -e").await, "1\n2\n3\n");
     running.into_values().for_each(Process::stop);
+    for id in MEMBERS {
+        check_files(&format!("{name} node {id}"), &data(id), expected, id);
+    }
+}
+
+/// The cluster has neither moved the replicas of pinned topics nor changed their order.
+async fn check_pinned(name: &str, node: &Node, expected: &Value) {
+    let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
+    let pinned = expected["pinned"].as_array().into_iter().flatten();
+    let pinned = pinned.map(|topic| topic.as_str().unwrap());
+    for topic in pinned.filter(|topic| !is_moving(expected, topic)) {
+        let partitions = metadata.topics[topic].partitions.values();
+        let found: Vec<Vec<_>> = partitions
+            .map(|found| found.replicas.iter().map(|id| id.0).collect())
+            .collect();
+        assert_eq!(json!(found), expected["copies"][topic], "{name} {topic}");
+    }
+}
+
+/// A move that has waited for a node goes on after the start.
+fn is_moving(expected: &Value, topic: &str) -> bool {
+    let mut moves = expected["moves"].as_array().into_iter().flatten();
+    moves.any(|moving| moving[0] == topic)
+}
+
+/// The counter in `age` has gone on without a jump, and kept logs are unchanged.
+fn check_files(name: &str, data: &Path, expected: &Value, node: u16) {
+    let key = node.to_string();
+    if let Some(before) = expected["age"][&key].as_u64() {
+        let age = fs::read(data.join("age")).unwrap();
+        assert!(age.starts_with(b"CLGAGE\x01\x00"), "{name}: {age:?}");
+        let counter = u64::from_le_bytes(age[28..36].try_into().unwrap());
+        assert!(before < counter && counter < AGE_JUMP, "{name}: {counter}");
+    }
+    for (path, sum) in expected["kept"][&key].as_object().into_iter().flatten() {
+        let mut crc = flate2::Crc::new();
+        crc.update(&fs::read(data.join(path)).expect("the kept log is there"));
+        assert_eq!(*sum, format!("{:08x}", crc.sum()), "{name} {path}");
+    }
 }
 
 /// Who the cluster is, its level, its nodes with their settings, and where the replicas are.
@@ -203,10 +239,8 @@ async fn check_cluster(name: &str, node: &Node, expected: &Value) {
         let made = node.settings_of(id).await;
         assert_eq!(expected["broker_settings"][&key], made, "{name} node {id}");
     }
-    // A move that has waited for a node goes on now.
-    let moves = expected["moves"].as_array().cloned().unwrap_or_default();
     for (topic, placed) in expected["copies"].as_object().unwrap() {
-        if moves.iter().any(|moving| moving[0] == *topic) {
+        if is_moving(expected, topic) {
             continue;
         }
         let partitions = metadata.topics[topic].partitions.values();
@@ -221,7 +255,7 @@ async fn check_cluster(name: &str, node: &Node, expected: &Value) {
 }
 
 /// Only this reads every replica: among several nodes, one that doesn't open would be fetched again from the others.
-async fn alone(facts: &Value, variant: &str) {
+pub(crate) async fn alone(facts: &Value, variant: &str) {
     let dir = unpack(facts, &[variant]);
     for id in MEMBERS {
         let name = format!("{} {variant} node {id} alone", facts["name"]);
@@ -236,12 +270,13 @@ async fn alone(facts: &Value, variant: &str) {
         recover.args(["log", "recover", "--lost", &lost]).arg(&data);
         let ended = recover.output().unwrap();
         assert!(ended.status.success(), "{name}: {ended:?}");
-        let mut process = start(facts, &data, id);
+        let mut process = start(facts, variant, &data, id);
         assert!(process.is_started(), "{name}");
         let node = Node::connect(port(id)).await;
         let expected = held_by(&facts["variants"][variant], id);
         compare(&name, &node, &expected).await;
         groups::check_share(&name, &node, &expected).await;
+        groups::check_letters(&name, &node, &expected).await;
         process.stop();
     }
 }
@@ -258,6 +293,10 @@ fn held_by(expected: &Value, node: u16) -> Value {
         let topics = held["topics"].clone();
         let absent = held["absent"]["topics"].as_array_mut().unwrap();
         absent.retain(|topic| topics.get(topic.as_str().unwrap()).is_none());
+    }
+    // These settings come from node 1, which is no member after the recovery of another node.
+    if node != 1 {
+        held["cluster_settings"] = Value::Null;
     }
     keep_topics(&mut held, |nodes| nodes.contains(&json!(node)));
     // What was acknowledged under load is whole on two nodes, but perhaps not on this one.

@@ -2,16 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::TopicId;
+use corelog_base::{PartitionIndex, TopicId};
+use corelog_client::{Isolation, TopicPartition};
 use corelog_wire::kafka::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    AcknowledgementBatch, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponse, ErrorCode, OffsetFetchRequest, OffsetFetchRequestGroup,
     OffsetFetchResponse, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse,
     ShareFetchTopic, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use serde_json::{Value, json};
 
-use crate::node::{Node, To};
+use crate::node::{ANSWERED_WITHIN, Node, To};
+use crate::records;
+
+const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+/// Kafka's number for this type of acknowledgement.
+const REJECT: i8 = 3;
 
 /// Topic, partition, offset, metadata.
 type Committed = (String, i32, i64, String);
@@ -110,33 +116,58 @@ pub(crate) async fn check_share(name: &str, node: &Node, expected: &Value) {
     let share = &expected["share"];
     let group = share["group"].as_str().unwrap();
     let topic = share["topic"].as_str().unwrap();
-    let member = "AAAAAAAAAAAAAAAAAAAAAQ";
+    let left = share["left"].as_array().unwrap().len();
+    let (acquired, _) = take(node, group, topic, left).await;
+    assert_eq!(json!(acquired), share["left"], "{name}");
+}
+
+/// A new record that the share group rejects arrives in its dead-letter topic.
+pub(crate) async fn check_letters(name: &str, node: &Node, expected: &Value) {
+    let Some(letters) = expected.get("letters") else {
+        return;
+    };
+    let [group, topic, dead] = ["group", "topic", "dead"].map(|key| letters[key].as_str().unwrap());
+    let ends = [topic, dead].map(|topic| &expected["topics"][topic]["partitions"][0]["end"]);
+    let [offset, dead_offset] = ends.map(|end| end.as_i64().unwrap());
+    let value = b"to be rejected".as_slice();
+    let written = records::write_value(node, topic, value).await;
+    assert_eq!(written.code, ErrorCode::NONE, "{name}");
+    let (acquired, session) = take(node, group, topic, 1).await;
+    assert_eq!(acquired, [offset], "{name}");
+    let rejection = AcknowledgementBatch {
+        first_offset: offset,
+        last_offset: offset,
+        acknowledge_types: vec![REJECT].into(),
+    };
+    acquire(node, group, session, vec![rejection]).await;
+    let dead = TopicPartition::new(dead, PartitionIndex(0));
+    let range = (dead_offset, dead_offset + 1);
+    let read = records::read(node, &dead, Isolation::Uncommitted, range);
+    let found = tokio::time::timeout(ANSWERED_WITHIN, read).await;
+    let found = found.unwrap_or_else(|_| panic!("{name}: no dead letter arrives"));
+    assert_eq!(found[0].value.as_deref(), Some(value), "{name}");
+}
+
+/// A new member acquires at least `count` records. Gives their offsets, and the topic and next epoch of its session.
+async fn take(node: &Node, group: &str, topic: &str, count: usize) -> (Vec<i64>, (TopicId, i32)) {
     let id = node.client.known().topics[topic].id;
     let mut epoch = 0;
     // The first answer may come before the coordinator has given out the partitions.
-    while !join(node, group, member, topic, &mut epoch).await {
+    while !join(node, group, topic, &mut epoch).await {
         corelog_faults::poll_pause();
     }
-    let left: Vec<i64> = share["left"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter_map(Value::as_i64)
-        .collect();
-    let mut acquired = Vec::new();
-    for session in 0.. {
-        acquire(node, group, member, (id, session), &mut acquired).await;
-        if acquired.len() >= left.len() {
-            break;
-        }
+    let (mut acquired, mut session) = (Vec::new(), 0);
+    while acquired.len() < count {
+        acquired.extend(acquire(node, group, (id, session), Vec::new()).await);
+        session += 1;
     }
-    assert_eq!(acquired, left, "{name}");
+    (acquired, (id, session))
 }
 
-async fn join(node: &Node, group: &str, member: &str, topic: &str, epoch: &mut i32) -> bool {
+async fn join(node: &Node, group: &str, topic: &str, epoch: &mut i32) -> bool {
     let request = ShareGroupHeartbeatRequest {
         group_id: group,
-        member_id: member,
+        member_id: MEMBER,
         member_epoch: *epoch,
         subscribed_topic_names: Some(vec![topic].into()),
         ..Default::default()
@@ -155,18 +186,20 @@ async fn join(node: &Node, group: &str, member: &str, topic: &str, epoch: &mut i
 async fn acquire(
     node: &Node,
     group: &str,
-    member: &str,
     (topic, session): (TopicId, i32),
-    acquired: &mut Vec<i64>,
-) {
-    let partition = ShareFetchPartition::default();
+    acknowledged: Vec<AcknowledgementBatch<'_>>,
+) -> Vec<i64> {
+    let partition = ShareFetchPartition {
+        partition_index: 0,
+        acknowledgement_batches: acknowledged.into(),
+    };
     let topic = ShareFetchTopic {
         topic_id: topic,
         partitions: vec![partition].into(),
     };
     let request = ShareFetchRequest {
         group_id: Some(group),
-        member_id: Some(member),
+        member_id: Some(MEMBER),
         share_session_epoch: session,
         max_wait_ms: 500,
         min_bytes: 1,
@@ -178,11 +211,14 @@ async fn acquire(
     let reply = node.ask(&request).await;
     let response: ShareFetchResponse<'_> = reply.read().unwrap();
     assert_eq!(response.error_code, ErrorCode::NONE);
+    let mut acquired = Vec::new();
     for topic in response.responses.iter() {
         for found in topic.partitions.iter() {
             assert_eq!(found.error_code, ErrorCode::NONE);
+            assert_eq!(found.acknowledge_error_code, ErrorCode::NONE);
             let runs = found.acquired_records.iter();
             acquired.extend(runs.flat_map(|run| run.first_offset..=run.last_offset));
         }
     }
+    acquired
 }

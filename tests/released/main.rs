@@ -4,7 +4,9 @@ mod cluster;
 mod groups;
 mod node;
 mod records;
+mod secure;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +15,49 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use node::Node;
+
+/// One test per archive of a cluster and variant, so that they run side by side.
+macro_rules! cluster_tests {
+    ($($test:ident: $archive:literal $variant:literal,)*) => {
+        const TESTED: &[(&str, &str)] = &[$(($archive, $variant)),*];
+        $(
+            #[test]
+            fn $test() {
+                cluster::in_own_network(stringify!($test), check_archive($archive, $variant));
+            }
+        )*
+    };
+}
+
+cluster_tests! {
+    cluster_0e51eca_stopped: "0e51eca-cluster" "stopped",
+    cluster_0e51eca_killed: "0e51eca-cluster" "killed",
+    cluster_23bcccd_stopped: "23bcccd-cluster" "stopped",
+    cluster_23bcccd_killed: "23bcccd-cluster" "killed",
+    secure_23bcccd_stopped: "23bcccd-secure" "stopped",
+}
+
+async fn check_archive(archive: &str, variant: &str) {
+    let facts = facts_of(archive);
+    if facts.get("secure").is_some() {
+        secure::check(&facts, variant).await;
+    } else {
+        cluster::together(&facts, variant).await;
+        cluster::alone(&facts, variant).await;
+    }
+}
+
+#[test]
+fn every_variant_of_a_cluster_has_a_test() {
+    let (clusters, _) = archives();
+    let mut found = BTreeSet::new();
+    for facts in &clusters {
+        for variant in facts["variants"].as_object().unwrap().keys() {
+            found.insert((facts["name"].as_str().unwrap(), variant.as_str()));
+        }
+    }
+    assert_eq!(found, TESTED.iter().copied().collect::<BTreeSet<_>>());
+}
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
@@ -29,17 +74,26 @@ fn unpack(facts: &Value, folders: &[&str]) -> TempDir {
     dir
 }
 
+fn facts_of(archive: &str) -> Value {
+    let text = fs::read_to_string(folder().join(format!("{archive}.json")));
+    let text = text.unwrap_or_else(|error| panic!("{archive}.json: {error}"));
+    serde_json::from_str(&text).unwrap()
+}
+
 /// What the archives hold, by their JSON: those of clusters, and those of single nodes.
 fn archives() -> (Vec<Value>, Vec<Value>) {
-    let paths = fs::read_dir(folder()).unwrap().map(|e| e.unwrap().path());
-    let json = paths.filter(|path| path.extension().is_some_and(|end| end == "json"));
-    let facts = json.map(|path| serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap());
-    facts.partition(|facts: &Value| facts.get("nodes").is_some())
+    let files = fs::read_dir(folder()).unwrap();
+    let files = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    // This archive has no JSON: `tests/cli/upgrade.rs` opens it.
+    let files = files.filter(|file| file != "e170bba.tar.gz");
+    let facts = files.filter_map(|file| file.strip_suffix(".tar.gz").map(facts_of));
+    facts.partition(|facts| facts.get("nodes").is_some() || facts.get("secure").is_some())
 }
 
 /// Topics, records, producers, groups and transactions.
 async fn compare(name: &str, node: &Node, expected: &Value) {
     node.check_topics(name, expected).await;
+    node.check_inherited(name, expected).await;
     records::check(name, node, expected).await;
     records::check_producers(name, node, expected).await;
     groups::check(name, node, expected).await;
@@ -55,13 +109,15 @@ async fn data_of_every_release_opens_whole() {
         for (variant, cores) in [("stopped", "1"), ("killed", "2")] {
             let expected = &facts["variants"][variant];
             let name = format!("{} {variant}", facts["name"]);
-            let (process, node) = Node::start(&dir.path().join(variant), cores).await;
+            let (process, node) = Node::start(&dir.path().join(variant), cores, expected).await;
             node.check_identity(&name, expected).await;
             compare(&name, &node, expected).await;
             groups::check_share(&name, &node, expected).await;
+            groups::check_letters(&name, &node, expected).await;
             process.stop();
         }
-        let (process, node) = Node::start(&dir.path().join("damaged"), "1").await;
+        let (process, node) =
+            Node::start(&dir.path().join("damaged"), "1", &facts["damaged"]).await;
         records::check_damage(&node, &facts["damaged"]).await;
         process.stop();
     }

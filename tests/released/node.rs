@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, PartitionIndex};
 use corelog_client::{
-    AnyRequest, Client, ConfigEntry, ConfigResource, ConfigSource, Options, Reply, TopicFilter,
+    AnyRequest, Client, ConfigEntry, ConfigResource, ConfigSource, Error, Options, Reply, Security,
+    TopicFilter,
 };
 use corelog_faults::Serve;
 use corelog_wire::kafka::ErrorCode;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 /// How long a leader or a coordinator may take to be there.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const ANSWERED_WITHIN: Duration = Duration::from_secs(120);
 
 /// A running broker. Dropped, it is killed.
 pub(crate) struct Process(corelog_faults::Process);
@@ -34,8 +35,12 @@ pub(crate) enum To<'a> {
 
 impl Process {
     /// Starts a broker with Kafka's protocol at `port` and HTTP at the next one, and does not wait for it.
-    pub(crate) fn start(dir: &Path, port: u16, more: &[&str]) -> Self {
-        let serve = Serve::new(BINARY).at("127.0.0.1", port).any_cores();
+    /// `file` has settings to start with, or is null.
+    pub(crate) fn start(dir: &Path, port: u16, file: &Value, more: &[&str]) -> Self {
+        let mut serve = Serve::new(BINARY).at("127.0.0.1", port).any_cores();
+        for (key, value) in file.as_object().into_iter().flatten() {
+            serve = serve.args(["-s", &format!("{key}={}", value.as_str().unwrap())]);
+        }
         Self(serve.data(dir).args(more).spawn().unwrap())
     }
 
@@ -60,22 +65,32 @@ impl Process {
 
 impl Node {
     /// A single broker, at free ports.
-    pub(crate) async fn start(dir: &Path, cores: &str) -> (Process, Self) {
+    pub(crate) async fn start(dir: &Path, cores: &str, expected: &Value) -> (Process, Self) {
         let port = corelog_faults::free_ports();
-        let mut process = Process::start(dir, port, &["--cores", cores]);
+        let mut process = Process::start(dir, port, &expected["file"], &["--cores", cores]);
         assert!(process.is_started(), "{} opens", dir.display());
         (process, Self::connect(port).await)
     }
 
     pub(crate) async fn connect(port: u16) -> Self {
+        let node = Self::connect_as(port, "corelog", Security::plaintext());
+        node.await.unwrap()
+    }
+
+    pub(crate) async fn connect_as(
+        port: u16,
+        client_id: &str,
+        security: Security,
+    ) -> Result<Self, Error> {
         let options = Options {
+            client_id: client_id.to_owned(),
+            connect_timeout: ANSWERED_WITHIN,
             retry_for: ANSWERED_WITHIN,
             ..Options::default()
         };
-        let client = Client::connect(&[format!("127.0.0.1:{port}")], options).await;
-        Self {
-            client: client.unwrap(),
-        }
+        let client =
+            Client::connect_secure(&[format!("127.0.0.1:{port}")], options, security).await?;
+        Ok(Self { client })
     }
 
     /// Asks the only node.
@@ -148,6 +163,17 @@ impl Node {
             configs,
             &[ConfigSource::Broker, ConfigSource::AllBrokers]
         ))
+    }
+
+    /// The topic `plain` inherits the settings of the cluster.
+    pub(crate) async fn check_inherited(&self, name: &str, expected: &Value) {
+        let settings = expected["cluster_settings"].as_object();
+        for (key, value) in settings.into_iter().flatten() {
+            let resource = ConfigResource::Topic("plain".to_owned());
+            let configs = self.client.describe_configs(&resource).await.unwrap();
+            let found = configs.iter().find(|entry| entry.name == *key).unwrap();
+            assert_eq!(found.value.as_deref(), value.as_str(), "{name} {key}");
+        }
     }
 
     /// Which topics there are, and all settings that somebody made for them.

@@ -21,6 +21,12 @@ use serde_json::{Value, json};
 
 use crate::node::{Node, To};
 
+/// How a leader has answered a write or a fetch.
+pub(crate) struct Outcome {
+    pub(crate) code: ErrorCode,
+    pub(crate) throttle_time_ms: i32,
+}
+
 /// A number of records, and one CRC-32 over all of them.
 #[derive(Default)]
 struct Sum {
@@ -67,7 +73,7 @@ impl Sum {
 }
 
 /// Every record from `first` to `end`, which the partition must have.
-async fn read(
+pub(crate) async fn read(
     node: &Node,
     partition: &TopicPartition,
     isolation: Isolation,
@@ -121,8 +127,10 @@ pub(crate) async fn check(name: &str, node: &Node, expected: &Value) {
 }
 
 async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, expected: &Value) {
-    let number = |field: &str| expected[field].as_i64().unwrap();
-    let (first, end) = (number("first"), number("end"));
+    let end = expected["end"].as_i64().unwrap();
+    // The JSON of a secured cluster has only the end and the sum.
+    let first = expected["first"].as_i64().unwrap_or(0);
+    let last_stable = expected["last_stable"].as_i64().unwrap_or(end);
     let uncommitted = Isolation::Uncommitted;
     let found_first = offset_at(node, partition, OffsetAt::Earliest, uncommitted).await;
     assert_eq!(found_first, first, "first of {name}");
@@ -131,16 +139,13 @@ async fn check_partition(name: &str, node: &Node, partition: &TopicPartition, ex
     // Not acknowledged, or the marker of a transaction that has run out of time since.
     if expected["more"] == true || partition.topic == "open" {
         assert!(found_end >= end, "end of {name}: {found_end}");
-        assert!(
-            stable >= number("last_stable"),
-            "stable of {name}: {stable}"
-        );
+        assert!(stable >= last_stable, "stable of {name}: {stable}");
     } else {
         assert_eq!(found_end, end, "end of {name}");
-        assert_eq!(stable, number("last_stable"), "last stable of {name}");
+        assert_eq!(stable, last_stable, "last stable of {name}");
     }
     let all = read(node, partition, Isolation::Uncommitted, (first, end)).await;
-    let committed = (first, end.min(number("last_stable")));
+    let committed = (first, end.min(last_stable));
     let committed = read(node, partition, Isolation::Committed, committed).await;
     for (what, records, expected) in [
         ("all records", &all, expected),
@@ -180,7 +185,7 @@ fn latest(records: &[ConsumedRecord]) -> Sum {
 }
 
 async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expected: &Value) {
-    for row in expected.as_array().unwrap() {
+    for row in expected.as_array().into_iter().flatten() {
         let (epoch, end) = (row[0].as_i64().unwrap(), row[1].as_i64().unwrap());
         let asked = OffsetForLeaderPartition {
             partition: partition.partition.0,
@@ -213,7 +218,7 @@ async fn check_epochs(name: &str, node: &Node, partition: &TopicPartition, expec
 }
 
 /// Writes one batch as it is: what the partition says, and where the batch is.
-async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (ErrorCode, i64) {
+async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Outcome, i64) {
     let to = To::Leader(topic, partition);
     let data = PartitionProduceData {
         index: partition,
@@ -234,11 +239,22 @@ async fn write(node: &Node, topic: &str, partition: i32, batch: Bytes) -> (Error
         let response: ProduceResponse<'_> = reply.read().unwrap();
         let topic = response.responses.first().unwrap();
         let found = topic.partition_responses.first().unwrap();
-        (found.error_code, found.base_offset)
+        let outcome = Outcome {
+            code: found.error_code,
+            throttle_time_ms: response.throttle_time_ms,
+        };
+        (outcome, found.base_offset)
     };
     // Later versions name topics by id only.
-    let reply = node.ask_at(to, 3..=12, &request, |reply| answer(reply).0);
+    let reply = node.ask_at(to, 3..=12, &request, |reply| answer(reply).0.code);
     answer(&reply.await)
+}
+
+/// Writes one record to partition 0.
+pub(crate) async fn write_value(node: &Node, topic: &str, value: &[u8]) -> Outcome {
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.push(TimestampMs(0), None, Some(value), &[]).unwrap();
+    write(node, topic, 0, batch.finish().freeze()).await.0
 }
 
 /// Batches that come again are known, and are not written again.
@@ -250,9 +266,9 @@ pub(crate) async fn check_producers(name: &str, node: &Node, expected: &Value) {
         let end = || offset_at(node, &partition, OffsetAt::Latest, Isolation::Uncommitted);
         let before = end().await;
         let batch = STANDARD.decode(sent["batch"].as_str().unwrap()).unwrap();
-        let answer = write(node, topic, index, batch.into()).await;
+        let (outcome, offset) = write(node, topic, index, batch.into()).await;
         let expected = (ErrorCode::NONE, sent["offset"].as_i64().unwrap());
-        assert_eq!(answer, expected, "{name} {partition}");
+        assert_eq!((outcome.code, offset), expected, "{name} {partition}");
         assert_eq!(end().await, before, "{name} {partition}");
     }
 }
@@ -275,18 +291,16 @@ pub(crate) async fn check_damage(node: &Node, expected: &Value) {
     let lost = [0, 1].map(|at| expected["lost"][at].as_i64().unwrap());
     for offset in lost[0]..lost[1] {
         assert_eq!(
-            fetch(node, topic, offset).await,
+            fetch(node, topic, offset).await.code,
             ErrorCode::KAFKA_STORAGE_ERROR
         );
     }
-    let mut batch = BatchBuilder::new(Codec::None);
-    let pushed = batch.push(TimestampMs(0), None, Some(b"behind the damage"), &[]);
-    pushed.unwrap();
-    let (refused, _) = write(node, topic, 0, batch.finish().freeze()).await;
+    let refused = write_value(node, topic, b"behind the damage").await.code;
     assert_eq!(refused, ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
-async fn fetch(node: &Node, topic: &str, offset: i64) -> ErrorCode {
+/// Fetches from partition 0, and waits for records or an error.
+pub(crate) async fn fetch(node: &Node, topic: &str, offset: i64) -> Outcome {
     let to = To::Leader(topic, 0);
     let partition = FetchPartition {
         fetch_offset: offset,
@@ -299,6 +313,8 @@ async fn fetch(node: &Node, topic: &str, offset: i64) -> ErrorCode {
         ..Default::default()
     };
     let request = FetchRequest {
+        max_wait_ms: 30_000,
+        min_bytes: 1,
         max_bytes: 1 << 20,
         topics: vec![topic].into(),
         ..Default::default()
@@ -306,8 +322,12 @@ async fn fetch(node: &Node, topic: &str, offset: i64) -> ErrorCode {
     let answer = |reply: &Reply| {
         let response: FetchResponse<'_> = reply.read().unwrap();
         let topic = response.responses.first().unwrap();
-        topic.partitions.first().unwrap().error_code
+        Outcome {
+            code: topic.partitions.first().unwrap().error_code,
+            throttle_time_ms: response.throttle_time_ms,
+        }
     };
     // Later versions name topics by id only.
-    answer(&node.ask_at(to, 4..=12, &request, answer).await)
+    let reply = node.ask_at(to, 4..=12, &request, |reply| answer(reply).code);
+    answer(&reply.await)
 }
