@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use corelog_base::{CoreId, IdMap, Monotonic, Random};
+use corelog_base::{CoreId, Monotonic, Random};
 
 use crate::disk::Disk;
 use crate::executor::Sim;
@@ -139,7 +139,7 @@ pub(crate) struct World {
     pub(crate) hash: u64,
     events: BTreeMap<EventKey, Event>,
     next_event: u64,
-    pub(crate) tasks: IdMap<u64, TaskCell>,
+    pub(crate) tasks: BTreeMap<u64, TaskCell>,
     next_task: u64,
     pub(crate) cores: Vec<Core>,
     /// Those cores whose process lives.
@@ -174,7 +174,7 @@ impl World {
             hash: seed,
             events: BTreeMap::new(),
             next_event: 0,
-            tasks: IdMap::default(),
+            tasks: BTreeMap::new(),
             next_task: 0,
             cores: Vec::new(),
             running: Vec::new(),
@@ -279,8 +279,8 @@ impl World {
     /// The tasks of a core, taken out; the caller drops them outside.
     pub(crate) fn take_tasks(&mut self, core: usize) -> Vec<TaskCell> {
         let mine = self.tasks.iter().filter(|(_, cell)| cell.core == core);
-        let mut gone: Vec<u64> = mine.map(|(task, _)| *task).collect();
-        gone.sort_unstable();
+        let gone: Vec<u64> = mine.map(|(task, _)| *task).collect();
+
         let cells = gone.iter().filter_map(|task| self.tasks.remove(task));
         cells.collect()
     }

@@ -1,0 +1,114 @@
+
+use super::*;
+use corelog_base::successor;
+
+fn introduced(node: i32, name: &str, incarnation: u64, is_learner: bool) -> MemberInfo {
+    MemberInfo {
+        node,
+        name: name.into(),
+        incarnation,
+        replica: u64::from(node.unsigned_abs()) + 10,
+        is_learner,
+        is_new: false,
+    }
+}
+
+fn member_list(members: Vec<MemberInfo>) -> MemberList {
+    MemberList {
+        members,
+        next_replica: 20,
+        level: LEVEL,
+    }
+}
+
+#[tokio::test(flavor = "local")]
+async fn what_older_programs_wrote_is_read_and_what_they_do_not_know_has_a_version() {
+    let rt = &Runtime::housekeeping();
+    let dir = tempfile::tempdir().unwrap();
+    let peer = r#"{"id":1,"node":1,"name":"a:1","incarnation":"000000000000000b","address":null}"#;
+    for more in ["", r#","replaces":true"#] {
+        let version = 1 + u32::from(!more.is_empty());
+        let text = format!(
+            r#"{{"version":{version},"incarnation":"000000000000000b","level":2,"name":"a:1","voters":[{peer}]{more}}}"#
+        );
+        fs::write(dir.path().join(NAME), text).unwrap();
+        let member = Member::load(rt, dir.path()).await.unwrap().unwrap();
+        assert_eq!((member.level, member.replaces), (2, version == 2));
+        assert_eq!(member.me().unwrap().replica.id, 1);
+        assert_eq!(Stored::from(&member).version, version);
+        let b = introduced(2, "b:1", 22, true);
+        let grown = member.update_from(&member_list(vec![introduced(1, "", 11, false), b]), None);
+        assert_eq!(Stored::from(&grown).version, 3);
+        grown.save(rt, dir.path()).await.unwrap();
+        assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(grown.clone())));
+        let tls = Stage::Dial;
+        let secured = Member { tls, ..grown };
+        assert_eq!(Stored::from(&secured).version, 5);
+        secured.save(rt, dir.path()).await.unwrap();
+        assert_eq!(Member::load(rt, dir.path()).await, Ok(Some(secured)));
+    }
+}
+
+#[test]
+fn a_member_that_was_away_meets_those_that_have_joined() {
+    let mut alone = Member::new().alone(NodeId(1));
+    alone.voters[0].name = "a:1".into();
+    let d = introduced(4, "d:1", 44, false);
+    let founded = ClusterView {
+        cluster: [7; 16],
+        members: vec![
+            introduced(1, "old:1", 99, false),
+            introduced(5, "", 0, false),
+            d,
+        ],
+        next_replica: 0,
+    };
+    let met = alone.clone().meet(&founded);
+    assert_eq!(met.voters, alone.voters);
+    let learners: Vec<&str> = met.learners.iter().map(|peer| &*peer.name).collect();
+    assert_eq!(learners, ["d:1"]);
+    assert_eq!(met.clone().meet(&founded), met);
+}
+
+#[test]
+fn a_member_knows_who_has_come_and_gone() {
+    let mut alone = Member::new().alone(NodeId(1));
+    alone.level = 2;
+    let me = introduced(1, "a:1", alone.incarnation, false);
+    let name = Some("a:1".to_owned());
+    let same = alone
+        .clone()
+        .update_from(&member_list(vec![me.clone()]), name.clone());
+    // Nobody else needs its name: the next start may take another one.
+    assert_eq!((same.name, same.level), (None, LEVEL));
+    let (b, c) = (
+        introduced(2, "b:1", 22, true),
+        introduced(3, "c:1", 33, false),
+    );
+    let mut grown = alone.update_from(&member_list(vec![me.clone(), b.clone(), c]), name);
+    assert_eq!(grown.name.as_deref(), Some("a:1"));
+    assert_eq!((grown.voters.len(), grown.learners.len()), (2, 1));
+    let address = Some(SocketAddr::from(([10, 0, 0, 2], 1)));
+    let back = successor(22, 1);
+    for peer in grown.all_mut().filter(|peer| peer.name == "b:1") {
+        peer.address = address;
+        peer.incarnation = back;
+    }
+    // It has come back without its data, and the metadata doesn't say so yet.
+    let left = grown
+        .clone()
+        .update_from(&member_list(vec![me.clone(), b]), None);
+    let b = &left.learners[0];
+    assert_eq!((b.incarnation, b.address), (back, address));
+    assert_eq!(left.all().count(), 2);
+    // One that has not registered yet.
+    let b = introduced(2, "", 0, false);
+    let left = grown.update_from(&member_list(vec![me.clone(), b]), None);
+    let b = &left.voters[1];
+    assert_eq!((&*b.name, b.incarnation), ("b:1", back));
+    // It was removed, and another node has got its id. Its random number looks like an earlier one.
+    let mut other = introduced(2, "d:1", 22, true);
+    other.replica = 19;
+    let left = left.update_from(&member_list(vec![me, other]), None);
+    assert_eq!(left.learners[0].incarnation, 22);
+}
