@@ -237,6 +237,7 @@ impl<'a> Server<'a> {
         if let Some(process) = self.process {
             process.announce(settings, &plan, own.as_ref());
         }
+        self.machine.on_serving();
         let (node, version) = (plan.node.id, env!("CARGO_PKG_VERSION"));
         tracing::info!(cluster = %plan.cluster, "node {node} has started: corelog {version}");
         let ended = tokio::select! {

@@ -25,7 +25,7 @@ const ROUNDS_PER_TURN: usize = 32;
 
 /// Whether `corelog cluster health` says "healthy". The error is why the command fails.
 pub fn is_healthy(rt: &Runtime, bootstrap: SocketAddr) -> Task<Result<bool, String>> {
-    Box::pin(run(rt.clone(), bootstrap, |client| async move {
+    Box::pin(command(rt.clone(), bootstrap, |client| async move {
         let health = client.health().await.map_err(|error| error.to_string())?;
         Ok(health.is_healthy())
     }))
@@ -33,7 +33,7 @@ pub fn is_healthy(rt: &Runtime, bootstrap: SocketAddr) -> Task<Result<bool, Stri
 
 /// Whether `corelog cluster may-stop` says "yes". The error is why the command fails.
 pub fn may_stop(rt: &Runtime, bootstrap: SocketAddr, node: NodeId) -> Task<Result<bool, String>> {
-    Box::pin(run(rt.clone(), bootstrap, move |client| async move {
+    Box::pin(command(rt.clone(), bootstrap, move |client| async move {
         let obstacles = client.stop_obstacles(node).await;
         let obstacles = obstacles.map_err(|error| error.to_string())?;
         Ok(obstacles.expect("corelog gives a verdict").is_empty())
@@ -61,11 +61,12 @@ impl Network for Simulated {
     }
 }
 
-async fn run<F: Future<Output = Result<bool, String>> + 'static>(
+/// Runs the body of any command. The error is why it fails.
+pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
     rt: Runtime,
     bootstrap: SocketAddr,
     command: impl FnOnce(Client) -> F + 'static,
-) -> Result<bool, String> {
+) -> Result<T, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let tokio = builder.enable_time().start_paused(true).build();
     let tokio = tokio.expect("it opens nothing");
@@ -82,6 +83,8 @@ async fn run<F: Future<Output = Result<bool, String>> + 'static>(
         command(client.map_err(|error| error.to_string())?).await
     });
     let news = Notify::new();
+    // These end before tokio, which drops its tasks in the order of ids that all threads draw.
+    let mut carriers = Vec::new();
     loop {
         let turn = or(async { Some(running.as_mut().await) }, async {
             for _ in 0..ROUNDS_PER_TURN {
@@ -93,7 +96,8 @@ async fn run<F: Future<Output = Result<bool, String>> + 'static>(
             return answer;
         }
         while let Ok(dial) = dialed.try_recv() {
-            rt.spawn(connect(rt.clone(), dial, news.clone()));
+            let carrying = connect(rt.clone(), dial, news.clone());
+            carriers.push(corelog_rt::Task::spawn(&rt, async |_| carrying.await));
         }
         news.notified().await;
     }

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::Monotonic;
@@ -17,7 +16,7 @@ use futures_lite::future::or;
 const RECEIVE_BYTES: usize = 16 << 10;
 
 /// A future whose code is compiled in this crate.
-pub type Task<T> = Pin<Box<dyn Future<Output = T>>>;
+pub type Task<T> = corelog_rt::backend::Boxed<T>;
 
 /// A request in flight. It gives None if the connection ends first.
 pub type Call<T> = Task<Option<Answer<T>>>;

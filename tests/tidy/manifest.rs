@@ -102,6 +102,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         "simkafka",
         &[
             "tls", "auth", "metrics", "sim", "base", "rt", "wire", "broker", "front", "client",
+            "log", "node",
         ],
     ),
     (

@@ -1,5 +1,4 @@
-//! How large everything is and which journals are whose: what the workloads' nodes share at their
-//! start.
+//! The small sizes of all workloads, and which journals are whose where logs run without a node.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +12,7 @@ use corelog_log::{
 };
 use corelog_rt::Runtime;
 
-pub(crate) const DIR: &str = "/data";
+pub(crate) use corelog_simkafka::DIR;
 
 /// All so small that a short run fills journals, caches and budgets, and goes around the journal.
 pub(crate) fn small_options() -> Options {
@@ -103,10 +102,6 @@ impl Placement {
         }
     }
 
-    pub(crate) fn journals(&self) -> &[JournalId] {
-        &self.journals
-    }
-
     /// Each core's part of what the scan found.
     pub(crate) fn share_out(&self, scan: Scan) -> Vec<Share> {
         let cores = self.journals.len() as u16;
@@ -160,12 +155,6 @@ impl From<io::Error> for Failed {
 
 /// Makes the data directory, reads the placement that was committed, and scans its journals.
 pub(crate) async fn find(rt: &Runtime, cores: u16) -> Result<(Placement, Scan), Failed> {
-    let (old, found) = find_as_it_is(rt).await?;
-    Ok((old.for_cores(rt, cores), found))
-}
-
-/// The same for as many cores as the placement has.
-pub(crate) async fn find_as_it_is(rt: &Runtime) -> Result<(Placement, Scan), Failed> {
     let dir = Path::new(DIR);
     rt.create_dir_all(dir).await?;
     rt.sync_dir(Path::new("/")).await?;
@@ -174,5 +163,5 @@ pub(crate) async fn find_as_it_is(rt: &Runtime) -> Result<(Placement, Scan), Fai
     rt.sync_dir(dir).await?;
     retire(rt, dir, &old.journals).await?;
     let found = scan(rt, dir, &old.journals).await?;
-    Ok((old, found))
+    Ok((old.for_cores(rt, cores), found))
 }

@@ -1,4 +1,3 @@
-
 use super::*;
 use corelog_base::successor;
 

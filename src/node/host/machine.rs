@@ -18,6 +18,9 @@ pub trait Machine {
     /// Runs `main` on each of [`Resources::cores`] cores. All of them start, or none.
     fn start_cores(&self, main: CoreMain) -> io::Result<()>;
 
+    /// All cores listen for clients from now on.
+    fn on_serving(&self) {}
+
     /// Each `main` has ended. Waits until the cores are gone.
     fn join_cores(&self) {}
 

@@ -38,9 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub fn absence(seed: u64) -> Duration {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let (cluster, driver) = Cluster::new(&sim, &Setting::of(NODES));
-    let directory = cluster.directory.clone();
     let took = sim.block_on(&driver, cluster.absence());
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
     took
 }
@@ -115,8 +113,7 @@ impl Cluster {
             0 => assert!(node.stop(&self.rt).await),
             1 => node.lose_power(),
             _ => {
-                node.mark_down();
-                node.host.kill();
+                node.kill();
             }
         }
     }

@@ -5,19 +5,9 @@ use std::time::Duration;
 use super::node::Node;
 use super::repair::make_topic;
 use super::steady::{Load, on_three_nodes};
-use crate::BulkCounts;
 
 const RECORD_BYTES: u64 = 20_000;
 const WRITES_FOR: Duration = Duration::from_secs(3);
-
-impl Node {
-    /// Of all its processes so far.
-    pub(super) fn bulk_counts(&self) -> BulkCounts {
-        let cores = self.brokers().into_iter();
-        let counts = cores.map(|broker| BulkCounts::of(&broker.stats().log));
-        counts.chain([self.earlier_bulk.get()]).sum()
-    }
-}
 
 /// One batch at a time goes to each of six partitions. Gives the percentage of them that each node has written around its
 /// journal, as their leader or as a follower.

@@ -18,9 +18,7 @@ const CALM: Duration = Duration::from_secs(30);
 pub fn cut(seed: u64) -> Duration {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let (cluster, driver) = Cluster::new(&sim, &Setting::of(NODES));
-    let directory = cluster.directory.clone();
     let longest = sim.block_on(&driver, cluster.cut(seed));
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
     longest
 }

@@ -13,7 +13,6 @@ mod degraded;
 mod final_checks;
 mod hang;
 mod logging;
-mod members;
 mod nemesis;
 mod node;
 mod operator;
@@ -24,9 +23,7 @@ mod run;
 mod settings;
 mod short_lived;
 mod steady;
-mod stop;
 mod topics;
-mod transport;
 mod unguarded;
 mod yielding;
 

@@ -77,8 +77,7 @@ impl Nemesis {
         let left: Vec<Node> = order.map(|at| self.nodes[at].clone()).collect();
         if let [last, others @ ..] = &left[..] {
             self.harm.kills += 1;
-            last.mark_down();
-            last.host.kill();
+            last.kill();
             for node in others {
                 self.lose_power(node);
             }
@@ -193,8 +192,7 @@ impl Nemesis {
             return;
         }
         self.harm.kills += 1;
-        node.mark_down();
-        node.host.kill();
+        node.kill();
         self.note(End::Kill);
         self.start_later(node);
     }
@@ -228,8 +226,7 @@ impl Nemesis {
         let may = !self.keeps_disks && self.harm.lost_disks == 0 && self.nodes.len() > 2;
         if may && self.may_wound(node) {
             self.harm.lost_disks += 1;
-            node.mark_down();
-            node.host.kill();
+            node.kill();
             node.replace_disk();
             self.start_later(node);
         }
@@ -249,7 +246,7 @@ impl Nemesis {
 
     fn start_all(&mut self) {
         for node in self.nodes.clone() {
-            if !node.is_started() {
+            if !node.is_running() {
                 let cores = 1 + self.random.below(3) as u16;
                 node.start(cores, &self.rt);
             }

@@ -12,7 +12,6 @@ use corelog_cluster::{
 use corelog_coordinator::Kind;
 use corelog_rt::{Runtime, Shared};
 
-use super::members::enter;
 use super::node::{Handle, Node};
 use super::topics::PARTITIONS;
 
@@ -68,7 +67,9 @@ impl Operator {
 
     /// Lets a node leave. Topics with more copies than nodes will be there get fewer first.
     async fn remove(&mut self) {
-        let members = self.nodes.iter().filter(|node| node.is_member());
+        let is_in =
+            |node: &&Node| node.is_member() && self.entering.with(|all| !all.contains(&node.id));
+        let members = self.nodes.iter().filter(is_in);
         let members: Vec<NodeId> = members.map(|node| node.id).collect();
         if members.len() <= MEMBERS_MIN {
             return;
@@ -111,10 +112,11 @@ impl Operator {
         let Some(node) = node.cloned() else {
             return;
         };
-        let random = Random::new(self.random.next_u64());
-        let (rt, nodes) = (self.rt.clone(), self.nodes.clone());
+        node.join(self.nodes.iter().filter(|other| other.id != node.id));
+        node.start(1 + self.random.below(3) as u16, &self.rt);
+        let rt = self.rt.clone();
         self.rt.spawn(async move {
-            enter(&rt, &node, &nodes, random).await;
+            node.ready(&rt).await;
             entering.with(|entering| entering.remove(&node.id));
         });
     }

@@ -51,8 +51,7 @@ async fn lose(cluster: &Cluster, node: &Node, loss: Loss) {
     match loss {
         Loss::Restart => assert!(node.stop(rt).await),
         Loss::Kill => {
-            node.mark_down();
-            node.host.kill();
+            node.kill();
         }
         Loss::Hang => node.host.pause(AWAY_FOR),
         Loss::Cut => {
@@ -62,7 +61,7 @@ async fn lose(cluster: &Cluster, node: &Node, loss: Loss) {
     }
     rt.sleep(AWAY_FOR).await;
     rt.sim().links(|links| links.heal());
-    if !node.is_started() {
+    if !node.is_running() {
         node.start(1, rt);
     }
 }

@@ -162,7 +162,6 @@ pub fn compaction_without_a_replica(seed: u64, end: WaitEnds) {
 fn run(seed: u64, nodes: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let (cluster, driver) = Cluster::new(&sim, &Setting::of(nodes));
-    let directory = cluster.directory.clone();
     sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(2, &cluster.rt);
@@ -170,7 +169,6 @@ fn run(seed: u64, nodes: usize, scenario: impl AsyncFnOnce(&Cluster) + 'static) 
         cluster.all_ready().await;
         scenario(&cluster).await;
     });
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
 }
 

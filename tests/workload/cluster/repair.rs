@@ -48,8 +48,7 @@ pub fn repair(seed: u64, repair: Repair) -> Repaired {
         let keys = make_topic(&cluster).await;
         let fill = Load::new(&cluster, &keys, FILL_BYTES);
         fill.during(rt.sleep(FILL_FOR)).await;
-        node.mark_down();
-        node.host.kill();
+        node.kill();
         node.replace_disk();
         limit(&cluster, node, repair).await;
         let before = Load::new(&cluster, &keys, RECORD_BYTES);

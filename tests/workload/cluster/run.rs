@@ -13,9 +13,8 @@ use corelog_sim::{Host, Sim, Simulated};
 use super::acls;
 use super::client::{Context, Deliveries, intrude};
 use super::client_mix::{self, Client, Work};
-use super::members::{Membership, keep_house};
 use super::nemesis::{Harm, Nemesis};
-use super::node::{Directory, Handle, Node, on};
+use super::node::{Handle, Node, on};
 use super::operator::{Operator, at_rest};
 use super::short_lived::{self, Passed, Passing};
 use super::topics::{self, PARTITIONS, Topic};
@@ -141,9 +140,7 @@ pub fn run(seed: u64, setting: &Setting) -> Report {
             .for_each(|node| node.enforces_acls = true);
         host.runtime(CoreId(0))
     });
-    let directory = cluster.directory.clone();
     let mut report = sim.block_on(&driver, cluster.live(setting.clone(), intruder));
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
     report.trace_hash = sim.trace_hash();
     report
@@ -155,7 +152,7 @@ pub(super) struct Cluster {
     topics: Vec<Topic>,
     pub(super) rt: Runtime,
     pub(super) nodes: Vec<Node>,
-    pub(super) directory: Directory,
+
     pub(super) random: Random,
     history: Shared<History>,
     leaders: Leaders,
@@ -171,7 +168,6 @@ struct Changes {
 impl Cluster {
     /// Its machines, and the one that its clients run on. Nothing is started yet.
     pub(super) fn new(sim: &Sim, setting: &Setting) -> (Self, Host) {
-        let directory: Directory = Shared::new(vec![Vec::new(); setting.nodes]);
         let file: &[_] = match setting.is_bounded {
             true => &[
                 ("replica.lag.time.max.ms", "2000"),
@@ -183,7 +179,7 @@ impl Cluster {
             .map(|_| {
                 let host = sim.add_host();
                 host.disk(|disk| disk.faults.forgets_flushes = setting.forgets_flushes);
-                Node::new(host, directory.clone(), file)
+                Node::new(host, setting.nodes, file)
             })
             .collect();
         let driver = sim.add_host();
@@ -193,7 +189,7 @@ impl Cluster {
         let comes_later = setting.moves && random.chance(500);
         let founders = setting.nodes - usize::from(comes_later);
         for node in &nodes[..founders] {
-            node.join(Membership::founders(founders));
+            node.join(&nodes[..founders]);
         }
         let cluster = Self {
             topics: match setting.is_bounded {
@@ -202,7 +198,6 @@ impl Cluster {
             },
             rt: driver.runtime(CoreId(0)),
             nodes,
-            directory,
             random,
             history: Shared::new(History::default()),
             leaders: Shared::new(BTreeMap::new()),
@@ -278,7 +273,12 @@ impl Cluster {
     pub(super) async fn all_ready(&self) {
         for node in &self.nodes {
             let ready = timeout(&self.rt, HEALED_WITHIN, node.ready(&self.rt)).await;
-            assert!(ready.is_ok(), "node {} never gets ready", node.id);
+            assert!(
+                ready.is_ok(),
+                "node {} never gets ready: {:?}",
+                node.id,
+                node.unready()
+            );
         }
     }
 
@@ -337,12 +337,9 @@ impl Cluster {
         topics
     }
 
-    /// Founds the cluster: every node registers, and the topics are made.
+    /// Waits until the cluster is formed, and makes the topics.
     pub(super) async fn found(&mut self) -> Vec<PartitionKey> {
-        let members = self.nodes.iter().filter(|node| node.is_member());
-        for node in members {
-            self.admin(node.registration()).await;
-        }
+        self.all_ready().await;
         let random = &mut self.random;
         let specs = self.topics.iter().map(|topic| topic.spec(random));
         let request = AdminRequest::CreateTopics {
@@ -393,9 +390,7 @@ impl Cluster {
             ending: cx.ending.clone(),
             entering: Shared::new(BTreeSet::new()),
         };
-        let housekeeping = Random::new(self.random.next_u64());
-        let housekeeping = keep_house(self.rt.clone(), self.nodes.clone(), housekeeping);
-        self.rt.spawn(housekeeping);
+
         let passing = Passing {
             cx: cx.clone(),
             random: Random::new(self.random.next_u64()),
@@ -429,9 +424,7 @@ async fn watch(cx: Context, leaders: Leaders) {
     loop {
         cx.rt.sleep(Duration::from_millis(pause)).await;
         for node in &cx.nodes {
-            let broker = node
-                .directory
-                .with(|nodes| nodes[node.id.0 as usize].clone());
+            let broker = node.brokers();
             for (broker, key) in broker
                 .iter()
                 .flat_map(|b| cx.keys.iter().map(move |k| (b, k)))

@@ -1,8 +1,8 @@
 //! The settings of a simulated node.
 
-use corelog_base::{NodeId, Random};
-use corelog_cluster::Local;
+use corelog_base::Random;
 use corelog_log::{JournalOptions, Options};
+use corelog_simkafka::SimNode;
 
 use crate::placement::small_options;
 
@@ -39,8 +39,7 @@ pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
 
 /// A configuration file: few partitions of internal topics, and topics that have no durability of
 /// their own lose what they can.
-pub(super) fn file(node: NodeId, more: &[(&str, &str)]) -> Local {
-    let mut local = Local::new(node);
+pub(super) fn file(more: &[(&str, &str)]) -> String {
     let common = [
         ("offsets.topic.num.partitions", "2"),
         ("transaction.state.log.num.partitions", "2"),
@@ -53,8 +52,22 @@ pub(super) fn file(node: NodeId, more: &[(&str, &str)]) -> Local {
         ("group.share.min.record.lock.duration.ms", "3000"),
         ("corelog.durability", "memory"),
     ];
-    for (name, value) in common.iter().chain(more) {
-        local.set(name, value).expect("a value of the table");
+    flags(common.iter().chain(more))
+}
+
+/// Kafka's settings on a command line.
+pub(super) fn flags<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
+    settings
+        .map(|(name, value)| format!(" -s broker.{name}={value}"))
+        .collect()
+}
+
+/// How a node is told who it is, and whom it joins. A node that is to be alone names nobody.
+pub(super) fn place<'a>(node: &SimNode, join: impl IntoIterator<Item = &'a SimNode>) -> String {
+    let (id, address, name) = (node.host.index(), node.host.address(), node.name());
+    let own = format!("--node-id {id} --listen-peers {address}:9292 --advertise-peers {name}");
+    match Vec::from_iter(join.into_iter().map(SimNode::name)).join(",") {
+        join if join == name => own,
+        join => format!("{own} --join {join}"),
     }
-    local
 }

@@ -48,7 +48,6 @@ pub(super) fn on_three_nodes_with<T: 'static>(
     let sim = Sim::new(seed, options);
     let (mut cluster, driver) = Cluster::new(&sim, &Setting::of(3));
     cluster.nodes.iter_mut().for_each(equip);
-    let directory = cluster.directory.clone();
     let out = sim.block_on(&driver, async move {
         for node in &cluster.nodes {
             node.start(1, &cluster.rt);
@@ -57,7 +56,6 @@ pub(super) fn on_three_nodes_with<T: 'static>(
         cluster.rt.sleep(CALM).await;
         scene(cluster, keys).await
     });
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
     sim.shut_down();
     out
 }

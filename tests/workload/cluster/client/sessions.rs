@@ -33,7 +33,7 @@ impl Sessions {
     pub(super) async fn open(&mut self, cx: &Context, node: &Node) -> Option<&Session> {
         if !self.is_up(node.id) {
             self.close(node.id);
-            let life = node.is_serving().then(|| node.life.get())?;
+            let life = node.is_serving().then(|| node.life())?;
             let opening = Connection::open(&cx.rt, node.address());
             let session = Session {
                 connection: timeout(&cx.rt, PATIENCE, opening).await.ok()?.ok()?,

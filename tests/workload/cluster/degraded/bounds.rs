@@ -62,7 +62,7 @@ pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, largest: Shared
                 }
                 let since = within.entry((node.id.0, folder.clone())).or_insert(now);
                 // A node that is down deletes nothing, and gets nothing.
-                if bytes <= bytes_max || is_excused || !node.is_started() {
+                if bytes <= bytes_max || is_excused || !node.is_running() {
                     *since = now;
                 }
                 assert!(

@@ -10,7 +10,6 @@ use corelog_rt::{Gate, Shared};
 use super::client::Client;
 use crate::batch::{Kind, value_batch};
 use crate::cluster::client::{Context, Records};
-use crate::cluster::node::Node;
 
 /// An old producer writes one record of this size, and waits for this time after its acknowledgement.
 pub(super) const RECORD_BYTES: u64 = 16 << 10;
@@ -136,7 +135,7 @@ impl Load {
 
     fn client(&self, key: Key) -> Client {
         let Context { rt, nodes, .. } = &self.cx;
-        let bootstrap = nodes.iter().map(Node::address).collect();
+        let bootstrap = nodes.iter().map(|node| node.address()).collect();
         Client::new(rt, self.cx.partition(key), bootstrap, self.longest.clone())
     }
 

@@ -108,7 +108,7 @@ impl Operator<'_> {
         }
         // A victim that is stopped often would have another fault than the one that is to be tested.
         let is_victim = self.victim.is(&node);
-        if !node.is_started() || is_victim && self.random.chance(800) {
+        if !node.is_running() || is_victim && self.random.chance(800) {
             return true;
         }
         self.note(&asked, &format!("that node {} may stop", node.id));

@@ -55,15 +55,12 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
         &cluster.nodes,
         &mut cluster.random,
     ));
-    let directory = cluster.directory.clone();
     let run = endure(cluster, Rc::clone(&victim), held_bytes);
     let ended = catch_unwind(AssertUnwindSafe(|| sim.block_on(&driver, run)));
     let endured = ended.unwrap_or_else(|panic| {
         let message = format!("of {nodes} nodes, {victim}: {}", text(panic));
         resume_unwind(Box::new(message))
     });
-    directory.with(|nodes| nodes.iter_mut().for_each(Vec::clear));
-    victim.node.mark_down();
     sim.shut_down();
     Endured {
         trace_hash: sim.trace_hash(),

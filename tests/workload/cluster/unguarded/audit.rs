@@ -31,7 +31,7 @@ struct Holdings {
 impl Holdings {
     fn of(scene: &Scene, machine: &Machine) -> Self {
         let mut holdings = Self {
-            journals: in_journals(&machine.host),
+            journals: in_journals(machine, scene.seed),
             ..Self::default()
         };
         let topics = Topic::ALL.into_iter();
@@ -183,7 +183,7 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
     keep_owed(&mut gone);
     for machine in machines {
         if !gone.is_empty() {
-            gone = &gone - &in_journals(&machine.host);
+            gone = &gone - &in_journals(&machine, scene.seed);
         }
     }
     let (site, path) = (removal.site, path.display());

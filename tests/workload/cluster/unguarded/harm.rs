@@ -8,7 +8,6 @@ use corelog_base::{Monotonic, NodeId, TopicId};
 use corelog_sim::{Simulated, Snapshot};
 
 use super::audit;
-use super::entry::Papers;
 use super::ledger::{Ledger, Nodes};
 use super::machine::Machine;
 use super::marks::topic_folder;
@@ -23,10 +22,10 @@ pub(super) const FAULT_MS_MAX: u64 = 6_000;
 pub(super) struct Backup {
     pub machine: Machine,
     snapshot: Snapshot,
-    papers: Papers,
-    incarnation: u64,
+
+    disk: u64,
     taken: Monotonic,
-    /// Members that have certainly heard a later start of the node, with their incarnations.
+    /// Members that have certainly heard a later start of the node, with their disks.
     witnesses: Vec<(NodeId, u64)>,
 }
 
@@ -60,13 +59,13 @@ pub(super) fn start(scene: &Scene, machine: &Machine) {
             partition.unlinked.remove(&machine.id);
         }
     });
-    machine.start(&scene.machines);
+    machine.start(&scene.machines_that(|other| other.id != machine.id));
 }
 
 pub(super) fn start_later(scene: &Scene, machine: &Machine) {
-    let (machine, life) = (machine.clone(), machine.life());
+    let (machine, turn) = (machine.clone(), machine.state.with(|state| state.turn));
     later(scene, lasting(scene), move |scene| {
-        if machine.life() == life {
+        if machine.state.with(|state| state.turn) == turn {
             start(scene, &machine);
         }
     });
@@ -248,13 +247,14 @@ pub(super) fn lose_file(scene: &Scene, machine: &Machine) {
 impl Backup {
     /// Of a running node, this is the snapshot of a virtual machine's disk.
     pub(super) fn take(scene: &Scene, machine: &Machine) -> Option<Self> {
-        let papers = machine.papers()?;
+        if machine.is_blank() {
+            return None;
+        }
         scene.tell(format!("back up {}", machine.id));
         Some(Self {
             machine: machine.clone(),
             snapshot: machine.host.disk(|disk| disk.snapshot()),
-            papers,
-            incarnation: machine.state.with(|state| state.incarnation),
+            disk: machine.state.with(|state| state.disk),
             taken: scene.rt.now(),
             witnesses: Vec::new(),
         })
@@ -268,10 +268,19 @@ impl Backup {
                 let hears = |one: &Machine, node| one.broker().is_some_and(|b| b.can_reach(node));
                 hears(other, machine.id) && hears(&machine, other.id)
             };
-            let others = super::entry::answering(&scene.rt, &machine, &scene.machines);
-            let others = others.into_iter().filter(|other| hears(other));
+            let is_cut = |other: &Machine| {
+                let (one, other) = (machine.host.index(), other.host.index());
+                scene
+                    .rt
+                    .sim()
+                    .links(|links| links.is_cut(one, other) || links.is_cut(other, one))
+            };
+            let others = scene
+                .machines
+                .iter()
+                .filter(|other| other.id != machine.id && !is_cut(other) && hears(other));
             others
-                .map(|o| o.state.with(|s| (o.id, s.incarnation, s.life)))
+                .map(|o| o.state.with(|s| (o.id, s.disk, o.life())))
                 .collect()
         };
         scene
@@ -293,11 +302,11 @@ impl Backup {
     /// `restored`: nodes that were restored before, and have forgotten what they had heard.
     pub(super) fn put_back(&self, scene: &Scene, restored: &Nodes) {
         let machine = &self.machine;
-        if machine.state.with(|state| state.incarnation) != self.incarnation {
+        if machine.state.with(|state| state.disk) != self.disk {
             return;
         }
         let has_heard = |other: &Machine| {
-            let witness = (other.id, other.state.with(|state| state.incarnation));
+            let witness = (other.id, other.state.with(|state| state.disk));
             self.witnesses.contains(&witness) && !restored.contains(&other.id)
         };
         let mut others = scene.members();
@@ -311,9 +320,7 @@ impl Backup {
         audit::destroy(scene, machine, || {
             machine.kill();
             machine.host.disk(|disk| disk.restore(&self.snapshot));
-            machine
-                .state
-                .with(|state| state.papers = Some(self.papers.clone()));
+
             scene.ledger.with(|ledger| ledger.wound(machine.id));
         });
         if !is_noticed {

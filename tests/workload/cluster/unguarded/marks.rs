@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{CoreId, TopicId};
 use corelog_sim::{Host, Options, Sim, StoredFile};
+use corelog_simkafka::SimNode;
 
-use crate::placement::{DIR, find_as_it_is};
+use crate::placement::DIR;
 
 const MAGIC: [u8; 4] = [0xC7, b'o', b'w', b'd'];
 const MARK_BYTES: usize = 12;
@@ -54,16 +55,17 @@ pub(super) fn files_of(host: &Host, topic: TopicId) -> Vec<StoredFile> {
 }
 
 /// The records that a start would find in the journals. Their files also have the bytes of frames that were released,
-/// so a copy of the disk is scanned, in a simulation of its own.
-pub(super) fn in_journals(host: &Host) -> Marks {
-    let snapshot = host.disk(|disk| disk.snapshot());
-    let sim = Sim::new(0, Options::default());
+/// so a copy of the disk is scanned, in a simulation of its own. That has the run's `seed`, because a panic prints the latest.
+pub(super) fn in_journals(node: &SimNode, seed: u64) -> Marks {
+    let journals = node.journals();
+    let snapshot = node.host.disk(|disk| disk.snapshot());
+    let sim = Sim::new(seed, Options::default());
     let copy = sim.add_host();
     copy.disk(|disk| disk.restore(&snapshot));
     let rt = copy.runtime(CoreId(0));
     let scanning = async move {
         let mut marks = Marks::new();
-        if let Ok((_, scan)) = find_as_it_is(&rt).await {
+        if let Ok(scan) = corelog_log::scan(&rt, Path::new(DIR), &journals).await {
             let entries = scan.groups().iter().flat_map(|group| &group.entries);
             entries.for_each(|entry| marks.extend(in_bytes(&entry.data)));
         }

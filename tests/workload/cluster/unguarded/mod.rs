@@ -12,7 +12,6 @@
 
 mod audit;
 mod client;
-mod entry;
 mod harm;
 mod ledger;
 mod machine;
@@ -23,7 +22,6 @@ mod run;
 mod scene;
 mod steps;
 mod topics;
-mod transport;
 mod verdict;
 
 pub use run::{Ending, Survived, unguarded};

@@ -19,8 +19,7 @@ const SERIAL_BYTES: u64 = 1 << 40;
 /// Starts a blank machine with this file, and waits a while for it.
 pub(super) async fn add_node(scene: &Scene, file: File) {
     let members = scene.ledger.with(|ledger| ledger.members.clone());
-    let is_spare =
-        |m: &Machine| !members.contains(&m.id) && !m.is_running() && m.papers().is_none();
+    let is_spare = |m: &Machine| !members.contains(&m.id) && !m.is_running() && m.is_blank();
     let Some(machine) = scene.machines_that(is_spare).into_iter().next() else {
         return;
     };
@@ -73,6 +72,10 @@ pub(super) async fn set_state(scene: &Scene, node: NodeId, state: NodeState) -> 
 
 /// The documented steps that make a cluster smaller.
 pub(super) async fn remove_node(scene: &Scene, node: NodeId) {
+    scene
+        .machine(node)
+        .state
+        .with(|state| state.may_leave = true);
     drain(scene, node).await;
     set_state(scene, node, NodeState::Leaving).await;
 }

@@ -2,20 +2,16 @@
 
 use std::time::Duration;
 
-use corelog_base::{CoreId, NodeId, Random};
-use corelog_broker::{AdminRequest, Leaderless, PartitionKey, Remains};
-use corelog_cluster::ClusterId;
-use corelog_log::Options;
-use corelog_rt::Runtime;
+use corelog_base::NodeId;
+use corelog_broker::{AdminRequest, Leaderless, PartitionKey};
+use corelog_simkafka::Remains;
 
-use super::entry::{Papers, Roll};
 use super::ledger::{Ledger, Nodes};
-use super::machine::{Machine, PATIENCE, log_options};
+use super::machine::{Machine, PATIENCE};
 use super::scene::Scene;
 use super::topics::Topic;
 use super::{audit, harm};
-use crate::cluster::node::{Handle, on};
-use crate::placement::find_as_it_is;
+use crate::cluster::node::Handle;
 
 /// `cluster recover`, naming the nodes that the command lists. The operator may be wrong about them: they may only be
 /// down or cut off.
@@ -66,16 +62,16 @@ async fn what_is_left(broker: Handle, key: PartitionKey) -> Option<Leaderless> {
 /// `log recover --lost` on the first machine that has the metadata. All other disks are emptied, and those machines
 /// stay down. False if no machine has the metadata.
 pub(super) async fn recover_alone(scene: &Scene) -> bool {
-    let mut candidates = scene.machines_that(|machine| machine.papers().is_some());
+    let mut candidates = scene.machines_that(|machine| !machine.is_blank());
     while !candidates.is_empty() {
         let machine = candidates.remove(scene.below(candidates.len() as u64) as usize);
         harm::kill(scene, &machine);
         // No timer of an earlier fault starts it meanwhile.
-        machine.state.with(|state| state.life += 1);
+        machine.state.with(|state| state.turn += 1);
         machine.host.disk(|disk| disk.faults.capacity_bytes = None);
-        let rt = machine.host.runtime(CoreId(0));
-        let looking = on(&rt, look(rt.clone(), machine.clone()));
-        match looking.await.expect("nobody ends the command") {
+        match machine.recover(None).await {
+            // A node that has only just joined may not have heard of the topics. Nobody would choose it.
+            Ok(remains) if remains.partitions.len() < Topic::ALL.len() => {}
             Ok(remains) => {
                 go_on_alone(scene, &machine, remains).await;
                 return true;
@@ -86,54 +82,21 @@ pub(super) async fn recover_alone(scene: &Scene) -> bool {
     false
 }
 
-fn options() -> Options {
-    Options {
-        disk_reserve_bytes: 0,
-        ..log_options(&mut Random::new(0))
-    }
-}
-
-async fn look(rt: Runtime, machine: Machine) -> Result<Remains, String> {
-    let (placement, _) = find_as_it_is(&rt).await.map_err(|e| e.to_string())?;
-    let remains = Remains::look(&rt, machine.id, options(), placement.journals()).await?;
-    // A node that has only just joined may not have heard of the topics. Nobody would choose it.
-    match remains.list().len() >= Topic::ALL.len() {
-        true => Ok(remains),
-        false => Err("it lists too few topics".into()),
-    }
-}
-
 async fn go_on_alone(scene: &Scene, machine: &Machine, remains: Remains) {
     scene.tell(format!(
         "log recover on {}, which goes on alone",
         machine.id
     ));
     for other in scene.machines_that(|other| other.id != machine.id) {
-        other.state.with(|state| state.life += 1);
-        match other.papers() {
-            Some(_) => harm::lose_disk(scene, &other),
-            None => other.wipe(),
+        other.state.with(|state| state.turn += 1);
+        match other.is_blank() {
+            false => harm::lose_disk(scene, &other),
+            true => other.wipe(),
         }
     }
-    let me = machine
-        .papers()
-        .and_then(|papers| papers.roll.replica(machine.id));
-    let me = me.expect("a data directory names its own node");
-    let cluster = ClusterId::from_random(u128::from(scene.rt.random()).to_le_bytes());
-    let rt = machine.host.runtime(CoreId(0));
-    let writing = on(&rt.clone(), async move {
-        let (placement, scan) = find_as_it_is(&rt).await.map_err(|e| e.to_string())?;
-        let shares = placement.share_out(scan);
-        remains
-            .go_on_alone(&rt, (cluster, me), options(), shares)
-            .await
-    });
-    let written = writing.await.expect("nobody ends the command");
+    let lost = remains.others.iter().map(|(node, _)| node.0).collect();
+    let written = machine.recover(Some(lost)).await.map(drop);
     assert_eq!(written, Ok(()), "log recover fails on node {}", machine.id);
-    let mut papers = Papers::new(Roll::of_voters(cluster, vec![me]));
-    papers.is_finished = true;
-    machine.kill();
-    machine.state.with(|state| state.papers = Some(papers));
     scene
         .ledger
         .with(|ledger| ledger.members = Nodes::from([machine.id]));

@@ -3,13 +3,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use corelog_base::{CoreId, Member, NodeId, PartitionIndex};
+use corelog_base::{CoreId, PartitionIndex};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
-use corelog_cluster::ClusterId;
 use corelog_rt::Shared;
 use corelog_sim::{Host, Sim};
 
-use super::entry::{Papers, Roll};
 use super::ledger::{Claim, Ledger};
 use super::machine::{Machine, PATIENCE};
 use super::scene::{Notes, Scene};
@@ -17,7 +15,6 @@ use super::steps::{Kind, Steps};
 use super::topics::Topic;
 use super::{audit, client, verdict};
 use crate::cluster::logging;
-use crate::cluster::node::Directory;
 use crate::seeds::text;
 
 /// No step begins later.
@@ -55,7 +52,7 @@ pub struct Survived {
 pub fn unguarded(seed: u64) -> Survived {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
-    let (scene, driver, founders) = set_up(&sim);
+    let (scene, driver, founders) = set_up(&sim, seed);
     let living = || sim.block_on(&driver, live(scene.clone(), founders));
     let ending = catch_unwind(AssertUnwindSafe(living)).unwrap_or_else(|panic| {
         let story = scene.notes.with(|notes| notes.story.join("\n"));
@@ -65,7 +62,7 @@ pub fn unguarded(seed: u64) -> Survived {
             text(panic)
         )))
     });
-    scene.machines.iter().for_each(Machine::mark_down);
+
     sim.shut_down();
     let (kills, power_losses) = scene.notes.with(|notes| (notes.kills, notes.power_losses));
     scene.ledger.with(|ledger| {
@@ -83,18 +80,19 @@ pub fn unguarded(seed: u64) -> Survived {
 }
 
 /// Gives the machine of the clients too, and the number of founders.
-fn set_up(sim: &Sim) -> (Scene, Host, usize) {
+fn set_up(sim: &Sim, seed: u64) -> (Scene, Host, usize) {
     let mut random = sim.fork_random();
     let founders = [1, 1, 1, 1, 2, 3, 3, 3, 3, 5][random.below(10) as usize];
     let count = founders.max([3, 3, 4, 5][random.below(4) as usize]);
-    let directory: Directory = Shared::new(vec![Vec::new(); count]);
+
     let machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
-        Machine::new(sim.add_host(), directory.clone(), cores)
+        Machine::new(sim.add_host(), cores)
     };
     let machines = (0..count).map(machine).collect();
     let driver = sim.add_host();
     let scene = Scene {
+        seed,
         rt: driver.runtime(CoreId(0)),
         machines,
         ledger: Shared::new(Ledger::default()),
@@ -159,16 +157,9 @@ async fn live(scene: Scene, founders: usize) -> Ending {
 
 /// Starts the founders, and makes the topics.
 async fn form(scene: &Scene, founders: usize) {
-    let voter = |node: usize| Member {
-        node: NodeId(node as i32),
-        id: node as u64 + 1,
-    };
-    let roll = Roll::of_voters(ClusterId([7; 16]), (0..founders).map(voter).collect());
     let founders = &scene.machines[..founders];
     for machine in founders {
-        let papers = Papers::new(roll.clone());
-        machine.state.with(|state| state.papers = Some(papers));
-        machine.start(&scene.machines);
+        machine.start(founders);
     }
     let is_formed = scene.wait_until(10 * PATIENCE, || founders.iter().all(Machine::is_serving));
     assert!(is_formed.await, "the cluster does not form");

@@ -8,8 +8,8 @@ use corelog_base::{Member, Monotonic, NodeId, PartitionIndex, Random};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::Image;
 use corelog_rt::{Runtime, Shared};
+use corelog_simkafka::{End, Stage};
 
-use super::entry::keep_up;
 use super::ledger::{Assignment, Ledger, Nodes, Permit};
 use super::machine::{Machine, PATIENCE};
 use super::topics::{DAY_MS, File, Topic};
@@ -44,6 +44,7 @@ pub(super) struct Notes {
 /// Clones share everything. Its tasks run on a machine that no fault reaches.
 #[derive(Clone)]
 pub(super) struct Scene {
+    pub seed: u64,
     pub rt: Runtime,
     pub machines: Rc<[Machine]>,
     pub ledger: Shared<Ledger>,
@@ -162,12 +163,19 @@ impl Scene {
         members.iter().all(Machine::is_serving) && members.iter().all(is_well)
     }
 
-    /// Does the housekeeping of all nodes, and keeps the ledger up with the cluster.
+    /// Empties the disks of nodes that were removed, and keeps the ledger up with the cluster.
     pub(super) async fn watch(self) {
         loop {
             self.rt.sleep(LOOK_EVERY).await;
-            for machine in self.machines_that(Machine::is_running) {
-                if !keep_up(&self.rt, &machine, &self.machines) {
+            for machine in self.machines.iter() {
+                if let Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) = machine.stage()
+                {
+                    let may_leave = machine.state.with(|state| state.may_leave);
+                    assert!(
+                        may_leave,
+                        "expelled: nobody has removed node {}",
+                        machine.id
+                    );
                     // Its records are owed as before: a node that is removed has none that others lack.
                     self.tell(format!("node {} hears that it was removed", machine.id));
                     machine.wipe();

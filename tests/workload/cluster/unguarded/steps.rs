@@ -208,7 +208,7 @@ impl Steps {
         }
         harm::start(scene, machine);
         scene
-            .wait_until(PATIENCE, || !machine.brokers().is_empty())
+            .wait_until(WAIT_MAX, || !machine.brokers().is_empty())
             .await;
         if scene.chance(500) {
             scene.wait_until(PATIENCE, || machine.is_serving()).await;
@@ -242,7 +242,7 @@ impl Steps {
             let sent = scene.ledger.with(|ledger| ledger.records.len() as RecordId);
             harm::start(scene, &machine);
             let end = scene.rt.now() + WAIT_MAX;
-            while !machine.is_ready().await {
+            while machine.unready().is_some() {
                 if scene.rt.now() >= end {
                     return;
                 }
@@ -359,7 +359,7 @@ async fn recover(scene: &Scene, first: &Machine) {
             false => harm::kill(scene, machine),
         }
         // No timer of an earlier fault starts it meanwhile.
-        machine.state.with(|state| state.life += 1);
+        machine.state.with(|state| state.turn += 1);
     }
     // The replica that has most may be corrupt.
     if let Some(corrupt) = scene.pick(&others).filter(|_| scene.chance(400)) {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use corelog_base::NodeId;
-use corelog_cluster::{Local, TopicSpec};
+use corelog_cluster::TopicSpec;
+
+use crate::cluster::settings;
 
 pub(super) const DAY_MS: i64 = 24 * 3_600_000;
 
@@ -80,7 +81,7 @@ pub(super) enum File {
 impl File {
     pub(super) const ALL: [Self; 4] = [Self::Keeps, Self::Silent, Self::Expires, Self::Compacts];
 
-    pub(super) fn local(self, node: NodeId) -> Local {
+    pub(super) fn flags(self) -> String {
         let own: &[(&str, &str)] = match self {
             Self::Keeps => &[("log.retention.ms", "-1"), ("log.cleanup.policy", "delete")],
             Self::Silent => &[],
@@ -92,10 +93,6 @@ impl File {
             ("log.retention.check.interval.ms", "500"),
             ("log.cleaner.backoff.ms", "0"),
         ];
-        let mut local = Local::new(node);
-        for (name, value) in own.iter().chain(&common) {
-            local.set(name, value).expect("a value of the table");
-        }
-        local
+        settings::flags(own.iter().chain(&common))
     }
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use corelog_broker::{Isolation, Lacking, Reported, Scope, Severity};
+use corelog_simkafka::Stage;
 
 use super::harm::{self, FAULT_MS_MAX};
 use super::ledger::Claim;
-use super::machine::{Machine, Stage};
+use super::machine::Machine;
 use super::run::Ending;
 use super::scene::Scene;
 use super::topics::Topic;
@@ -95,7 +96,7 @@ fn is_named(scene: &Scene, topic: Topic) -> bool {
 /// What the nodes report about a partition.
 fn problems(scene: &Scene, topic: Topic) -> Vec<Reported> {
     let serving = scene.machines_that(Machine::is_serving);
-    let brokers = serving.iter().flat_map(Machine::brokers);
+    let brokers = serving.iter().flat_map(|machine| machine.brokers());
     let is_about = |found: &Reported| {
         let is_named =
             matches!(&found.scope, Scope::Partition { topic: name, .. } if *name == topic.name());
@@ -150,9 +151,9 @@ async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserve
 /// As a service manager does. A machine that is no member by the ledger may be one by its own metadata.
 fn start_members(scene: &Scene) {
     let members = scene.ledger.with(|ledger| ledger.members.clone());
-    for machine in scene.machines_that(|m| members.contains(&m.id) || m.papers().is_some()) {
-        if let Stage::Refused(why) = machine.stage() {
-            scene.tell(format!("the start of {} was refused: {why}", machine.id));
+    for machine in scene.machines_that(|m| members.contains(&m.id) || !m.is_blank()) {
+        if let Stage::Exited(Err(why)) = machine.stage() {
+            scene.tell(format!("node {} has exited: {why:?}", machine.id));
         }
         harm::start(scene, &machine);
     }
@@ -167,7 +168,7 @@ async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
         let stages: Vec<_> = scene
             .members()
             .iter()
-            .map(|m| (m.id.0, m.stage()))
+            .map(|m| (m.id.0, m.unready()))
             .collect();
         return Err(format!("it takes no record; {assignment:?}, {stages:?}"));
     }

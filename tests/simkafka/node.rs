@@ -1,0 +1,345 @@
+//! `corelog serve` and the offline commands on a simulated host.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::rc::Rc;
+
+use clap::Parser;
+use corelog_base::{CoreId, Monotonic};
+use corelog_broker::Broker;
+use corelog_front::http::Board;
+use corelog_log::JournalId;
+use corelog_node::{
+    CoreChoice, CoreMain, End, Flags, Machine, Remains, Resources, Server, Settings,
+};
+use corelog_rt::{BoxFuture, HOUSEKEEPING, Notify, Runtime, Shared, oneshot};
+use corelog_sim::Host;
+use serde_json::Value;
+
+use crate::Task;
+
+/// The data directory of each node.
+pub const DIR: &str = "/data";
+
+/// Where a node's process is between its start and its end.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Stage {
+    /// It was killed, or never started.
+    #[default]
+    Down,
+    Starting,
+    Serving,
+    /// It has served, and was asked to stop.
+    Stopping,
+    Exited(Result<(), End>),
+}
+
+/// A host on which corelog is installed. Clones are the same one.
+#[derive(Clone)]
+pub struct SimNode {
+    pub host: Host,
+    state: Shared<State>,
+}
+
+#[derive(Default)]
+struct State {
+    stage: Stage,
+    /// How often a process was started.
+    life: u64,
+    /// When each of them has ended.
+    ends: BTreeMap<u64, Monotonic>,
+    running: Option<Running>,
+    watcher: Option<Watcher>,
+}
+
+type Watcher = Rc<dyn Fn(&Stage, &[Broker])>;
+
+struct Running {
+    /// By core.
+    brokers: Vec<Option<Broker>>,
+    board: Rc<Board>,
+    sigterm: Notify,
+}
+
+#[derive(Parser)]
+struct Serve {
+    #[command(flatten)]
+    flags: Flags,
+}
+
+impl SimNode {
+    /// Gives the host its name at the name server.
+    pub fn new(host: Host) -> Self {
+        let (name, addresses) = (format!("node{}", host.index()), vec![host.address()]);
+        host.sim()
+            .names(|names| names.addresses.insert(name, addresses));
+        Self {
+            host,
+            state: Shared::new(State::default()),
+        }
+    }
+
+    /// As `--join` names it.
+    pub fn name(&self) -> String {
+        format!("node{}:9292", self.host.index())
+    }
+
+    /// Where it listens for Kafka's protocol.
+    pub fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.host.address(), 9092)
+    }
+
+    /// Runs `corelog serve` with these flags, which name a count of `--cores`. `log` may be smaller than flags allow.
+    ///
+    /// # Panics
+    /// If a process runs, or a flag can't be read.
+    pub fn serve(&self, flags: &str, log: corelog_log::Options) {
+        let kafka = self.address();
+        let line = format!(
+            "serve --data {DIR} --listen-kafka {kafka} --advertise-kafka {kafka} --listen-native off --insecure \
+             --security-dir off -s audit.file=off {flags}"
+        );
+        let parsed =
+            Serve::try_parse_from(line.split_whitespace()).unwrap_or_else(|why| panic!("{why}"));
+        let mut settings = parsed
+            .flags
+            .sources(None, &[])
+            .unchecked()
+            .expect("the flags can be read");
+        settings.log = log;
+        self.spawn(settings);
+    }
+
+    fn spawn(&self, settings: Settings) {
+        let (board, sigterm) = (Rc::new(Board::new()), Notify::new());
+        let process = Process {
+            node: self.clone(),
+            settings,
+            sigterm: sigterm.clone(),
+        };
+        let running = Running {
+            brokers: vec![None; process.resources().cores.into()],
+            board: Rc::clone(&board),
+            sigterm,
+        };
+        self.state.with(|state| {
+            assert!(state.running.replace(running).is_none(), "a process runs");
+            state.stage = Stage::Starting;
+            state.life += 1;
+        });
+        let rt = self.host.runtime(HOUSEKEEPING);
+        rt.clone().spawn(async move {
+            let serving = async {
+                mount(&rt)
+                    .await
+                    .map_err(|error| format!("make {DIR}: {error}"))?;
+                Server::new(&rt, &process, &board)
+                    .run(process.settings.clone())
+                    .await
+            };
+            let served = serving.await;
+            tracing::info!("the process exits: {served:?}");
+            process.node.end(Stage::Exited(served), Host::kill);
+        });
+    }
+
+    /// SIGTERM.
+    pub fn terminate(&self) {
+        self.state.with(|state| {
+            state
+                .running
+                .iter()
+                .for_each(|running| running.sigterm.notify());
+            if state.stage == Stage::Serving {
+                state.stage = Stage::Stopping;
+            }
+        });
+    }
+
+    /// SIGKILL.
+    pub fn kill(&self) {
+        self.end(Stage::Down, Host::kill);
+    }
+
+    pub fn lose_power(&self) {
+        self.end(Stage::Down, Host::power_loss);
+    }
+
+    fn end(&self, stage: Stage, how: fn(&Host)) {
+        let (brokers, now) = (self.brokers(), self.host.sim().now());
+        let (running, watcher) = self.state.with(|state| {
+            state.stage = stage.clone();
+            state.ends.entry(state.life).or_insert(now);
+            (state.running.take(), state.watcher.clone())
+        });
+        how(&self.host);
+        if let Some(watcher) = running.and(watcher) {
+            watcher(&stage, &brokers);
+        }
+    }
+
+    /// `watcher` is told how each process has ended, and is shown its brokers for the last time.
+    pub fn watch_ends(&self, watcher: impl Fn(&Stage, &[Broker]) + 'static) {
+        self.state
+            .with(|state| state.watcher = Some(Rc::new(watcher)));
+    }
+
+    pub fn stage(&self) -> Stage {
+        self.state.with(|state| state.stage.clone())
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.state.with(|state| state.running.is_some())
+    }
+
+    /// How often a process was started.
+    pub fn life(&self) -> u64 {
+        self.state.with(|state| state.life)
+    }
+
+    /// The last time at which the process of this life ran. None if it still does.
+    pub fn last_moment_of(&self, life: u64) -> Option<Monotonic> {
+        let end = self.state.with(|state| state.ends.get(&life).copied())?;
+        Some(Monotonic(end.0 - 1))
+    }
+
+    /// Why `/ready` says no. None if it says yes.
+    pub fn unready(&self) -> Option<String> {
+        self.state.with(|state| match &state.running {
+            Some(running) => running.board.unready(),
+            None => Some("no process runs".into()),
+        })
+    }
+
+    /// By core. Empty until all have started their replicas.
+    #[inline]
+    pub fn brokers(&self) -> Vec<Broker> {
+        let all = self
+            .state
+            .with(|state| state.running.as_ref()?.brokers.iter().cloned().collect());
+        Option::unwrap_or_default(all)
+    }
+
+    /// One of the JSON files of the data directory.
+    pub fn stored(&self, name: &str) -> Option<Value> {
+        let bytes = self
+            .host
+            .disk(|disk| disk.peek(&Path::new(DIR).join(name)))?;
+        serde_json::from_slice(&bytes).ok()
+    }
+
+    /// Those that a start would read.
+    pub fn journals(&self) -> Vec<JournalId> {
+        let placement = self.stored("placement").unwrap_or_default();
+        let named = placement["journals"].as_array().into_iter().flatten();
+        named
+            .filter_map(|id| u64::from_str_radix(id.as_str()?, 16).ok().map(JournalId))
+            .collect()
+    }
+
+    /// `corelog log recover`.
+    pub fn recover(&self, lost: Option<Vec<i32>>) -> Task<Result<Remains, String>> {
+        self.offline(async move |rt| {
+            corelog_node::recover(rt, DIR.as_ref(), lost.as_deref(), &Default::default()).await
+        })
+    }
+
+    /// `corelog log reclaim`.
+    pub fn reclaim(&self) -> Task<Result<(), String>> {
+        self.offline(async |rt| corelog_node::reclaim(rt, DIR.as_ref()).await.map(drop))
+    }
+
+    fn offline<T: 'static>(
+        &self,
+        command: impl AsyncFnOnce(&Runtime) -> Result<T, String> + 'static,
+    ) -> Task<Result<T, String>> {
+        assert!(!self.is_running(), "the node has the lock");
+        let (host, rt) = (self.host.clone(), self.host.runtime(CoreId(0)));
+        let running = on(&rt.clone(), async move { command(&rt).await });
+        Box::pin(async move {
+            let done = running.await.ok_or("the command was killed")?;
+            host.kill();
+            done
+        })
+    }
+}
+
+/// The data directory is there before the node, as a mount point is.
+async fn mount(rt: &Runtime) -> io::Result<()> {
+    rt.create_dir_all(DIR.as_ref()).await?;
+    rt.sync_dir("/".as_ref()).await
+}
+
+/// One life of a node.
+struct Process {
+    node: SimNode,
+    settings: Settings,
+    sigterm: Notify,
+}
+
+impl Machine for Process {
+    fn resources(&self) -> Resources {
+        let CoreChoice::Count(cores) = self.settings.cores else {
+            panic!("a simulated host has as many cores as --cores says")
+        };
+        Resources {
+            cores,
+            memory_bytes: 64 << 30,
+            descriptors: 1 << 20,
+            segment_files_max: self.settings.log.segment_files_max,
+            // So that lanes are often full.
+            lane_parcels_max: 1,
+        }
+    }
+
+    fn boot_id(&self) -> String {
+        self.node.host.boot_id()
+    }
+
+    fn start_cores(&self, main: CoreMain) -> io::Result<()> {
+        self.node.host.start(self.resources().cores, |rt| {
+            let state = self.node.state.clone();
+            let keep = move |broker: &Broker| {
+                state.with(|state| {
+                    let running = state.running.as_mut().expect("its core runs");
+                    running.brokers[usize::from(broker.core().0)] = Some(broker.clone());
+                });
+            };
+            let (host, core) = (self.node.host.clone(), rt.core());
+            let running = main(rt, Box::new(keep));
+            async move {
+                running.await;
+                host.stop_core(core);
+            }
+        });
+        Ok(())
+    }
+
+    fn on_serving(&self) {
+        self.node.state.with(|state| state.stage = Stage::Serving);
+    }
+
+    fn stop_signal(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.sigterm.notified())
+    }
+
+    fn restart(&self) -> BoxFuture<'_, io::Error> {
+        self.node.kill();
+        self.node.spawn(self.settings.clone());
+        Box::pin(pending())
+    }
+}
+
+/// Runs a future on a core; None if the core's process ends before it has.
+pub fn on<T: 'static, F: Future<Output = T> + 'static>(
+    rt: &Runtime,
+    future: F,
+) -> impl Future<Output = Option<T>> + use<T, F> {
+    let (tx, rx) = oneshot();
+    // The caller may have given up.
+    rt.spawn(async move { drop(tx.send(future.await)) });
+    rx
+}
