@@ -7,8 +7,10 @@
 //! The file then names the earlier boot until all copies of partitions here are whole again. So the next start
 //! hears of the loss too, if this process is killed before.
 
+use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use corelog_rt::{Runtime, Task};
 
@@ -21,6 +23,8 @@ pub(crate) struct Power {
     was_lost: bool,
     /// The write that says that the loss is made up for.
     writing: Option<Task<()>>,
+    /// That write is to be started, for the first time or again.
+    is_due: Rc<Cell<bool>>,
 }
 
 impl Power {
@@ -35,11 +39,13 @@ impl Power {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
+        let was_lost = before.as_ref().is_some_and(|b| b != boot.as_bytes());
         let power = Self {
             path,
             boot: boot.to_owned(),
-            was_lost: before.as_ref().is_some_and(|b| b != boot.as_bytes()),
+            was_lost,
             writing: None,
+            is_due: Rc::new(Cell::new(was_lost)),
         };
         if before.is_none() {
             rt.write_small(&power.path, boot.into()).await?;
@@ -54,13 +60,16 @@ impl Power {
         self.was_lost
     }
 
-    /// All copies are whole. Another task writes that. If it cannot, the next start takes them for less.
+    /// All copies are whole. Another task writes that. If it fails, as on a full disk, the next call tries again.
     pub(crate) fn is_made_up_for(&mut self, rt: &Runtime) {
-        if std::mem::take(&mut self.was_lost) {
-            let (path, boot) = (self.path.clone(), self.boot.clone());
-            let written = rt.write_small(&path, boot.into());
+        let is_first = std::mem::take(&mut self.was_lost);
+        if self.is_due.take() {
+            let (path, is_due) = (self.path.clone(), Rc::clone(&self.is_due));
+            let written = rt.write_small(&path, self.boot.clone().into());
             self.writing = Some(Task::spawn(rt, async move |_| {
-                if let Err(error) = written.await {
+                let failure = written.await.err();
+                is_due.set(failure.is_some());
+                if let Some(error) = failure.filter(|_| is_first) {
                     tracing::warn!("write {}: {error}", path.display());
                 }
             }));
@@ -107,6 +116,12 @@ mod tests {
         start("c").await.end(rt).await;
         assert!(start("c").await.was_lost(), "stopped before that");
         let mut power = start("c").await;
+        let in_the_way = dir.path().join("boot.tmp");
+        std::fs::create_dir(&in_the_way).unwrap();
+        power.is_made_up_for(rt);
+        power.written().await;
+        assert!(start("c").await.was_lost(), "the write has failed");
+        std::fs::remove_dir(&in_the_way).unwrap();
         power.is_made_up_for(rt);
         power.written().await;
         assert!(!power.was_lost() && !start("c").await.was_lost());

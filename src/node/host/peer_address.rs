@@ -1,5 +1,6 @@
 //! Which of the names in `--join` is this node, and where it listens.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use corelog_rt::{Runtime, Task, timeout};
 
 use crate::config::Settings;
 use crate::config::listeners::HostPort;
-use crate::config::peer_name::{PeerName, UNRESOLVED, in_order, list};
+use crate::config::peer_name::{PeerName, in_order, list};
 use crate::config::settings::KAFKA_PORT;
 use crate::host::{default_ports, default_route};
 
@@ -273,10 +274,13 @@ fn prefer(here: &mut [IpAddr], facing: &[IpAddr], outward: Option<IpAddr>) {
 /// # Errors
 /// Why it leads nowhere.
 pub(crate) async fn resolve(rt: &Runtime, name: &PeerName) -> Result<Vec<IpAddr>, String> {
-    match timeout(rt, RESOLVE_MAX, rt.resolve(&name.host)).await {
-        Ok(found) => in_order(found),
-        Err(_) => Err(format!("{UNRESOLVED}: no name server answers")),
-    }
+    in_order(look_up(rt, name).await)
+}
+
+/// The name server's answer as it is.
+pub(crate) async fn look_up(rt: &Runtime, name: &PeerName) -> io::Result<Vec<IpAddr>> {
+    let found = timeout(rt, RESOLVE_MAX, rt.resolve(&name.host)).await;
+    found.unwrap_or_else(|_| Err(io::Error::other("no name server answers")))
 }
 
 impl Resolution {

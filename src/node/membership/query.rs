@@ -10,9 +10,10 @@ use corelog_peers::{
     Credentials, HandshakeFailure, Introduction, Question, Refusal, explain_handshake,
 };
 use corelog_rt::{Runtime, Stream, Task, TcpStream, timeout};
+use rustix::io::Errno;
 
-use crate::config::peer_name::{PeerName, for_others};
-use crate::host::peer_address::resolve;
+use crate::config::peer_name::{PeerName, for_others, in_order};
+use crate::host::peer_address::look_up;
 
 /// How long after an answer the same node is asked again.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -27,6 +28,8 @@ const API_VERSIONS: &[u8; 14] = b"\0\0\0\x0a\0\x12\0\0peer\xff\xff";
 /// Why a node doesn't say who it is. It is shown in a few words.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Unanswered {
+    /// This host has run out of something. That says nothing of the other node.
+    NotAsked(String),
     /// There is no connection.
     Unreachable(String),
     /// Somebody has accepted the connection, and has not answered in time.
@@ -61,7 +64,7 @@ impl Unanswered {
 impl fmt::Display for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(why) | Self::Handshake(_, why) => why.fmt(f),
+            Self::NotAsked(why) | Self::Unreachable(why) | Self::Handshake(_, why) => why.fmt(f),
             Self::Mute => f.write_str("no answer"),
             Self::Closed => f.write_str(
                 "it closes the connection without an answer, so this may not be its port for peers",
@@ -101,9 +104,10 @@ async fn query(
     me: Option<&str>,
 ) -> Result<Introduction, Unanswered> {
     let parsed: PeerName = name.parse().map_err(Unanswered::Unreachable)?;
-    let addresses = resolve(rt, &parsed)
-        .await
-        .map_err(Unanswered::Unreachable)?;
+    let addresses = match look_up(rt, &parsed).await {
+        Err(error) if is_local(&error) => return Err(Unanswered::NotAsked(error.to_string())),
+        found => in_order(found).map_err(Unanswered::Unreachable)?,
+    };
     let (mut queries, (done, answers)) = (Vec::new(), flume::bounded(addresses.len()));
     for (place, address) in for_others(addresses).into_iter().enumerate() {
         let mut nonce = [0; 16];
@@ -178,8 +182,21 @@ async fn connect(rt: &Runtime, address: SocketAddr) -> Result<TcpStream, Unanswe
     let why = match timeout(rt, ANSWER_MAX, rt.connect(address)).await {
         Ok(Ok(stream)) => return Ok(stream),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => "not started".into(),
+        Ok(Err(error)) if is_local(&error) => return Err(Unanswered::NotAsked(error.to_string())),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer".into(),
     };
     Err(Unanswered::Unreachable(why))
+}
+
+/// This process gets no thread, descriptor or memory.
+fn is_local(error: &io::Error) -> bool {
+    let shortages = [
+        Errno::AGAIN,
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOMEM,
+        Errno::NOBUFS,
+    ];
+    Errno::from_io_error(error).is_some_and(|errno| shortages.contains(&errno))
 }

@@ -185,6 +185,9 @@ async fn are_gone(
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,
+            Err(Unanswered::NotAsked(why)) => {
+                return Err(format!("ask whether {} runs: {why}", peer.name));
+            }
             Err(why) => format!("{why}; {NEEDS_SECRET}"),
         };
         return Err(format!(
