@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use corelog_base::{NodeId, succeeds};
+use corelog_base::{NodeId, succeeds, successor};
 use corelog_tls::authority::Membership;
 
 use crate::age::Age;
@@ -32,8 +32,8 @@ pub type Callers = dyn FnMut(&str) -> Option<String> + Send;
 struct Directory {
     /// None if nobody has told it.
     incarnation: Option<u64>,
-    /// Of the node that had this id before. Metadata that is behind still names it.
-    retired: Option<u64>,
+    /// The id in the metadata's group of the member that has this node id. None until the members are told.
+    replica: Option<u64>,
     /// How many connections of this node's cores with it are up.
     connections: u32,
 }
@@ -44,9 +44,16 @@ impl Directories {
         self.with(|state| state.about = Some(about));
     }
 
-    /// The answers name these members from now on.
+    /// These are the members from now on, and the answers name them.
     pub fn found(&self, founded: ClusterView) {
         self.with(|state| {
+            for member in founded.members.iter().filter(|m| m.incarnation != 0) {
+                state
+                    .nodes
+                    .entry(NodeId(member.node))
+                    .or_default()
+                    .belongs_to(member);
+            }
             if let Some(age) = &mut state.age {
                 age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
             }
@@ -107,21 +114,20 @@ impl Directories {
         })
     }
 
-    /// Somebody says with which directory a node takes part. Gives the one that counts: nobody's old news brings
-    /// back one whose place was taken.
+    /// A core's metadata says with which directory a node takes part. Gives the one that counts.
+    ///
+    /// Metadata that is replayed may name an earlier member with this node id, whose incarnation is any number. So of a
+    /// known member, only the very next directory is believed.
     pub fn know(&self, node: NodeId, incarnation: u64) -> u64 {
-        self.with(|state| state.nodes.entry(node).or_default().know(incarnation))
-    }
-
-    /// Another node has got this id. So nothing follows from the directory of the one that had it before.
-    pub fn admit(&self, node: NodeId, incarnation: u64) {
         self.with(|state| {
             let directory = state.nodes.entry(node).or_default();
-            let before = directory.incarnation.replace(incarnation);
-            if before != Some(incarnation) {
-                directory.retired = before;
+            let is_next =
+                |known| succeeds(incarnation, known) && !succeeds(incarnation, successor(known, 0));
+            match directory.replica.and(directory.incarnation) {
+                Some(known) if !is_next(known) => known,
+                _ => directory.know(incarnation),
             }
-        });
+        })
     }
 
     /// False for a member that this node has not heard of yet: the id of its replica was not given out then.
@@ -187,10 +193,19 @@ impl Directories {
 }
 
 impl Directory {
+    /// Nothing follows from the directory of another member that had this node id.
+    fn belongs_to(&mut self, member: &MemberInfo) {
+        if self.replica.replace(member.replica) != Some(member.replica) {
+            self.incarnation = None;
+        }
+        self.know(member.incarnation);
+    }
+
+    /// Nobody's old news brings back a directory whose place was taken.
     fn know(&mut self, incarnation: u64) -> u64 {
         let later = self
             .incarnation
-            .filter(|known| succeeds(*known, incarnation) || self.retired == Some(incarnation));
+            .filter(|known| succeeds(*known, incarnation));
         *self.incarnation.insert(later.unwrap_or(incarnation))
     }
 }
@@ -198,7 +213,6 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use corelog_base::successor;
 
     const NODE: NodeId = NodeId(3);
 
@@ -223,11 +237,31 @@ mod tests {
         );
         assert!(!all.replace(NODE, old));
         assert!(core.rise(NODE, new) && all.replace(NODE, new));
-        core.fall(NODE);
-        // The node is removed, and the number of the next one with its id looks like an earlier one.
-        all.admit(NODE, old);
-        assert!(core.rise(NODE, old) && !core.rise(NODE, new));
-        assert_eq!(core.know(NODE, new), old, "the metadata is behind");
+    }
+
+    #[test]
+    fn a_replay_brings_back_no_earlier_owner_of_a_node_id() {
+        let all = Directories::default();
+        // The numbers of the earlier owners look like later ones.
+        let owners = [300 << 48, 200 << 48, 7];
+        for (replica, incarnation) in (1..).zip(owners) {
+            let member = MemberInfo {
+                node: NODE.0,
+                name: "a:1".into(),
+                incarnation,
+                replica,
+                is_learner: false,
+                is_new: false,
+            };
+            all.found(ClusterView {
+                cluster: [1; 16],
+                members: vec![member],
+                next_replica: 0,
+            });
+        }
+        assert_eq!(owners.map(|owner| all.know(NODE, owner)), [7; 3]);
+        assert!(all.rise(NODE, 7) && !all.rise(NODE, owners[1]));
+        assert_eq!(all.know(NODE, successor(7, 1)), successor(7, 1));
     }
 
     #[test]

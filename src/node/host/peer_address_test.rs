@@ -1,5 +1,6 @@
 use super::*;
 use crate::config::listeners::told;
+use crate::config::peer_name::UNRESOLVED;
 
 /// Names and where they lead; a `+` marks addresses of this machine.
 fn led(all: &[(&str, &[&str])]) -> Vec<Resolution> {

@@ -207,10 +207,8 @@ pub(crate) async fn transport_plan(
     let cores = u16::try_from(listen.len()).unwrap_or(u16::MAX);
     let join = names_of(&member.voters);
     let directories = Directories::default();
-    for peer in member.all() {
-        // Before anybody connects: names may lead nowhere for a while.
-        directories.know(peer.replica.node, peer.incarnation);
-    }
+    // Before anybody connects: names may lead nowhere for a while.
+    directories.found(member.founded(identity.cluster.0));
     directories.introduce(Introduction {
         founded: Some(member.founded(identity.cluster.0)),
         ..introduce(own, member, &join, cores)

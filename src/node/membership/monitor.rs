@@ -323,11 +323,6 @@ impl Monitor<'_> {
             if let Some(Sighted::Moved(member)) = self.sightings.note(&known, says, self.rt.now()) {
                 tracing::info!(node = member.node, name = member.name, "a member has moved");
             }
-            // At each answer: metadata that catches up may have named an earlier node with this id meanwhile.
-            if let Some(member) = self.sightings.joined(&known, says.incarnation) {
-                self.directories
-                    .admit(NodeId(member.node), member.incarnation);
-            }
         }
         self.poll_all();
         self.tell();
@@ -359,13 +354,7 @@ impl Monitor<'_> {
                     tracing::info!(node = peer.replica.node.0, name = peer.name, "{what}");
                 }
             }
-            let is_known = |peer: &&Peer| self.member.all().any(|o| o.replica == peer.replica);
-            for peer in next
-                .all()
-                .filter(|peer| !is_known(peer) && peer.incarnation != 0)
-            {
-                self.directories.admit(peer.replica.node, peer.incarnation);
-            }
+
             if let Err(why) = next.save(self.rt, self.dir).await {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }

@@ -56,15 +56,6 @@ impl Sightings {
             .then_some(sighted)
     }
 
-    /// The member with this data directory, if it was sighted and has joined later than all that `known` has.
-    pub(super) fn joined(&self, known: &ClusterView, incarnation: u64) -> Option<MemberInfo> {
-        let mut sighted = self.0.values().map(|(member, _)| member);
-        match difference(known, sighted.find(|one| one.incarnation == incarnation)?)? {
-            Sighted::Joined(member) => Some(member),
-            Sighted::Moved(_) => None,
-        }
-    }
-
     /// Whether any has ended.
     pub(super) fn expire(&mut self, now: Monotonic) -> bool {
         let before = self.0.len();
