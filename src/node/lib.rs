@@ -38,6 +38,8 @@ pub use cores::metrics::metrics;
 pub use cores::stages::CoreStats;
 pub use end::End;
 pub use host::machine::{CoreMain, Machine, OnStart, Resources};
+#[cfg(debug_assertions)]
+pub use membership::planted;
 pub use membership::reclamation::reclaim;
 pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};

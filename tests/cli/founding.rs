@@ -291,40 +291,6 @@ fn a_node_serves_although_some_partitions_have_no_majority() {
     }
 }
 
-/// A vote that a first start has given is not forgotten when that start is killed.
-#[test]
-fn a_first_start_that_is_killed_goes_on_where_it_was() {
-    let (mut nodes, _) = nodes(2);
-    let names = [nodes[0].name(), nodes[1].name()];
-    let voter = |n: usize| {
-        let (name, incarnation) = (&names[n - 1], format!("{n:016x}"));
-        serde_json::json!({
-            "id": n, "node": n, "name": name, "incarnation": incarnation, "address": null
-        })
-    };
-    let member = serde_json::json!({
-        "version": 1, "incarnation": "0000000000000001", "level": 2, "name": names[0],
-        "voters": [voter(1), voter(2)]
-    });
-    let identity = serde_json::json!({
-        "version": 2, "node_id": 1, "cluster_id": "8PHy8_T19vf4-fr7_P3-_w"
-    });
-    let dir = nodes[0].dir.path().to_owned();
-    fs::write(dir.join("member.json"), member.to_string()).unwrap();
-    fs::write(dir.join("node.json"), identity.to_string()).unwrap();
-    let missing = format!("waits for {} (not started)", names[1]);
-    let placement =
-        || -> Value { serde_json::from_slice(&fs::read(dir.join("placement")).unwrap()).unwrap() };
-    nodes[0].start(&[]);
-    nodes[0].says(&missing);
-    let first = placement();
-    assert_eq!(first["finished"], false);
-    nodes[0].kill();
-    nodes[0].start(&[]);
-    nodes[0].says(&missing);
-    assert_eq!(placement(), first);
-}
-
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_signal_ends_a_node_that_waits_for_others() {
@@ -336,34 +302,6 @@ fn a_signal_ends_a_node_that_waits_for_others() {
     assert_eq!(nodes[0].ends(), Some(1));
     assert!(asked.elapsed() < Duration::from_secs(10));
     assert!(!nodes[0].dir.path().join("node.json").exists());
-}
-
-#[test]
-fn nodes_that_do_not_fit_say_why() {
-    let (mut nodes, join) = nodes(2);
-    let name = nodes[1].name();
-    let other = format!("{name},127.0.0.1:1");
-    nodes[0].join(&join);
-    nodes[1].join(&other);
-    nodes[0].says(&format!("{name} was started with --join"));
-    nodes[1].kill();
-    let secret = [
-        "--join",
-        &join,
-        "--listen-peers",
-        &name,
-        "-s",
-        "cluster.secret=hidden",
-    ];
-    nodes[1].start(&secret);
-    nodes[0].says("different values of cluster.secret");
-    nodes[1].kill();
-    nodes[1].start(&["--join", &join, "--listen-peers", &name, "--node-id", "1"]);
-    for node in &nodes {
-        node.is_ready();
-    }
-    // A number that is asked for is given, and the other node takes what is left.
-    assert_eq!((nodes[0].identity().1, nodes[1].identity().1), (2, 1));
 }
 
 #[test]

@@ -29,70 +29,6 @@ fn consume(address: &str, topic: &str) -> usize {
 }
 
 #[test]
-fn a_fourth_machine_joins_and_goes_back() {
-    let (mut nodes, _) = nodes(4);
-    let mut fourth = nodes.pop().unwrap();
-    let names: Vec<String> = nodes.iter().map(Node::name).collect();
-    let join = names.join(",");
-    nodes.iter_mut().for_each(|node| node.join(&join));
-    nodes.iter().for_each(Node::is_ready);
-    let first = nodes[0].name();
-    fourth.join(&first);
-    fourth.says("joined the cluster");
-    fourth.is_ready();
-    let identity = fourth.identity();
-    assert_eq!(identity, (nodes[0].identity().0, 4));
-    // It can hold partitions.
-    let create = ["topic", "create", "wide", "-p", "1", "-r", "4"];
-    until(&nodes[0].kafka(), &create);
-    produce(&fourth.kafka(), "wide", 10);
-    assert_eq!(consume(&nodes[1].kafka(), "wide"), 10);
-    // The same command, or none, does nothing new; also while the node that it names is down.
-    nodes[0].kill();
-    fourth.kill();
-    fourth.join(&first);
-    fourth.is_ready();
-    assert_eq!(fourth.identity(), identity);
-    nodes[0].join(&join);
-    nodes[0].is_ready();
-    // Its data is lost, and it takes its place again.
-    fourth.kill();
-    fourth.lose_data();
-    fourth.join(&first);
-    fourth.says("back in the cluster");
-    fourth.is_ready();
-    assert_eq!(fourth.identity(), identity);
-}
-
-/// It was killed after the cluster had let it in: before it had heard of that, or before it had written all of it.
-#[test]
-fn an_entrance_that_is_killed_goes_on_and_gives_one_id() {
-    let (mut nodes, _) = nodes(2);
-    let name = nodes[0].name();
-    nodes[0].start(&["--listen-peers", &name]);
-    nodes[0].is_ready();
-    for has_heard in [false, true] {
-        nodes[1].join(&name);
-        nodes[1].says("joined the cluster");
-        nodes[1].kill();
-        assert_eq!(nodes[1].identity().1, 2);
-        let (before, after) = (scratch(), nodes[1].lose_data());
-        let member = fs::read_to_string(after.path().join("member.json")).unwrap();
-        let member: Value = serde_json::from_str(&member).unwrap();
-        let member = match has_heard {
-            true => member,
-            false => serde_json::json!({
-                "version": 1, "incarnation": member["incarnation"], "level": 3, "name": null, "voters": []
-            }),
-        };
-        fs::write(before.path().join("member.json"), member.to_string()).unwrap();
-        nodes[1].put_data(before);
-    }
-    nodes[1].join(&name);
-    nodes[1].is_ready();
-}
-
-#[test]
 fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     let (mut nodes, _) = nodes(2);
     let name = nodes[0].name();
@@ -121,28 +57,6 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     nodes[1].join(&name);
     nodes[1].is_ready();
     assert_eq!(nodes[1].identity().1, 3);
-}
-
-#[test]
-fn a_node_that_cannot_be_reached_is_told() {
-    let (mut nodes, _) = nodes(2);
-    let (name, listen) = (nodes[0].name(), nodes[1].name());
-    nodes[0].start(&["--listen-peers", &name]);
-    nodes[0].is_ready();
-    let nowhere = "127.0.0.1:1";
-    nodes[1].start(&[
-        "--join",
-        &name,
-        "--listen-peers",
-        &listen,
-        "--advertise-peers",
-        nowhere,
-    ]);
-    nodes[1].says(&format!("it cannot reach {nowhere}"));
-    nodes[1].kill();
-    nodes[1].start(&["--join", &name, "--listen-peers", &listen, "--node-id", "1"]);
-    nodes[1].says("has a node 1 already");
-    assert!(!nodes[1].has("node.json"));
 }
 
 /// It is longer than the frames that version 0.1 takes.

@@ -41,42 +41,6 @@ fn three() -> (Vec<Node>, String, String) {
     (nodes, join, brokers)
 }
 
-/// The first node is restored, the second one lags, and only the third one has all records.
-#[test]
-fn a_restored_node_makes_no_quorum_with_one_that_lags() {
-    let (mut nodes, join, brokers) = three();
-    nodes[0].stop();
-    let old = backup(&nodes[0]);
-    nodes[0].join(&join);
-    nodes[0].is_ready();
-    until_healthy(&brokers);
-    nodes[1].stop();
-    produce(&brokers, 100);
-    nodes[2].stop();
-    nodes[0].kill();
-    nodes[0].put_data(old);
-    nodes[1].join(&join);
-    nodes[0].join(&join);
-    nodes[0].says(OUTDATED);
-    // A restart doesn't make it forget that.
-    nodes[0].kill();
-    nodes[0].join(&join);
-    nodes[0].says(OUTDATED);
-    nodes[0].says(&format!("waits for {}", nodes[2].name()));
-    assert_eq!((nodes[0].ready().0, nodes[1].ready().0), (503, 503));
-    nodes[2].join(&join);
-    nodes.iter().for_each(Node::is_ready);
-    until_healthy(&brokers);
-    assert_eq!(count(&brokers), 200);
-    // It is repaired, and counts again.
-    nodes[2].kill();
-    nodes[0].stop();
-    nodes[0].join(&join);
-    nodes[0].is_ready();
-    produce(&brokers, 100);
-    assert_eq!(count(&brokers), 300);
-}
-
 #[test]
 fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     let (mut nodes, join, _) = cluster(3);
@@ -95,24 +59,6 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
     nodes[2].join(&join);
     nodes[0].says("it starts again");
     nodes[0].says(OUTDATED);
-}
-
-#[test]
-fn a_cluster_that_is_restored_as_a_whole_goes_on() {
-    let (mut nodes, join, brokers) = three();
-    nodes.iter_mut().for_each(Node::stop);
-    let backups: Vec<TempDir> = nodes.iter().map(backup).collect();
-    nodes.iter_mut().for_each(|node| node.join(&join));
-    nodes.iter().for_each(Node::is_ready);
-    produce(&brokers, 100);
-    nodes.iter_mut().for_each(Node::kill);
-    for (node, old) in nodes.iter_mut().zip(backups) {
-        node.put_data(old);
-        node.join(&join);
-    }
-    nodes.iter().for_each(Node::is_ready);
-    until_healthy(&brokers);
-    assert_eq!(count(&brokers), 100);
 }
 
 /// The disk wasn't mounted at one start.

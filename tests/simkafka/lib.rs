@@ -12,6 +12,8 @@ mod node;
 
 pub use commands::{command, is_healthy, may_stop};
 pub use connection::{Answer, Call, Connection, Task};
+#[cfg(debug_assertions)]
+pub use corelog_node::planted;
 pub use corelog_node::{End, Remains};
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{

@@ -327,8 +327,12 @@ impl Machine for Process {
     }
 
     fn restart(&self) -> BoxFuture<'_, io::Error> {
-        self.node.kill();
-        self.node.spawn(self.settings.clone());
+        let (node, settings) = (self.node.clone(), self.settings.clone());
+        // In a task of its own: the calling task would run on after the kill, until its next wait.
+        self.node.host.runtime(HOUSEKEEPING).spawn(async move {
+            node.kill();
+            node.spawn(settings);
+        });
         Box::pin(pending())
     }
 }

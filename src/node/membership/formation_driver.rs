@@ -144,6 +144,11 @@ async fn store_membership(
     member: Member,
     cluster: [u8; 16],
 ) -> Result<(Identity, Member), String> {
+    #[cfg(debug_assertions)]
+    let member = Member {
+        replaces: member.replaces && !super::planted::forgets_replacement(),
+        ..member
+    };
     let mine = member.me().expect("it is a member itself").replica;
     let identity = Identity {
         node: mine.node,

@@ -14,6 +14,8 @@ mod formation;
 pub(crate) mod formation_driver;
 pub(crate) mod metadata_link;
 pub(crate) mod monitor;
+#[cfg(debug_assertions)]
+pub mod planted;
 pub(crate) mod query;
 pub(crate) mod reclamation;
 mod relocation;

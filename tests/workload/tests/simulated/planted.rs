@@ -133,6 +133,15 @@ fn a_follower_that_keeps_what_was_cut_off_is_caught() {
     });
 }
 
+/// Its empty replicas count as if they had all that they have acknowledged.
+#[test]
+fn a_node_that_forgets_that_its_disk_was_replaced_is_caught() {
+    check_caught("unguarded", &["early:", "destroyed:"], |seed| {
+        corelog_simkafka::planted::forget_replacement();
+        cluster::unguarded(seed)
+    });
+}
+
 #[test]
 fn a_recovery_that_ignores_checksums_is_caught() {
     let setting = log::Setting::default();
