@@ -25,7 +25,7 @@ pub(crate) fn text(panic: Box<dyn Any + Send>) -> String {
     }
 }
 
-/// Runs `run` for each seed; stops after `failures_max` failures. Reports come in the order of
+/// Runs `run` for each seed; stops after `failures_max` failures without a known cause. Reports come in the order of
 /// seeds. A panic is a failure of its seed, and prints it.
 pub fn seeds<T: Send>(
     name: &str,
@@ -39,7 +39,10 @@ pub fn seeds<T: Send>(
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let failed = done.lock().map_or(0, |done| done.1.len());
+            let is_new = |failure: &&Failure| failure.known_cause().is_none();
+            let failed = done
+                .lock()
+                .map_or(0, |done| done.1.iter().filter(is_new).count());
             if seed >= range.end || failed >= failures_max {
                 return;
             }

@@ -38,6 +38,7 @@ pub(super) struct Notes {
     pub unanswered: Vec<String>,
     /// [`Topic::Kept`] gets large records, so a replica needs many appends to catch up.
     pub is_heavy: bool,
+    had_clock_tie: bool,
     well_since: Option<Monotonic>,
 }
 
@@ -212,7 +213,16 @@ impl Scene {
         }
         let members = self.members();
         let is_ahead = |machine: &&Machine| machine.state.with(|state| state.skew_ms > 6 * DAY_MS);
-        let is_median_ahead = 2 * members.iter().filter(is_ahead).count() > members.len();
+        let ahead = members.iter().filter(is_ahead).count();
+        let is_median_ahead = 2 * ahead > members.len();
+        let is_tie = ahead > 1 && 2 * ahead == members.len();
+        if is_tie
+            && !self
+                .notes
+                .with(|notes| std::mem::replace(&mut notes.had_clock_tie, true))
+        {
+            self.tell("half of the clocks are days ahead");
+        }
         let keeps = |machine: &Machine| machine.state.with(|state| state.file == File::Keeps);
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
         let is_default_changed = is_edited && !members.iter().any(keeps);
