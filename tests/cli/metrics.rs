@@ -180,6 +180,7 @@ fn each_alert_links_to_a_heading_of_the_manual() {
 }
 
 #[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn a_core_that_spins_is_not_busy() {
     for runtime in ["runtime=ring", "runtime=glommio", "runtime=epoll"] {
         let address = free_address();
