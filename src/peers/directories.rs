@@ -46,19 +46,26 @@ impl Directories {
 
     /// These are the members from now on, and the answers name them.
     pub fn found(&self, founded: ClusterView) {
+        self.admit(&founded.members);
         self.with(|state| {
-            for member in founded.members.iter().filter(|m| m.incarnation != 0) {
-                state
-                    .nodes
-                    .entry(NodeId(member.node))
-                    .or_default()
-                    .belongs_to(member);
-            }
             if let Some(age) = &mut state.age {
                 age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
             }
             if let Some(about) = &mut state.about {
                 about.founded = Some(founded);
+            }
+        });
+    }
+
+    /// These members have their node ids, unless later ones are known to have them.
+    pub fn admit(&self, members: &[MemberInfo]) {
+        self.with(|state| {
+            for member in members.iter().filter(|m| m.incarnation != 0) {
+                state
+                    .nodes
+                    .entry(NodeId(member.node))
+                    .or_default()
+                    .belongs_to(member);
             }
         });
     }
@@ -195,6 +202,9 @@ impl Directories {
 impl Directory {
     /// Nothing follows from the directory of another member that had this node id.
     fn belongs_to(&mut self, member: &MemberInfo) {
+        if Some(member.replica) < self.replica {
+            return;
+        }
         if self.replica.replace(member.replica) != Some(member.replica) {
             self.incarnation = None;
         }
@@ -244,7 +254,7 @@ mod tests {
         let all = Directories::default();
         // The numbers of the earlier owners look like later ones.
         let owners = [300 << 48, 200 << 48, 7];
-        for (replica, incarnation) in (1..).zip(owners) {
+        for (replica, incarnation) in (1..).zip(owners).chain([(2, owners[1])]) {
             let member = MemberInfo {
                 node: NODE.0,
                 name: "a:1".into(),

@@ -11,7 +11,7 @@ use clap::Parser;
 use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
 use corelog_front::http::Board;
-use corelog_log::JournalId;
+use corelog_log::{JournalId, Scan};
 use corelog_node::{
     CoreChoice, CoreMain, End, Flags, Machine, Remains, Resources, Server, Settings,
 };
@@ -52,6 +52,7 @@ struct State {
     /// When each of them has ended.
     ends: BTreeMap<u64, Monotonic>,
     running: Option<Running>,
+    keeps_journals: bool,
     watcher: Option<Watcher>,
 }
 
@@ -187,6 +188,11 @@ impl SimNode {
             .with(|state| state.watcher = Some(Rc::new(watcher)));
     }
 
+    /// No fault of this run destroys a flushed frame, so a start that misses one panics.
+    pub fn expect_whole_journals(&self) {
+        self.state.with(|state| state.keeps_journals = true);
+    }
+
     pub fn stage(&self) -> Stage {
         self.state.with(|state| state.stage.clone())
     }
@@ -316,6 +322,15 @@ impl Machine for Process {
             }
         });
         Ok(())
+    }
+
+    fn on_scanned(&self, scan: &Scan) {
+        let is_wrong = scan.is_incomplete() && self.node.state.with(|state| state.keeps_journals);
+        assert!(
+            !is_wrong,
+            "{} has lost a frame's directory",
+            self.node.name()
+        );
     }
 
     fn on_serving(&self) {

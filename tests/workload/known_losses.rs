@@ -8,6 +8,7 @@ const KNOWN: &[(&str, &[&str])] = &[(
     &[
         "destroyed:",
         "records of aged",
+        "settle/removal.rs",
         "half of the clocks are days ahead",
     ],
 )];

@@ -108,6 +108,7 @@ impl<'a> Supervisor<'a> {
             }
             None => self.scan_first(&dir).await?,
         };
+        self.machine.on_scanned(&scan);
         self.open(scan, &placement).await?;
         if before.as_ref() != Some(&placement) {
             // Before anything votes: a vote that is forgotten could be given twice.

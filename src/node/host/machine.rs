@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use corelog_broker::Broker;
-use corelog_log::JournalId;
+use corelog_log::{JournalId, Scan};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{BoxFuture, Runtime};
 
@@ -17,6 +17,9 @@ pub trait Machine {
 
     /// Runs `main` on each of [`Resources::cores`] cores. All of them start, or none.
     fn start_cores(&self, main: CoreMain) -> io::Result<()>;
+
+    /// The start has read the journals.
+    fn on_scanned(&self, _scan: &Scan) {}
 
     /// All cores listen for clients from now on.
     fn on_serving(&self) {}

@@ -355,6 +355,8 @@ impl Monitor<'_> {
                 }
             }
 
+            // Before the write, which may hang.
+            self.directories.admit(&member_list.members);
             if let Err(why) = next.save(self.rt, self.dir).await {
                 tracing::warn!("the next start may look for nodes that have gone: {why}");
             }

@@ -181,7 +181,12 @@ async fn are_gone(
         Some(_) => "put back the copy of this directory that was made before, and start it",
     };
     for peer in others {
-        let why = match ask(rt, &peer.name, credentials).await {
+        let mut answer = ask(rt, &peer.name, credentials).await;
+        // The name server may be down. Anybody may have the last address by now, so only a node's answer counts there.
+        if let (Err(Unanswered::Unreachable(_)), Some(last)) = (&answer, peer.address) {
+            answer = ask(rt, &last.to_string(), credentials).await.or(answer);
+        }
+        let why = match answer {
             Ok(says) if !is_member(identity, &says) => continue,
             Ok(_) => "it is a member of this cluster".to_owned(),
             Err(Unanswered::Unreachable(_)) => continue,

@@ -48,6 +48,8 @@ struct Past {
     is_wounded: bool,
     /// How often it has left the cluster.
     turns: u32,
+    /// The operator has asked to remove it.
+    may_leave: bool,
     bulk: BulkCounts,
 }
 
@@ -65,12 +67,17 @@ impl Past {
         match stage {
             Stage::Exited(Err(End::Failed(why))) => {
                 let is_full = host.disk(|disk| disk.faults.capacity_bytes.is_some());
-                assert!(is_full, "node {} exits: {why}", host.index());
+                assert!(
+                    is_full && why.contains("No space left"),
+                    "node {} exits: {why}",
+                    host.index()
+                );
             }
             Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) => {
                 host.disk(|disk| disk.replace());
                 (self.place, self.is_wounded) = (None, false);
                 self.turns += 1;
+                assert!(self.may_leave, "nobody has removed node {}", host.index());
             }
             _ => {}
         }
@@ -98,6 +105,7 @@ impl Node {
             cores: Rc::new(Cell::new(1)),
             past: past.clone(),
         };
+        node.expect_whole_journals();
         node.watch_ends(move |stage, brokers| {
             past.with(|past| {
                 past.bulk = past.bulk_with(brokers);
@@ -121,6 +129,10 @@ impl Node {
     /// How often it has left the cluster.
     pub(super) fn turns(&self) -> u32 {
         self.past.with(|past| past.turns)
+    }
+
+    pub(super) fn allow_to_leave(&self) {
+        self.past.with(|past| past.may_leave = true);
     }
 
     /// Of all its processes so far.

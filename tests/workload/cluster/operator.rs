@@ -85,6 +85,7 @@ impl Operator {
         let topics = self.topics.iter().cloned().chain(internal);
         let request = AdminRequest::SetCopies(topics.map(|topic| (topic, copies)).collect());
         self.ask(request).await;
+        self.nodes[node.0 as usize].allow_to_leave();
         let state = NodeState::Leaving;
         self.ask(AdminRequest::SetNodeState { node, state }).await;
     }

@@ -74,8 +74,8 @@ fn a_member_without_its_data_gets_its_replicas_back() {
     // From here on its replicas are needed.
     a.kill();
     for index in 0..6 {
+        assert_eq!(c.consume("orders", index), 80);
         c.produce("orders", index, 1);
-        assert_eq!(c.consume("orders", index), 81);
     }
 }
 
@@ -196,4 +196,10 @@ fn a_recovery_that_cannot_ask_gives_up_no_node() {
         .unwrap()
         .unwrap_err();
     assert!(why.contains("Too many open files"), "{why}");
+    world.sim.names(|names| names.outage = Some(Duration::ZERO));
+    let why = a
+        .wait_for(a.recover(Some(vec![2, 3])))
+        .unwrap()
+        .unwrap_err();
+    assert!(why.contains("it is a member of this cluster"), "{why}");
 }

@@ -186,6 +186,10 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
             gone = &gone - &in_journals(&machine, scene.seed);
         }
     }
+    let clocks = match scene.notes.with(|notes| notes.has_clock_tie) {
+        true => "; half of the clocks are days ahead",
+        false => "",
+    };
     let (site, path) = (removal.site, path.display());
     let what = || {
         scene
@@ -194,7 +198,7 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
     };
     assert!(
         gone.is_empty(),
-        "destroyed: node {node} removes the last copy of {} with {path}, at {}:{}",
+        "destroyed: node {node} removes the last copy of {} with {path}, at {}:{}{clocks}",
         what(),
         site.file,
         site.line

@@ -38,7 +38,8 @@ pub(super) struct Notes {
     pub unanswered: Vec<String>,
     /// [`Topic::Kept`] gets large records, so a replica needs many appends to catch up.
     pub is_heavy: bool,
-    had_clock_tie: bool,
+    /// Exactly half of at least four members have clocks that are days ahead.
+    pub has_clock_tie: bool,
     well_since: Option<Monotonic>,
 }
 
@@ -216,13 +217,7 @@ impl Scene {
         let ahead = members.iter().filter(is_ahead).count();
         let is_median_ahead = 2 * ahead > members.len();
         let is_tie = ahead > 1 && 2 * ahead == members.len();
-        if is_tie
-            && !self
-                .notes
-                .with(|notes| std::mem::replace(&mut notes.had_clock_tie, true))
-        {
-            self.tell("half of the clocks are days ahead");
-        }
+        self.notes.with(|notes| notes.has_clock_tie = is_tie);
         let keeps = |machine: &Machine| machine.state.with(|state| state.file == File::Keeps);
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
         let is_default_changed = is_edited && !members.iter().any(keeps);
