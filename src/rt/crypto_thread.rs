@@ -1,14 +1,15 @@
 //! The thread for TLS handshakes and password checks, which anybody who can connect can ask for.
 //!
 //! It runs on a CPU without a core if there is one. Otherwise it shares a CPU with a core, and gives way: it has a low
-//! priority, and offers the CPU after each job. So a core that wakes waits for one job at most.
+//! priority, and offers the CPU between jobs. So a core that wakes waits for one job at most.
 
 use std::io;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use crate::sys;
 
-type Job = Box<dyn FnOnce() + Send>;
+/// Returns whether it has done its work, which it leaves out if nobody waits for it any more.
+type Job = Box<dyn FnOnce() -> bool + Send>;
 
 /// Jobs of all cores that may wait.
 const QUEUE_MAX: usize = 1024;
@@ -37,9 +38,11 @@ pub fn on_crypto_thread<T: Send + 'static>(
 ) -> impl Future<Output = io::Result<T>> + 'static {
     let (sender, receiver) = flume::bounded(1);
     let queued = QUEUE.try_send(Box::new(move || {
-        if !sender.is_disconnected() {
+        let awaited = !sender.is_disconnected();
+        if awaited {
             sender.send(work()).ok();
         }
+        awaited
     }));
     let full = "too many handshakes and logins are waiting";
     let queued = queued.map_err(|_| io::Error::new(io::ErrorKind::WouldBlock, full));
@@ -68,8 +71,11 @@ fn work(jobs: &flume::Receiver<Job>) {
         if let Some(Err(error)) = pinned.map(|cpus| sys::run_beside(&cpus)) {
             tracing::debug!(%error, "the thread for handshakes keeps its CPUs");
         }
-        job();
-        sys::yield_cpu();
+        // A yield gives up a whole time slice. If cancelled jobs cost one each, the retries of handshakes that have timed
+        // out would keep the queue too long for any to succeed.
+        if job() && !jobs.is_empty() {
+            sys::yield_cpu();
+        }
     }
 }
 
