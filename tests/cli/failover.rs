@@ -81,7 +81,7 @@ pub(super) fn until_healthy(brokers: &str) -> String {
 
 /// Waits until a node may be stopped.
 #[track_caller]
-fn until_it_may_stop(brokers: &str, node: &str) {
+pub(super) fn until_it_may_stop(brokers: &str, node: &str) {
     let until = Instant::now() + Duration::from_secs(60);
     loop {
         let (code, out, error) = run(brokers, &["cluster", "may-stop", node], "");

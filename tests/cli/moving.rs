@@ -1,7 +1,8 @@
 //! Partitions move between nodes while a producer writes.
 
-use super::failover::{Writer, until_healthy};
+use super::failover::{Writer, until_healthy, until_it_may_stop};
 use super::founding::{Node, cluster};
+use super::secured::until_done;
 use super::*;
 
 #[test]
@@ -110,8 +111,11 @@ fn a_node_starts_whose_copies_went_while_it_was_down() {
     run(&["topic", "create", "orders", "-p", "3", "-r", "1"]);
     run(&["topic", "alter", "orders", "--replicas", "3"]);
     until_healthy(&brokers);
+    until_it_may_stop(&brokers, &nodes[1].identity().1.to_string());
     nodes[1].kill();
-    run(&["topic", "alter", "orders", "--replicas", "2"]);
+    // It is refused until the new leaders have reported which replicas are in sync.
+    let lower = ["topic", "alter", "orders", "--replicas", "2"];
+    until_done(|| super::run(&brokers, &lower, ""));
     let name = nodes[1].name();
     nodes[1].start(&["--listen-peers", &name]);
     nodes[1].is_ready();

@@ -28,7 +28,7 @@ fn security(dir: &Path, arguments: &[&str]) -> Ended {
 
 /// Repeats something until it succeeds. Gives what it has printed.
 #[track_caller]
-fn until_done(command: impl Fn() -> Ended) -> String {
+pub(super) fn until_done(command: impl Fn() -> Ended) -> String {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         match command() {
