@@ -387,6 +387,8 @@ fn plan(
                 host: told.host.clone(),
                 port: told.port,
             }),
+            #[cfg(debug_assertions)]
+            versions: crate::planted::levels(),
             ..Node::default()
         },
         local,

@@ -1,6 +1,8 @@
 //! The world as its driver sees it: hosts, links, and a loop that runs until something is true.
 
+use std::any::Any;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -104,7 +106,11 @@ impl Sim {
                 waker.will_run();
                 let waker = Waker::from(waker);
                 let mut context = Context::from_waker(&waker);
-                let done = future.as_mut().poll(&mut context).is_ready();
+                let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context).is_ready());
+                let done = catch_unwind(poll).unwrap_or_else(|panic| {
+                    self.abort(panic);
+                    true
+                });
                 // The task may have been killed by what it did.
                 let rest = self.0.with(|world| match world.tasks.get_mut(&task) {
                     Some(_) if done => (world.tasks.remove(&task), Some(future)),
@@ -119,6 +125,16 @@ impl Sim {
         }
         self.0.with(|world| world.assert_alive());
         true
+    }
+
+    /// A task has panicked. That ends the simulation, unless the watcher of its host ends only the process.
+    fn abort(&self, panic: Box<dyn Any + Send>) {
+        let host = self.whereabouts().get().1 as usize;
+        let watcher = self.0.with(|world| world.host(host).on_panic.clone());
+        let told = watcher.zip(panic.downcast_ref::<String>());
+        if !told.is_some_and(|(watcher, words)| watcher(words)) {
+            resume_unwind(panic);
+        }
     }
 
     fn fire(&self, event: Event) {

@@ -77,6 +77,13 @@ impl Host {
             .with(|world| world.host(self.index).watcher = Some(Rc::new(watcher)));
     }
 
+    /// `watcher` gets the words of each panic on this host. It kills the process and says true, or the simulation ends.
+    pub fn watch_panics(&self, watcher: impl Fn(&str) -> bool + 'static) {
+        self.sim
+            .0
+            .with(|world| world.host(self.index).on_panic = Some(Rc::new(watcher)));
+    }
+
     /// The process dies at once (SIGKILL); the operating system lives on.
     pub fn kill(&self) {
         self.end(End::Kill);
@@ -125,6 +132,10 @@ impl Host {
     /// All cores stand still for a while (SIGSTOP, a hypervisor that is busy).
     pub fn pause(&self, duration: Duration) {
         self.sim.0.with(|world| world.pause(self.index, duration));
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.sim.0.with(|world| world.is_paused(self.index))
     }
 
     /// Sets this host's wall clock apart from simulated time, in milliseconds.

@@ -40,6 +40,8 @@ pub struct Links {
     cut: BTreeSet<(usize, usize)>,
     /// Of the ways that have one: how many bytes of each connection pass in a second.
     paces: BTreeMap<(usize, usize), u64>,
+    /// Of the ways that have one: how much later each packet of a stream arrives.
+    lags: BTreeMap<(usize, usize), Duration>,
     /// Hosts whose streams the weather spares.
     sheltered: BTreeSet<usize>,
     pub(crate) wires: Vec<Wire>,
@@ -78,6 +80,11 @@ impl Links {
         self.paces.insert((from, to), bytes_per_second);
     }
 
+    /// From now on, the streams from one host to the other take so much longer.
+    pub fn lag(&mut self, from: usize, to: usize, lag: Duration) {
+        self.lags.insert((from, to), lag);
+    }
+
     /// How long so many bytes take to leave.
     pub(crate) fn pace(&self, from: usize, to: usize, bytes: usize) -> Duration {
         let pace = self.paces.get(&(from, to));
@@ -89,6 +96,7 @@ impl Links {
     pub fn heal(&mut self) {
         self.cut.clear();
         self.paces.clear();
+        self.lags.clear();
     }
 
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -108,7 +116,7 @@ impl Links {
         if random.chance(u64::from(weather.late)) {
             us += random.below(500_000);
         }
-        Duration::from_micros(us)
+        Duration::from_micros(us) + self.lags.get(&(from, to)).copied().unwrap_or_default()
     }
 
     /// When each copy of a message arrives; none if it is lost.

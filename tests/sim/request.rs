@@ -218,6 +218,8 @@ fn carry_out(
                 disk.flush_in_vain(*file, *upto, random);
                 return Err(broken());
             }
+            disk.allocate(random)
+                .inspect_err(|_| disk.flush_in_vain(*file, *upto, random))?;
             if !disk.faults.forgets_flushes {
                 disk.flush(*file, *upto);
             }
@@ -231,6 +233,9 @@ fn carry_out(
 /// The same of requests about names and folders.
 fn change_names(request: &Request, disk: &mut Disk, random: &mut Random) -> io::Result<Reply> {
     let done = |()| Reply::Done;
+    if matches!(request, Request::Rename { .. } | Request::SyncDir(_)) {
+        disk.allocate(random)?;
+    }
     match request {
         Request::Open { path, mode } => disk.open(path, *mode).map(Reply::Opened),
         Request::Rename { from, to } => disk.rename(from, to).map(done),
@@ -335,7 +340,8 @@ impl SimRuntime {
                 let (now, latency) = (world.now, latency(world, &request));
                 let disk = &mut world.host(rt.host).disk;
                 let latency = disk.latency_max.map_or(latency, |most| latency.min(most));
-                let delay = transfer(disk, now, &request) + latency * slowness;
+                let busy = transfer(disk, now, &request) + latency * slowness;
+                let delay = disk.serve(now, busy);
                 world.next_operation += 1;
                 let operation = world.next_operation;
                 let host = rt.host;

@@ -129,6 +129,7 @@ pub(crate) struct HostState {
     pub(crate) listeners: BTreeMap<u16, Vec<Shared<Backlog>>>,
     pub(crate) next_port: u16,
     pub(crate) watcher: Option<Watcher>,
+    pub(crate) on_panic: Option<PanicWatcher>,
 }
 
 pub(crate) struct World {
@@ -205,6 +206,7 @@ impl World {
             listeners: BTreeMap::new(),
             next_port: 40_000,
             watcher: None,
+            on_panic: None,
         });
         self.hosts.len() - 1
     }
@@ -302,6 +304,7 @@ impl World {
                 std::mem::take(&mut host.disk),
                 underway,
                 host.watcher.take(),
+                host.on_panic.take(),
             )
         });
         (events, disks.collect::<Vec<_>>())
@@ -313,6 +316,14 @@ impl World {
             core.stalled_until = core.stalled_until.max(until);
         }
         self.at(until, Event::Resume);
+    }
+
+    /// For longer than the stalls that any core has now and then.
+    pub(crate) fn is_paused(&self, host: usize) -> bool {
+        let soon = self.now + Duration::from_millis(1);
+        self.cores
+            .iter()
+            .any(|core| core.host == host && core.stalled_until > soon)
     }
 
     fn sort_woken(&mut self) {
@@ -399,6 +410,8 @@ impl World {
         );
     }
 }
+
+pub(crate) type PanicWatcher = std::rc::Rc<dyn Fn(&str) -> bool>;
 
 /// Parts that wait in order; kept here so that streams and backlogs share one bound.
 pub(crate) type Queue<T> = VecDeque<T>;

@@ -1,4 +1,4 @@
-//! `corelog cluster health` and `may-stop` against simulated nodes: their own code, with their own client.
+//! The command line's client against simulated nodes.
 //!
 //! The client runs on tokio. A simulated task gives a tokio runtime its turns, and carries bytes between the client's
 //! streams and simulated sockets. Tokio's clock stands still, so that a seed replays. None of its timers ever fires: the
@@ -9,36 +9,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::NodeId;
 use corelog_client::{Client, Connecting, Network, Options, Socket};
 use corelog_rt::{Notify, Runtime, Stream, TcpStream};
 use futures_lite::future::{or, zip};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::Task;
-
-const NEVER: Duration = Duration::from_secs(24 * 3600);
+/// The client tells brokers to give up after so long.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const BUFFER_BYTES: usize = 16 << 10;
 /// Far more than the client's tasks need to hand a response on, and to send the next request.
 const ROUNDS_PER_TURN: usize = 32;
-
-/// Whether `corelog cluster health` says "healthy". The error is why the command fails.
-pub fn is_healthy(rt: &Runtime, bootstrap: SocketAddr) -> Task<Result<bool, String>> {
-    Box::pin(command(rt.clone(), bootstrap, |client| async move {
-        let health = client.health().await.map_err(|error| error.to_string())?;
-        Ok(health.is_healthy())
-    }))
-}
-
-/// Whether `corelog cluster may-stop` says "yes". The error is why the command fails.
-pub fn may_stop(rt: &Runtime, bootstrap: SocketAddr, node: NodeId) -> Task<Result<bool, String>> {
-    Box::pin(command(rt.clone(), bootstrap, move |client| async move {
-        let obstacles = client.stop_obstacles(node).await;
-        let obstacles = obstacles.map_err(|error| error.to_string())?;
-        Ok(obstacles.expect("corelog gives a verdict").is_empty())
-    }))
-}
 
 /// An address, and where the client waits for its stream.
 type Dial = (SocketAddr, oneshot::Sender<io::Result<DuplexStream>>);
@@ -72,8 +53,7 @@ pub async fn command<T, F: Future<Output = Result<T, String>> + 'static>(
     let tokio = tokio.expect("it opens nothing");
     let (dials, mut dialed) = mpsc::unbounded_channel();
     let options = Options {
-        connect_timeout: NEVER,
-        request_timeout: NEVER,
+        request_timeout: REQUEST_TIMEOUT,
         retry_for: Duration::ZERO,
         ..Options::default()
     };

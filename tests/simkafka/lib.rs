@@ -9,14 +9,18 @@ mod commands;
 mod connection;
 mod messages;
 mod node;
+mod terminal;
 
-pub use commands::{command, is_healthy, may_stop};
+pub use commands::command;
 pub use connection::{Answer, Call, Connection, Task};
+pub use corelog_client::{Finding, NewTopic, NodeWish, Prospect};
 #[cfg(debug_assertions)]
 pub use corelog_node::planted;
 pub use corelog_node::{End, Remains};
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{
-    Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce, Refusal, Transactional,
+    Acknowledgement, Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce,
+    Producer, Refusal, ShareFetch, ShareMember, Transactional,
 };
 pub use node::{DIR, SimNode, Stage, on};
+pub use terminal::{Command, Terminal};

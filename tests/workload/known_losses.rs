@@ -2,31 +2,92 @@
 
 use crate::Failure;
 
-/// What the fault is, the seeds that show it, and the words that their verdicts have, all of them.
-const KNOWN: &[(&str, &[u64], &[&str])] = &[
-    (
-        "retention goes by the median of the clocks that answer, which may be no majority of all (unguarded)",
-        &[1112],
-        &[
+/// One way in which a known fault shows.
+struct Known {
+    fault: &'static str,
+    /// The verdict has all of these words.
+    verdict: &'static [&'static str],
+    /// So has the story of the seed.
+    story: &'static [&'static str],
+}
+
+const RESTORED: &str =
+    "restored: a backup of a single node goes on alone after the cluster has grown";
+const SECOND_CLUSTER: &str = "second cluster: founders without their disks form another one";
+const NO_WAY_OUT: &str = "no way out: health doesn't name the command that ends a wait";
+const NOT_REPAIRED: &str = "not repaired: a node without its state waits for a dead one";
+const UNFINALIZED: &str =
+    "unfinalized: a node that joins an upgraded single node deletes by its own file";
+const FULL: &str = "full: deleting and stopping need room on the disk";
+const NO_WAIT: &str = "no wait: a start exits for a failure that may pass";
+const MEDIAN: &str = "median: retention goes by the clocks that answer, which may be no majority";
+
+const KNOWN: &[Known] = &[
+    Known {
+        fault: RESTORED,
+        verdict: &["destroyed:"],
+        story: &["from a cluster of 1"],
+    },
+    Known {
+        fault: RESTORED,
+        verdict: &["expelled:"],
+        story: &["from a cluster of 1"],
+    },
+    Known {
+        fault: RESTORED,
+        verdict: &["stuck: after all commands"],
+        story: &["from a cluster of 1"],
+    },
+    Known {
+        fault: SECOND_CLUSTER,
+        verdict: &["split: a second cluster"],
+        story: &[],
+    },
+    Known {
+        fault: NO_WAY_OUT,
+        verdict: &["silent: the metadata has no leader"],
+        story: &[],
+    },
+    Known {
+        fault: NOT_REPAIRED,
+        verdict: &["without the dead node", "comes back without its data"],
+        story: &[],
+    },
+    Known {
+        fault: UNFINALIZED,
+        verdict: &["records of inherited"],
+        story: &["upgrade a cluster of 1"],
+    },
+    Known {
+        fault: FULL,
+        verdict: &["full: a full disk keeps"],
+        story: &[],
+    },
+    Known {
+        fault: NO_WAIT,
+        verdict: &["exits:", "MiB are needed"],
+        story: &[],
+    },
+    Known {
+        fault: MEDIAN,
+        verdict: &[
             "destroyed:",
             "records of aged",
-            "settle/removal.rs",
             "half of the clocks are days ahead",
         ],
-    ),
-    (
-        "a node that has just joined stays unready (members)",
-        &[1189, 1274],
-        &["never gets ready", "waits for the cluster's metadata"],
-    ),
+        story: &[],
+    },
 ];
 
 impl Failure {
-    pub fn known_cause(&self) -> Option<&'static str> {
-        let is_it = |words: &[&str]| words.iter().all(|word| self.message.contains(word));
-        KNOWN
-            .iter()
-            .find(|(_, seeds, words)| seeds.contains(&self.seed) && is_it(words))
-            .map(|(cause, ..)| *cause)
+    /// The fault behind each of its verdicts. None if any verdict is a new one.
+    pub fn known_causes(&self) -> Option<Vec<&'static str>> {
+        let (verdicts, story) = self.message.split_once("\n\n")?;
+        let has = |text: &str, words: &[&str]| words.iter().all(|word| text.contains(word));
+        let cause = |verdict| {
+            let is_it = |known: &&Known| has(verdict, known.verdict) && has(story, known.story);
+            KNOWN.iter().find(is_it).map(|known| known.fault)
+        };
+        verdicts.split('\n').map(cause).collect()
     }
 }

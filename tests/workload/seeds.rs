@@ -39,7 +39,7 @@ pub fn seeds<T: Send>(
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let is_new = |failure: &&Failure| failure.known_cause().is_none();
+            let is_new = |failure: &&Failure| failure.known_causes().is_none();
             let failed = done
                 .lock()
                 .map_or(0, |done| done.1.iter().filter(is_new).count());

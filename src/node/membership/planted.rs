@@ -1,11 +1,15 @@
-//! A bug on purpose, so that a test of the simulator can show that its checkers see it.
+//! For the simulator: a bug on purpose, which its checkers must see, and a node that passes for an earlier release.
 //!
-//! It exists only in builds with debug assertions, so never in a release. It sleeps until a thread wakes it.
+//! Both exist only in builds with debug assertions, so never in a release. They sleep until a thread wakes them.
 
 use std::cell::Cell;
+use std::ops::RangeInclusive;
+
+use corelog_cluster::{LEVEL, LEVELS};
 
 thread_local! {
     static FORGETS_REPLACEMENT: Cell<bool> = const { Cell::new(false) };
+    static LEVEL_MAX: Cell<u16> = const { Cell::new(LEVEL) };
 }
 
 /// On this thread, a node that comes back with an empty disk takes itself for one that has never promised anything.
@@ -15,4 +19,13 @@ pub fn forget_replacement() {
 
 pub(super) fn forgets_replacement() -> bool {
     FORGETS_REPLACEMENT.get()
+}
+
+/// Nodes that start on this thread register with no higher feature level, so a cluster that they form stays there.
+pub fn register_level(level_max: u16) {
+    LEVEL_MAX.set(level_max);
+}
+
+pub(crate) fn levels() -> RangeInclusive<u16> {
+    *LEVELS.start()..=LEVEL_MAX.get()
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corelog_base::Random;
+use corelog_base::{Monotonic, Random};
 use corelog_rt::{DirEntry, OpenMode, Space};
 
 use super::bandwidth::Bandwidth;
@@ -67,6 +67,11 @@ pub struct Disk {
     pub bandwidth: Option<Bandwidth>,
     /// Cuts off the outliers: one operation in a hundred takes up to twenty times as long as others, which hides a p99.
     pub latency_max: Option<Duration>,
+    /// When each of the threads that serve it is free. An operation waits for the first one. Empty if none has to.
+    pub threads: Vec<Monotonic>,
+    /// Its file system needs space for its own records, as a thin volume or one that copies on write does. So without
+    /// a free byte, half of the flushes and renames fail with ENOSPC.
+    pub is_thin: bool,
     /// All that it was asked to write.
     pub written_bytes: u64,
     /// What files that are opened from now on ask for, in bytes: a power of two, 4096 or more.
@@ -89,6 +94,8 @@ impl Default for Disk {
             faults: DiskFaults::default(),
             bandwidth: None,
             latency_max: None,
+            threads: Vec::new(),
+            is_thin: false,
             written_bytes: 0,
             alignment: PAGE_BYTES as u32,
             writers: BTreeMap::new(),
@@ -160,9 +167,9 @@ impl Disk {
     }
 
     /// # Errors
-    /// ENOSPC: nothing is written.
+    /// ENOSPC, after a short write of the pages that fit.
     pub(crate) fn write(&mut self, inode: Inode, data: Data) -> io::Result<()> {
-        self.grow(inode, data.end)?;
+        self.fit(inode, &data)?;
         self.file(inode).write(data);
         Ok(())
     }
@@ -174,9 +181,9 @@ impl Disk {
     }
 
     /// # Errors
-    /// ENOSPC: nothing is written.
+    /// ENOSPC, after a short write of the pages that fit.
     pub(crate) fn commit(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
-        self.grow(inode, data.end)?;
+        self.fit(inode, data)?;
         self.file(inode).commit(data);
         Ok(())
     }
@@ -193,6 +200,39 @@ impl Disk {
 
     pub(crate) fn flush_in_vain(&mut self, inode: Inode, upto: u64, random: &mut Random) {
         self.file(inode).flush_in_vain(upto, random);
+    }
+
+    fn fit(&mut self, inode: Inode, data: &Data) -> io::Result<()> {
+        self.grow(inode, data.end).inspect_err(|_| {
+            if let Some(short) = data.before(self.bytes(inode) + self.free_bytes()) {
+                self.file(inode).write(short);
+            }
+        })
+    }
+
+    /// Whether the file system finds room for its own records.
+    pub(crate) fn allocate(&self, random: &mut Random) -> io::Result<()> {
+        let is_full =
+            self.is_thin && self.faults.capacity_bytes.is_some() && self.free_bytes() == 0;
+        match is_full && random.chance(500) {
+            true => Err(full()),
+            false => Ok(()),
+        }
+    }
+
+    /// How long an operation takes that holds a thread for `busy`, with its wait for that thread.
+    pub(crate) fn serve(&mut self, now: Monotonic, busy: Duration) -> Duration {
+        self.threads.iter_mut().min().map_or(busy, |free| {
+            *free = now.max(*free) + busy;
+            free.since(now)
+        })
+    }
+
+    /// Leaves at most so many bytes free.
+    pub fn shrink(&mut self, free_bytes: u64) {
+        let capacity_bytes = self.faults.capacity_bytes.unwrap_or(CAPACITY_BYTES);
+        self.faults.capacity_bytes =
+            Some(capacity_bytes - self.free_bytes().saturating_sub(free_bytes));
     }
 
     /// Whether there is room for a file to have this length.

@@ -48,6 +48,19 @@ impl Data {
         }
     }
 
+    /// The whole pages before this position, if there are some.
+    pub(crate) fn before(&self, position: u64) -> Option<Self> {
+        let count = (position / PAGE_BYTES as u64) as usize;
+        let pages = Vec::from_iter(
+            self.pages
+                .iter()
+                .filter(|(index, _)| *index < count)
+                .cloned(),
+        );
+        let end = ((pages.last()?.0 + 1) * PAGE_BYTES) as u64;
+        Some(Self { pages, end })
+    }
+
     /// Only the first pages, as many as `keep`.
     fn cut(&mut self, keep: usize) {
         self.pages.truncate(keep);

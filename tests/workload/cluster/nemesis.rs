@@ -1,303 +1,341 @@
-//! What happens to the cluster while clients use it.
+//! Each fault of processes, disks, clocks and the network. A workload lists those that it permits, and has a [`Checker`].
 
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corelog_base::Random;
-use corelog_history::History;
-use corelog_rt::local::Receiver;
-use corelog_rt::{Runtime, Shared, oneshot};
-use corelog_sim::{Simulated, Weather};
+use corelog_sim::{DiskFaults, Simulated, Weather};
 
 use super::node::Node;
-use super::topics::{End, Topic, note_end};
+use super::testbed::Testbed;
 
-/// What was done, in counts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Harm {
-    pub kills: u32,
-    pub power_losses: u32,
-    pub cuts: u32,
-    pub pauses: u32,
-    pub stops: u32,
-    /// Of wall clocks.
-    pub jumps: u32,
-    pub lost_disks: u32,
-    pub flips: u32,
+pub(super) const DAY_MS: i64 = 24 * 3_600_000;
+
+/// What happens to one node. A pair of numbers is the least and the most of what is drawn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// Its process is gone, and its kernel says so.
+    Kill,
+    /// Its machine says nothing, and what was not flushed may be gone.
+    PowerLoss,
+    /// Its process stands still once, for so many milliseconds.
+    Pause(u64, u64),
+    /// Its process stands still for three quarters of the time.
+    Stutter,
+    /// Its wall clock jumps: by a little, by days, or back to the right time.
+    Clock {
+        days_max: i64,
+    },
+    /// Each operation of its disk takes so many times as long.
+    SlowDisk(u64, u64),
+    /// Another program takes all free space of its disk but so many halves of the reserve, again and again.
+    FullDisk(u64, u64),
+    /// Its disk has room for so many KiB more.
+    SmallDisk(u64, u64),
+    LoseDisk,
+    /// A file of a log, or the folder of a journal.
+    LoseFile,
+    /// One bit of a segment or a map.
+    Flip,
+    /// One bit in each fifth segment.
+    Rot,
+    /// Its connections to other nodes carry so many KiB per second.
+    SlowNetwork(u64, u64),
+    /// It hears one other node, or all, up to a second late.
+    Lag,
+    /// Its connections to one other node are reset.
+    Reset,
+    /// It and one other node don't hear each other.
+    LinkCut,
+    /// One direction between it and one other node is cut.
+    LinkCutOneWay,
+    /// One direction between it and all other nodes is cut.
+    CutOffOneWay,
+    /// Only clients reach it.
+    CutOff,
+    /// Of all nodes: any of them are cut off from the rest.
+    Split,
+    /// Of all nodes: packets are lost and late.
+    Weather,
+    /// Of all nodes: no name is resolved.
+    NameServer,
 }
 
-pub(super) struct Nemesis {
-    pub rt: Runtime,
-    pub nodes: Vec<Node>,
-    pub random: Random,
-    pub keeps_disks: bool,
-    pub harm: Harm,
-    pub rots: bool,
-    /// So many nodes may lack what they have acknowledged at a time.
-    pub wounded_max: usize,
-    pub topics: Vec<Topic>,
-    pub history: Shared<History>,
-    /// Each tells when the stop of a node has ended.
-    pub stops: Vec<Receiver<()>>,
+/// What a fault is about to destroy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Damage<'a> {
+    Process,
+    Unflushed,
+    Disk,
+    File(&'a Path),
+    /// A bit of the byte at this position.
+    Bit(&'a Path, u64),
 }
 
-impl Nemesis {
-    /// Does harm until the time is up, then heals everything.
-    pub(super) async fn rage(mut self, duration: Duration) -> Harm {
-        let end = self.rt.now() + duration;
-        while self.rt.now() < end {
-            let ms = 50 + self.random.below(1500);
-            self.rt.sleep(Duration::from_millis(ms)).await;
-            match self.wounded_max < self.nodes.len() && self.random.chance(200) {
-                true => self.leave_one().await,
-                false => self.strike().await,
-            }
-            if self.rots {
-                self.rot();
-            }
-        }
-        self.heal();
-        for stop in std::mem::take(&mut self.stops) {
-            stop.await;
-            self.start_all();
-        }
-        self.harm
-    }
+pub(super) trait Checker: Deref<Target = Testbed> {
+    /// Calls `inflict`, unless the workload's fault model forbids it, and notes what is not owed any more.
+    fn damage(&self, node: &Node, damage: Damage<'_>, inflict: &dyn Fn());
+}
 
-    /// One node alone has all that was acknowledged, and is away: of the others, some were cut off, and the
-    /// rest has lost its power since. They have a majority.
-    async fn leave_one(&mut self) {
-        let count = self.nodes.len();
-        let first = self.random.below(count as u64) as usize;
-        let mut order = (first..count).chain(0..first);
-        let cut_off: Vec<usize> = order.by_ref().take(self.wounded_max).collect();
-        self.harm.cuts += 1;
-        self.rt.sim().links(|links| links.split(count, &cut_off));
-        let ms = 100 + self.random.below(2000);
-        self.rt.sleep(Duration::from_millis(ms)).await;
-        let left: Vec<Node> = order.map(|at| self.nodes[at].clone()).collect();
-        if let [last, others @ ..] = &left[..] {
-            self.harm.kills += 1;
-            last.kill();
-            for node in others {
-                self.lose_power(node);
-            }
-        }
-        self.rt.sim().links(|links| links.heal());
+/// A workload in which all is owed, whatever its faults destroy.
+impl Checker for &Testbed {
+    fn damage(&self, _: &Node, _: Damage<'_>, inflict: &dyn Fn()) {
+        inflict();
     }
+}
 
-    /// Flips one bit in some segments of the first node.
-    fn rot(&mut self) {
-        let (random, harm) = (&mut self.random, &mut self.harm);
-        self.nodes[0].host.disk(|disk| {
-            for (path, bytes) in disk.files() {
-                let is_segment = path.extension().is_some_and(|extension| extension == "log");
-                if is_segment && bytes > 0 && random.chance(200) {
-                    let (position, bit) = (random.below(bytes), random.below(8));
-                    disk.flip(&path, position, 1 << bit);
-                    harm.flips += 1;
+/// The fault lasts until [`cure`] or [`heal`]. Neither starts a node.
+pub(super) fn inflict(bed: &dyn Checker, node: &Node, fault: Fault) {
+    let draw = |least: u64, most: u64| {
+        let drawn = least + bed.below(most - least + 1);
+        bed.tell(format!("{fault:?} of {}: {drawn}", node.id));
+        drawn
+    };
+    match fault {
+        Fault::Kill => destroy(bed, node, Damage::Process),
+        Fault::PowerLoss => destroy(bed, node, Damage::Unflushed),
+        Fault::LoseDisk => destroy(bed, node, Damage::Disk),
+        Fault::LoseFile => lose_file(bed, node),
+        Fault::Flip => flip(bed, node),
+        Fault::Rot => {
+            for (path, bytes) in files(node, "log") {
+                if bytes > 0 && bed.chance(200) {
+                    destroy(bed, node, Damage::Bit(&path, bed.below(bytes)));
                 }
             }
+        }
+        Fault::Pause(least, most) => {
+            bed.harm.with(|harm| harm.pauses += 1);
+            node.host.pause(Duration::from_millis(draw(least, most)));
+        }
+        Fault::Stutter => {
+            bed.tell(format!("Stutter of {}", node.id));
+            repeat(bed, node, 400, |node| {
+                node.host.pause(Duration::from_millis(300))
+            });
+        }
+        Fault::Clock { days_max } => set_clock(bed, node, days_max),
+        Fault::SlowDisk(least, most) => {
+            let slowness = draw(least, most) as u32;
+            node.host.disk(|disk| disk.faults.slowness = slowness);
+        }
+        Fault::FullDisk(least, most) => {
+            let free_bytes = draw(least, most) << 19;
+            repeat(bed, node, 1000, move |node| {
+                node.host.disk(|disk| disk.shrink(free_bytes))
+            });
+        }
+        Fault::SmallDisk(least, most) => {
+            let free_bytes = draw(least, most) << 10;
+            node.host.disk(|disk| disk.shrink(free_bytes));
+        }
+        Fault::SlowNetwork(least, most) => {
+            let (pace, own) = (draw(least, most) << 10, node.host.index());
+            for other in bed.others(node).iter().map(|other| other.host.index()) {
+                bed.links(|links| links.slow(own, other, pace));
+                bed.links(|links| links.slow(other, own, pace));
+            }
+        }
+        Fault::Split => cut_off(bed, &bed.nodes_that(|_| bed.chance(400))),
+        Fault::Weather => change_weather(bed),
+        Fault::NameServer => {
+            let timeout = Duration::from_millis(draw(0, 2000));
+            bed.rt.sim().names(|names| names.outage = Some(timeout));
+        }
+        Fault::Lag
+        | Fault::Reset
+        | Fault::LinkCut
+        | Fault::LinkCutOneWay
+        | Fault::CutOffOneWay
+        | Fault::CutOff => harm_links(bed, node, fault),
+    }
+}
+
+/// Ends a fault that lasts. That of a link heals all links.
+pub(super) fn cure(bed: &Testbed, node: &Node, fault: Fault) {
+    match fault {
+        Fault::SlowDisk(..) => node.host.disk(|disk| disk.faults.slowness = 1),
+        Fault::FullDisk(..) | Fault::SmallDisk(..) | Fault::Stutter => {
+            bed.tell(format!("the disk of {} has room", node.id));
+            node.setup.with(|setup| setup.cures += 1);
+            node.host.disk(|disk| disk.faults.capacity_bytes = None);
+        }
+        Fault::Weather => bed.links(|links| links.weather = Weather::default()),
+        Fault::NameServer => bed.rt.sim().names(|names| names.outage = None),
+        Fault::SlowNetwork(..)
+        | Fault::Lag
+        | Fault::LinkCut
+        | Fault::LinkCutOneWay
+        | Fault::CutOffOneWay
+        | Fault::CutOff
+        | Fault::Split => heal_links(bed),
+        _ => {}
+    }
+}
+
+pub(super) fn heal_links(bed: &Testbed) {
+    bed.tell("heal the network");
+    bed.links(|links| links.heal());
+}
+
+/// Ends all faults that last, but for wrong clocks.
+pub(super) fn heal(bed: &Testbed) {
+    heal_links(bed);
+    bed.links(|links| links.weather = Weather::default());
+    bed.rt.sim().names(|names| names.outage = None);
+    for node in bed.nodes.iter() {
+        node.setup.with(|setup| setup.cures += 1);
+        node.host.disk(|disk| {
+            disk.faults = DiskFaults {
+                forgets_flushes: disk.faults.forgets_flushes,
+                ..DiskFaults::default()
+            };
         });
     }
+}
 
-    fn some_node(&mut self) -> Node {
-        let pick = self.random.below(self.nodes.len() as u64) as usize;
-        self.nodes[pick].clone()
-    }
+pub(super) fn cut_off(bed: &Testbed, side: &[Node]) {
+    let side: Vec<usize> = side.iter().map(|node| node.host.index()).collect();
+    bed.tell(format!("cut off {side:?}"));
+    bed.harm.with(|harm| harm.cuts += 1);
+    bed.links(|links| links.split(bed.nodes.len(), &side));
+}
 
-    async fn strike(&mut self) {
-        match self.random.below(16) {
-            0..=1 => {
-                let node = self.some_node();
-                self.kill(&node);
+fn destroy(bed: &dyn Checker, node: &Node, damage: Damage<'_>) {
+    bed.damage(node, damage, &|| {
+        bed.tell(format!("node {} loses: {damage:?}", node.id));
+        match damage {
+            Damage::Process => {
+                bed.harm.with(|harm| harm.kills += 1);
+                node.kill();
             }
-            2..=3 => {
-                let node = self.some_node();
-                self.lose_power(&node);
+            Damage::Unflushed => {
+                bed.harm.with(|harm| harm.power_losses += 1);
+                node.lose_power();
             }
-            4 => {
-                for node in self.nodes.clone() {
-                    self.lose_power(&node);
-                }
+            Damage::Disk => {
+                bed.harm.with(|harm| harm.lost_disks += 1);
+                node.kill();
+                node.replace_disk();
             }
-            5 => self.split(),
-            6 => self.rt.sim().links(|links| links.heal()),
-            7 => self.change_weather(),
-            8 => self.pause(),
-            9 => {
-                let node = self.some_node();
-                let slowness = 1 + self.random.below(40) as u32;
-                node.host.disk(|disk| disk.faults.slowness = slowness);
-            }
-            10 => {
-                let node = self.some_node();
-                self.stop(node).await;
-            }
-            11..=12 => {
-                let node = self.some_node();
-                self.set_clock(&node);
-            }
-            13 => {
-                let node = self.some_node();
-                self.lose_disk(&node);
-            }
-            _ => self.start_all(),
-        }
-    }
-
-    /// In order. What is on its way gets its answer first. In a cluster the harm goes on meanwhile, because a node
-    /// that hands over depends on the others.
-    async fn stop(&mut self, node: Node) {
-        if !node.may_stop() {
-            return;
-        }
-        self.harm.stops += 1;
-        let loses_power = self.random.chance(300);
-        let cores = self.cores_of_next_start();
-        let rt = self.rt.clone();
-        let stopping = async move {
-            if !node.stop(&rt).await {
-                return;
-            }
-            if loses_power {
-                node.host.power_loss();
-            }
-            if let Some(cores) = cores {
-                node.start(cores, &rt);
-            }
-        };
-        if self.nodes.len() == 1 {
-            stopping.await;
-            return self.note(End::Stop);
-        }
-        let (tx, rx) = oneshot();
-        self.stops.push(rx);
-        self.rt.spawn(async move {
-            stopping.await;
-            tx.send(()).expect("the nemesis waits for every stop");
-        });
-    }
-
-    /// The wall clock jumps: by a little, or by weeks, as where a host has started without the time.
-    fn set_clock(&mut self, node: &Node) {
-        self.harm.jumps += 1;
-        let day = 24 * 3_600_000;
-        let most = [10_000, day / 24, 10 * day][self.random.below(3) as usize];
-        let skew = self.random.below(2 * most as u64) as i64 - most;
-        node.host.set_wall_skew(skew);
-    }
-
-    fn kill(&mut self, node: &Node) {
-        if !node.is_member() {
-            return;
-        }
-        self.harm.kills += 1;
-        node.kill();
-        self.note(End::Kill);
-        self.start_later(node);
-    }
-
-    fn lose_power(&mut self, node: &Node) {
-        if self.may_wound(node) {
-            self.harm.power_losses += 1;
-            node.lose_power();
-            self.note(End::PowerLoss);
-            self.start_later(node);
-        }
-    }
-
-    fn may_wound(&self, node: &Node) -> bool {
-        let others = self.nodes.iter().filter(|other| other.id != node.id);
-        let wounded = others.filter(|other| other.is_wounded()).count();
-        node.is_member() && wounded < self.wounded_max
-    }
-
-    /// What one of several nodes loses, others have.
-    fn note(&self, end: End) {
-        if self.nodes.len() == 1 {
-            let now = self.rt.now();
-            self.history
-                .with(|history| note_end(&self.topics, end, now, history));
-        }
-    }
-
-    /// Once in a run: what the others hold is all that there is until this node is whole again.
-    fn lose_disk(&mut self, node: &Node) {
-        let may = !self.keeps_disks && self.harm.lost_disks == 0 && self.nodes.len() > 2;
-        if may && self.may_wound(node) {
-            self.harm.lost_disks += 1;
-            node.kill();
-            node.replace_disk();
-            self.start_later(node);
-        }
-    }
-
-    fn start_later(&mut self, node: &Node) {
-        if let Some(cores) = self.cores_of_next_start() {
-            node.start(cores, &self.rt);
-        }
-    }
-
-    /// Most nodes come back soon. None for a node that waits until all are started.
-    fn cores_of_next_start(&mut self) -> Option<u16> {
-        let is_soon = self.random.chance(700);
-        is_soon.then(|| 1 + self.random.below(3) as u16)
-    }
-
-    fn start_all(&mut self) {
-        for node in self.nodes.clone() {
-            if !node.is_running() {
-                let cores = 1 + self.random.below(3) as u16;
-                node.start(cores, &self.rt);
+            // A kill may have ended a removal of the same file.
+            Damage::File(path) => drop(node.host.disk(|disk| disk.delete(path))),
+            Damage::Bit(path, position) => {
+                bed.harm.with(|harm| harm.flips += 1);
+                let mask = 1 << bed.below(8);
+                node.host.disk(|disk| disk.flip(path, position, mask));
             }
         }
-    }
+    });
+}
 
-    fn split(&mut self) {
-        self.harm.cuts += 1;
-        let count = self.nodes.len();
-        let side: Vec<usize> = (0..count).filter(|_| self.random.chance(400)).collect();
-        let one_way = self.random.chance(300);
-        let pair = (
-            self.random.below(count as u64) as usize,
-            self.random.below(count as u64) as usize,
-        );
-        if self.random.chance(300) {
-            self.rt.sim().reset_streams(pair.0, pair.1);
-            return;
+/// With their lengths, sorted by path.
+pub(super) fn files(node: &Node, ending: &str) -> Vec<(PathBuf, u64)> {
+    let mut files = node.host.disk(|disk| disk.files());
+    files.retain(|(path, _)| path.extension().is_some_and(|its| its == ending));
+    files
+}
+
+/// The node may go on running, unless it is a journal.
+fn lose_file(bed: &dyn Checker, node: &Node) {
+    let ending = bed.one_of(["log", "log", "log", "map", "map", "map", "journal"]);
+    let aside = bed.pick(&files(node, "aside")).filter(|_| bed.chance(700));
+    let Some((mut path, _)) = aside.or_else(|| bed.pick(&files(node, ending))) else {
+        return;
+    };
+    if path.extension().is_some_and(|its| its == "journal") {
+        destroy(bed, node, Damage::Process);
+        path.pop();
+    }
+    destroy(bed, node, Damage::File(&path));
+}
+
+/// Half of the flips hit the newest segment of a log, where the journal and the segment meet.
+fn flip(bed: &dyn Checker, node: &Node) {
+    let mut files = files(node, bed.one_of(["log", "log", "log", "log", "map"]));
+    files.retain(|(_, bytes)| *bytes > 0);
+    if bed.chance(500) {
+        files.reverse();
+        files.dedup_by(|one, other| one.0.parent() == other.0.parent());
+    }
+    // Each byte is as likely.
+    let mut position = bed.below(files.iter().map(|(_, bytes)| bytes).sum::<u64>().max(1));
+    for (path, bytes) in files {
+        if position < bytes {
+            return destroy(bed, node, Damage::Bit(&path, position));
         }
-        self.rt.sim().links(|links| match one_way {
-            true => links.cut(pair.0, pair.1),
-            false => links.split(count, &side),
-        });
+        position -= bytes;
     }
+}
 
-    fn change_weather(&mut self) {
-        let random = &mut self.random;
-        let weather = Weather {
-            lost: [0, 10, 50, 200][random.below(4) as usize],
-            doubled: [0, 10, 100][random.below(3) as usize],
-            late: [0, 20, 100][random.below(3) as usize],
-            delay_us_max: [300, 3_000, 30_000][random.below(3) as usize],
-        };
-        self.rt.sim().links(|links| links.weather = weather);
-    }
+fn set_clock(bed: &Testbed, node: &Node, days_max: i64) {
+    let any = |most: i64| bed.below(2 * most as u64) as i64 - most;
+    let (week, far) = (8 * DAY_MS, any(days_max * DAY_MS));
+    let skew_ms = bed.one_of([
+        0,
+        any(10_000),
+        any(DAY_MS / 24),
+        far,
+        week,
+        week,
+        -week,
+        -week,
+    ]);
+    let side = if skew_ms < 0 { "behind" } else { "ahead" };
+    bed.tell(format!(
+        "the clock of {} is {} h {side}",
+        node.id,
+        skew_ms.abs() / 3_600_000
+    ));
+    bed.harm.with(|harm| harm.jumps += 1);
+    node.host.set_wall_skew(skew_ms);
+    node.setup.with(|setup| setup.skew_ms = skew_ms);
+}
 
-    fn pause(&mut self) {
-        self.harm.pauses += 1;
-        let node = self.some_node();
-        let ms = 100 + self.random.below(4000);
-        node.host.pause(Duration::from_millis(ms));
-    }
-
-    fn heal(&mut self) {
-        self.rt.sim().links(|links| {
-            links.heal();
-            links.weather = Weather::default();
-        });
-        for node in &self.nodes {
-            node.host.disk(|disk| disk.faults.slowness = 1);
+fn repeat(bed: &Testbed, node: &Node, every_ms: u64, what: impl Fn(&Node) + 'static) {
+    let cures = |node: &Node| node.setup.with(|setup| setup.cures);
+    let (bed, node, before) = (bed.clone(), node.clone(), cures(node));
+    bed.rt.clone().spawn(async move {
+        while cures(&node) == before {
+            what(&node);
+            bed.sleep_ms(every_ms).await;
         }
-        self.start_all();
+    });
+}
+
+fn harm_links(bed: &Testbed, node: &Node, fault: Fault) {
+    let mut peers = Vec::from_iter(bed.others(node).iter().map(|other| other.host.index()));
+    let is_of_all = matches!(fault, Fault::CutOff | Fault::CutOffOneWay)
+        || fault == Fault::Lag && bed.chance(300);
+    if !is_of_all {
+        peers = Vec::from_iter(bed.pick(&peers));
     }
+    let (own, is_outwards) = (node.host.index(), bed.chance(500));
+    let lag = Duration::from_millis(100 + bed.below(900));
+    bed.tell(format!("{fault:?} of {own} and {peers:?}"));
+    bed.harm.with(|harm| harm.cuts += 1);
+    let cut = |from, to| bed.links(|links| links.cut(from, to));
+    for peer in peers {
+        match fault {
+            Fault::Reset => bed.rt.sim().reset_streams(own, peer),
+            Fault::Lag => bed.links(|links| links.lag(peer, own, lag)),
+            Fault::LinkCut | Fault::CutOff => {
+                cut(own, peer);
+                cut(peer, own);
+            }
+            _ if is_outwards => cut(own, peer),
+            _ => cut(peer, own),
+        }
+    }
+}
+
+fn change_weather(bed: &Testbed) {
+    let weather = Weather {
+        lost: bed.one_of([0, 10, 50, 200]),
+        doubled: bed.one_of([0, 10, 100]),
+        late: bed.one_of([0, 20, 100]),
+        delay_us_max: bed.one_of([300, 3_000, 30_000]),
+    };
+    bed.tell(format!("{weather:?}"));
+    bed.links(|links| links.weather = weather);
 }

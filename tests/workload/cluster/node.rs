@@ -1,11 +1,9 @@
-//! A node of the guarded workloads: its command line, and what checkers ask of it.
+//! A node of any workload: its command line, and what checkers ask of it.
 //!
 //! Property: on a sound disk, a process exits only when it is stopped or removed, and a stop ends without an error.
 
-use std::cell::Cell;
 use std::ops::Deref;
 use std::path::Path;
-use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, NodeId, Random};
@@ -28,15 +26,27 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 pub(super) struct Node {
     pub id: NodeId,
     node: SimNode,
-    pub enforces_acls: bool,
     /// None draws small ones at each start.
     pub log: Option<corelog_log::Options>,
-    nodes: usize,
-    /// The lines of its configuration file that not all workloads have.
-    file: &'static [(&'static str, &'static str)],
-    /// How many cores it runs on; kept between lives.
-    cores: Rc<Cell<u16>>,
+    /// The number of nodes, in a guarded workload.
+    guarded: Option<usize>,
+    pub setup: Shared<Setup>,
     past: Shared<Past>,
+}
+
+/// What the operator and the nemesis have done to the machine.
+#[derive(Default)]
+pub(super) struct Setup {
+    /// Its settings, as flags. Read at each start.
+    pub file: String,
+    pub cores: u16,
+    pub skew_ms: i64,
+    /// How often its disk was replaced.
+    pub disk: u64,
+    /// A timer starts the node only if this is what it was when the timer was set.
+    pub turn: u64,
+    /// A fault that repeats goes on until this changes.
+    pub cures: u64,
 }
 
 /// What outlasts a process.
@@ -51,6 +61,8 @@ struct Past {
     /// The operator has asked to remove it.
     may_leave: bool,
     bulk: BulkCounts,
+    /// The last words of the processes that have failed.
+    failures: Vec<String>,
 }
 
 impl Deref for Node {
@@ -63,21 +75,26 @@ impl Deref for Node {
 
 impl Past {
     /// The disk of a node that was removed is emptied, and the machine is spare.
-    fn note_end(&mut self, host: &Host, stage: &Stage) {
+    fn note_end(&mut self, host: &Host, stage: &Stage, is_guarded: bool) {
         match stage {
             Stage::Exited(Err(End::Failed(why))) => {
                 let is_full = host.disk(|disk| disk.faults.capacity_bytes.is_some());
                 assert!(
-                    is_full && why.contains("No space left"),
+                    !is_guarded || is_full && why.contains("No space left"),
                     "node {} exits: {why}",
                     host.index()
                 );
+                self.failures.push(why.clone());
             }
             Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) => {
+                assert!(
+                    self.may_leave,
+                    "expelled: nobody has removed node {}",
+                    host.index()
+                );
                 host.disk(|disk| disk.replace());
                 (self.place, self.is_wounded) = (None, false);
                 self.turns += 1;
-                assert!(self.may_leave, "nobody has removed node {}", host.index());
             }
             _ => {}
         }
@@ -92,27 +109,70 @@ impl Past {
 }
 
 impl Node {
+    /// One of so many nodes, whose faults destroy nothing that was flushed but whole disks.
+    pub(super) fn guarded(host: Host, nodes: usize, file: String) -> Self {
+        let node = Self::new(host, Some(nodes), file);
+        node.expect_whole_journals();
+        node
+    }
+
+    pub(super) fn unguarded(host: Host, file: String) -> Self {
+        Self::new(host, None, file)
+    }
+
     /// The first hosts of a simulation are its nodes: their indexes are the nodes' ids.
-    pub(super) fn new(host: Host, nodes: usize, file: &'static [(&str, &str)]) -> Self {
+    fn new(host: Host, guarded: Option<usize>, file: String) -> Self {
         let past = Shared::new(Past::default());
         let node = Self {
             id: NodeId(host.index() as i32),
             node: SimNode::new(host.clone()),
-            nodes,
-            enforces_acls: false,
+            guarded,
             log: None,
-            file,
-            cores: Rc::new(Cell::new(1)),
+            setup: Shared::new(Setup {
+                file,
+                cores: 1,
+                ..Setup::default()
+            }),
             past: past.clone(),
         };
-        node.expect_whole_journals();
         node.watch_ends(move |stage, brokers| {
             past.with(|past| {
                 past.bulk = past.bulk_with(brokers);
-                past.note_end(&host, stage);
+                past.note_end(&host, stage, guarded.is_some());
             })
         });
         node
+    }
+
+    /// The last words of the processes that have failed since the last call.
+    pub(super) fn take_failures(&self) -> Vec<String> {
+        self.past.with(|past| std::mem::take(&mut past.failures))
+    }
+
+    /// Tells its data directory from the ones before.
+    pub(super) fn directory(&self) -> u64 {
+        self.setup.with(|setup| setup.disk) + u64::from(self.turns())
+    }
+
+    /// The cluster that its data directory belongs to.
+    pub(super) fn cluster(&self) -> Option<String> {
+        Some(self.stored("node.json")?["cluster_id"].to_string())
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.cluster().is_none()
+    }
+
+    /// Some of its replicas have lost their state, and don't have it again yet.
+    pub(super) fn lacks_state(&self) -> bool {
+        self.brokers()
+            .iter()
+            .any(|broker| broker.stats().forgetful > 0)
+    }
+
+    /// No timer of an earlier fault starts it.
+    pub(super) fn keep_down(&self) {
+        self.setup.with(|setup| setup.turn += 1);
     }
 
     /// It is one, or is on its way in.
@@ -153,13 +213,13 @@ impl Node {
     /// Its process has ended: the next one finds an empty disk.
     pub(super) fn replace_disk(&self) {
         self.host.disk(|disk| disk.replace());
+        self.setup.with(|setup| setup.disk += 1);
         self.past.with(|past| past.is_wounded = true);
     }
 
     /// Whether it may lack what it has acknowledged.
     pub(super) fn is_wounded(&self) -> bool {
-        let lacks = |broker: &Handle| broker.stats().forgetful > 0;
-        let is_repaired = self.is_serving() && !self.brokers().iter().any(lacks);
+        let is_repaired = self.is_serving() && !self.lacks_state();
         self.past.with(|past| {
             past.is_wounded &= !is_repaired;
             past.is_wounded
@@ -172,12 +232,18 @@ impl Node {
         let Some(place) = place.filter(|_| !self.is_running()) else {
             return;
         };
-        self.cores.set(cores);
-        let log = settings::log(&mut Random::new(driver.random()), self.nodes);
-        let (file, acls) = (settings::file(self.file), self.enforces_acls);
-        let flags = format!("{place} --cores {cores} -s acl.enforce={acls} {file}");
+        let file = self.setup.with(|setup| {
+            (setup.cores, setup.turn) = (cores, setup.turn + 1);
+            setup.file.clone()
+        });
+        let random = &mut Random::new(driver.random());
+        let log = match self.guarded {
+            Some(nodes) => settings::log(random, nodes),
+            None => settings::eager_log(random),
+        };
+        let flags = format!("{place} --cores {cores} {file}");
         self.serve(&flags, self.log.clone().unwrap_or(log));
-        if self.nodes == 1 {
+        if self.guarded == Some(1) {
             let (node, life, late) = (self.clone(), self.life(), driver.sleep(READY_WITHIN));
             driver.spawn(async move {
                 late.await;
@@ -189,7 +255,7 @@ impl Node {
 
     /// Starts it on as many cores as before.
     pub(super) fn restart(&self, driver: &Runtime) {
-        self.start(self.cores.get(), driver);
+        self.start(self.setup.with(|setup| setup.cores), driver);
     }
 
     pub(super) fn may_stop(&self) -> bool {

@@ -1,210 +1,92 @@
-//! Somebody who changes the cluster while it is used and harmed: partitions move and come back, topics get more
-//! and fewer copies, nodes are drained, removed and added.
+//! What a person does to a cluster: start and stop processes, and run commands.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::{NodeId, PartitionIndex, Random};
-use corelog_broker::AdminRequest;
-use corelog_cluster::{
-    ConfigChange, ConfigOperation, ConfigResource, Image, NodeState, Reassignment,
-};
-use corelog_coordinator::Kind;
-use corelog_rt::{Runtime, Shared};
+use corelog_base::NodeId;
+use corelog_simkafka::{Command, NodeWish, Terminal};
 
-use super::node::{Handle, Node};
-use super::topics::PARTITIONS;
+use super::node::Node;
+use super::testbed::Testbed;
 
-/// An answer that takes longer is not waited for.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Fewer nodes never stay.
-const MEMBERS_MIN: usize = 2;
+/// A stop that takes longer ends with a kill, as under systemd.
+const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-pub(super) struct Operator {
-    pub rt: Runtime,
-    pub nodes: Vec<Node>,
-    pub random: Random,
-    pub topics: Vec<String>,
-    /// Fewer copies are never wished: a disk may be lost.
-    pub copies_min: u64,
-    /// The clients are about to end.
-    pub ending: Shared<bool>,
-    /// Machines that are on their way into the cluster.
-    pub entering: Shared<BTreeSet<NodeId>>,
+/// Commands that name this node as their bootstrap server.
+pub(super) fn terminal(bed: &Testbed, node: &Node) -> Terminal {
+    Terminal::new(&bed.rt, node.address())
 }
 
-impl Operator {
-    /// Changes things until the clients end. Then every node takes its share again, but for one that may leave.
-    pub(super) async fn work(mut self) {
-        while !self.ending.with(|ending| *ending) {
-            let ms = self.random.below(1000);
-            self.rt.sleep(Duration::from_millis(ms)).await;
-            match self.random.below(12) {
-                0 => self.remove().await,
-                1 => self.add(),
-                _ => {
-                    let request = self.request();
-                    self.ask(request).await;
-                }
-            }
-        }
-        for node in 0..self.nodes.len() {
-            let state = NodeState::Active;
-            let node = NodeId(node as i32);
-            while !self.ask(AdminRequest::SetNodeState { node, state }).await {
-                self.rt.sleep(Duration::from_millis(50)).await;
-            }
-        }
-        match self.random.below(3) {
-            0 => self.remove().await,
-            1 => self.add(),
-            _ => {}
-        }
-        while self.entering.with(|entering| !entering.is_empty()) {
-            self.rt.sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    /// Lets a node leave. Topics with more copies than nodes will be there get fewer first.
-    async fn remove(&mut self) {
-        let is_in =
-            |node: &&Node| node.is_member() && self.entering.with(|all| !all.contains(&node.id));
-        let members = self.nodes.iter().filter(is_in);
-        let members: Vec<NodeId> = members.map(|node| node.id).collect();
-        if members.len() <= MEMBERS_MIN {
-            return;
-        }
-        let node = members[self.random.below(members.len() as u64) as usize];
-        let copies = (members.len() - 1) as u16;
-        let internal = self.internal_topics_above(copies);
-        if !internal.is_empty() {
-            // Else the cluster gives these topics their copies back at once.
-            let state = NodeState::Draining;
-            self.ask(AdminRequest::SetNodeState { node, state }).await;
-        }
-        let topics = self.topics.iter().cloned().chain(internal);
-        let request = AdminRequest::SetCopies(topics.map(|topic| (topic, copies)).collect());
-        self.ask(request).await;
-        self.nodes[node.0 as usize].allow_to_leave();
-        let state = NodeState::Leaving;
-        self.ask(AdminRequest::SetNodeState { node, state }).await;
-    }
-
-    /// The internal topics that have more copies, as far as any node has heard.
-    fn internal_topics_above(&self, copies: u16) -> Vec<String> {
-        let has_more = |image: &Image, name: &str| {
-            let topic = image.topic_named(name);
-            let mut partitions = topic.into_iter().flat_map(|topic| topic.partitions());
-            partitions.any(|partition| partition.target().len() > usize::from(copies))
-        };
-        let names = [Kind::Groups, Kind::Transactions, Kind::ShareState].map(Kind::topic);
-        let names = names.into_iter().filter(|name| {
-            let mut brokers = self.nodes.iter().filter_map(|node| node.broker(0));
-            brokers.any(|broker| broker.image(|image| has_more(image, name)))
-        });
-        names.map(str::to_owned).collect()
-    }
-
-    /// A blank machine is started, if there is one.
-    fn add(&mut self) {
-        let entering = self.entering.clone();
-        let mut blank = self.nodes.iter().filter(|node| !node.is_member());
-        let node = blank.find(|node| entering.with(|entering| entering.insert(node.id)));
-        let Some(node) = node.cloned() else {
-            return;
-        };
-        node.join(self.nodes.iter().filter(|other| other.id != node.id));
-        node.start(1 + self.random.below(3) as u16, &self.rt);
-        let rt = self.rt.clone();
-        self.rt.spawn(async move {
-            node.ready(&rt).await;
-            entering.with(|entering| entering.remove(&node.id));
-        });
-    }
-
-    fn request(&mut self) -> AdminRequest {
-        let count = self.nodes.len() as u64;
-        let node = NodeId(self.random.below(count) as i32);
-        let at = self.random.below(self.topics.len() as u64) as usize;
-        let topic = self.topics[at].clone();
-        match self.random.below(10) {
-            0 => {
-                let copies = self.copies_min + self.random.below(count + 1 - self.copies_min);
-                AdminRequest::SetCopies(vec![(topic, copies as u16)])
-            }
-            1 => AdminRequest::SetNodeState {
-                node,
-                state: NodeState::Draining,
-            },
-            2 => AdminRequest::SetNodeState {
-                node,
-                state: NodeState::Active,
-            },
-            // A reassignment by hand ends that.
-            3 => AdminRequest::AlterConfigs {
-                resources: vec![(
-                    ConfigResource::Topic(topic),
-                    vec![ConfigChange {
-                        name: "corelog.balance.enable".into(),
-                        operation: ConfigOperation::Set,
-                        value: Some("true".into()),
-                    }],
-                )],
-                replace: false,
-                validate_only: false,
-            },
-            pick => {
-                let mut nodes: Vec<NodeId> = (0..count as i32).map(NodeId).collect();
-                let copies = self.copies_min + self.random.below(4 - self.copies_min);
-                let chosen = (0..copies).map(|_| {
-                    let at = self.random.below(nodes.len() as u64) as usize;
-                    nodes.swap_remove(at)
-                });
-                let chosen: Vec<NodeId> = chosen.collect();
-                let partition = PartitionIndex(self.random.below(PARTITIONS as u64) as i32);
-                AdminRequest::Reassign {
-                    partitions: vec![Reassignment {
-                        topic,
-                        partition,
-                        nodes: (pick != 4).then_some(chosen),
-                    }],
-                    keeps_count: false,
-                }
-            }
-        }
-    }
-
-    /// Asks some node. False if it has no answer.
-    async fn ask(&mut self, request: AdminRequest) -> bool {
-        let at = self.random.below(self.nodes.len() as u64) as usize;
-        let node = self.nodes[at].clone();
-        let ask = |broker: Handle| async move { broker.admin(request, PATIENCE).await };
-        matches!(node.call(&self.rt, PATIENCE, ask).await, Some(Ok(_)))
-    }
+pub(super) fn any_terminal(bed: &Testbed) -> Terminal {
+    terminal(bed, bed.any_serving().as_ref().unwrap_or(&bed.nodes[0]))
 }
 
-/// Waits until nothing moves any more and every process knows whether it is a member. Gives the number of moves that
-/// there were.
-pub(super) async fn at_rest(rt: &Runtime, nodes: &[Node]) -> u32 {
-    loop {
-        match moves_of(nodes) {
-            Some(moves) => return moves,
-            None => rt.sleep(Duration::from_millis(50)).await,
+/// True if the command succeeds. Otherwise its change may still happen.
+pub(super) async fn run(bed: &Testbed, command: Command) -> bool {
+    bed.tell(format!("{command:?}"));
+    let done = any_terminal(bed).run(command).await;
+    done.map_err(|why| bed.tell(format!("  not done: {why}")))
+        .is_ok()
+}
+
+/// By its usual command line. In so many of a thousand starts, it gets another number of cores.
+pub(super) fn start(bed: &Testbed, node: &Node, resizes: u64) {
+    if node.is_member() && !node.is_running() {
+        bed.tell(format!("start {}", node.id));
+        match bed.chance(resizes) {
+            true => node.start(1 + bed.below(3) as u16, &bed.rt),
+            false => node.restart(&bed.rt),
         }
     }
 }
 
-/// None while something moves. A node that was removed may not have heard of the latest moves.
-fn moves_of(nodes: &[Node]) -> Option<u32> {
-    let brokers = nodes.iter().filter_map(|node| node.broker(0));
-    let latest = brokers.max_by_key(|broker| broker.image(Image::changes))?;
-    latest.image(|image| {
-        let is_known = |node: &Node| {
-            let known = image.node(node.id);
-            let stays = known.is_some_and(|known| known.state != NodeState::Leaving);
-            stays == node.is_member() && stays == known.is_some()
-        };
-        let is_quiet = image.moves().next().is_none() && nodes.iter().all(is_known);
-        is_quiet.then(|| image.changes())
-    })
+/// `systemctl stop`.
+pub(super) async fn stop(bed: &Testbed, node: &Node) {
+    bed.tell(format!("stop {}", node.id));
+    let life = node.life();
+    node.terminate();
+    let has_ended = || !node.is_running() || node.life() != life;
+    if !bed.wait_until(STOP_WITHIN, has_ended).await {
+        node.kill();
+    }
+}
+
+/// Starts a blank machine with `--join` and the names of all others.
+pub(super) fn add_node(bed: &Testbed, node: &Node, resizes: u64) {
+    bed.tell(format!("add {}", node.id));
+    node.join(&bed.others(node));
+    start(bed, node, resizes);
+}
+
+/// The documented steps that make a cluster smaller. So many nodes are `left` afterwards.
+pub(super) async fn remove_node(bed: &Testbed, node: &Node, left: usize) {
+    node.allow_to_leave();
+    drain(bed, node.id, left).await;
+    run(bed, Command::SetNode(node.id, NodeWish::Removed)).await;
+}
+
+/// Topics with more replicas than nodes are `left` get fewer.
+pub(super) async fn drain(bed: &Testbed, node: NodeId, left: usize) {
+    // First, or the cluster gives the internal topics their replicas back at once.
+    run(bed, Command::SetNode(node, NodeWish::Drained)).await;
+    let larger = any_terminal(bed)
+        .topics_above(left)
+        .await
+        .unwrap_or_default();
+    if !larger.is_empty() && left > 0 {
+        run(bed, Command::SetReplicas(larger, left as u16)).await;
+    }
+}
+
+/// Names `replicas_min` to three of these nodes for a partition, or cancels its move.
+pub(super) async fn reassign(
+    bed: &Testbed,
+    (topic, index): (&'static str, i32),
+    among: &[Node],
+    replicas_min: u64,
+) {
+    let mut left = Vec::from_iter(among.iter().map(|node| node.id));
+    let count = (replicas_min + bed.below(4 - replicas_min)).min(left.len() as u64);
+    let nodes = (0..count).map(|_| left.swap_remove(bed.below(left.len() as u64) as usize));
+    let nodes = bed.chance(850).then(|| nodes.collect());
+    run(bed, Command::Reassign(topic, index, nodes)).await;
 }

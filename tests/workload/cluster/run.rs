@@ -1,6 +1,6 @@
 //! A cluster from its founding to the judgement over its history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{CoreId, LeaderEpoch, NodeId, PartitionIndex, Random};
@@ -11,12 +11,14 @@ use corelog_rt::{Runtime, Shared, oneshot, timeout};
 use corelog_sim::{Host, Sim, Simulated};
 
 use super::acls;
+use super::changes::{self, at_rest};
 use super::client::{Context, Deliveries, intrude};
 use super::client_mix::{self, Client, Work};
-use super::nemesis::{Harm, Nemesis};
+use super::guarded::Guard;
 use super::node::{Handle, Node, on};
-use super::operator::{Operator, at_rest};
+use super::settings;
 use super::short_lived::{self, Passed, Passing};
+use super::testbed::{Harm, Testbed};
 use super::topics::{self, PARTITIONS, Topic};
 use crate::BulkCounts;
 
@@ -130,18 +132,20 @@ pub(super) const HEALED_WITHIN: Duration = Duration::from_secs(120);
 pub fn run(seed: u64, setting: &Setting) -> Report {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = super::logging::if_asked(&sim);
-    let (mut cluster, driver) = Cluster::new(&sim, setting);
+    let (cluster, _) = Cluster::new(&sim, setting);
     let intruder = acls::are_enforced(seed).then(|| {
         let host = sim.add_host();
         sim.links(|links| links.shelter(host.index()));
-        cluster
-            .nodes
-            .iter_mut()
-            .for_each(|node| node.enforces_acls = true);
+        for node in &cluster.nodes {
+            node.setup
+                .with(|setup| setup.file += " -s acl.enforce=true");
+        }
         host.runtime(CoreId(0))
     });
-    let mut report = sim.block_on(&driver, cluster.live(setting.clone(), intruder));
-    sim.shut_down();
+    let mut report = cluster
+        .bed
+        .clone()
+        .run(cluster.live(setting.clone(), intruder));
     report.trace_hash = sim.trace_hash();
     report
 }
@@ -150,6 +154,7 @@ type Leaders = Shared<BTreeMap<(PartitionKey, LeaderEpoch), NodeId>>;
 
 pub(super) struct Cluster {
     topics: Vec<Topic>,
+    pub(super) bed: Testbed,
     pub(super) rt: Runtime,
     pub(super) nodes: Vec<Node>,
 
@@ -179,11 +184,11 @@ impl Cluster {
             .map(|_| {
                 let host = sim.add_host();
                 host.disk(|disk| disk.faults.forgets_flushes = setting.forgets_flushes);
-                Node::new(host, setting.nodes, file)
+                Node::guarded(host, setting.nodes, settings::file(file))
             })
             .collect();
-        let driver = sim.add_host();
-        sim.links(|links| links.shelter(driver.index()));
+        let bed = Testbed::new(sim, nodes.clone());
+        let driver = bed.rt.host();
         let mut random = sim.fork_random();
         // Where members change, one may come later.
         let comes_later = setting.moves && random.chance(500);
@@ -196,7 +201,8 @@ impl Cluster {
                 true => topics::bounded(),
                 false => topics::choose(founders, setting.is_written, &mut random),
             },
-            rt: driver.runtime(CoreId(0)),
+            rt: bed.rt.clone(),
+            bed,
             nodes,
             random,
             history: Shared::new(History::default()),
@@ -222,19 +228,16 @@ impl Cluster {
         // What one disk has lost and another one damaged, nobody may have.
         let keeps_disks = setting.rots || setting.moves && self.random.chance(500);
         let changes = setting.moves.then(|| self.change(&cx, keeps_disks));
-        let nemesis = Nemesis {
-            rt: self.rt.clone(),
-            nodes: self.nodes.clone(),
-            random: Random::new(self.random.next_u64()),
+        let guard = Guard {
+            bed: self.bed.clone(),
             keeps_disks,
-            harm: Harm::default(),
             rots: setting.rots,
             wounded_max: setting.wounded_max(),
             topics: self.topics.clone(),
             history: self.history.clone(),
-            stops: Vec::new(),
+            stops: Shared::new(0),
         };
-        let harm = nemesis.rage(setting.duration).await;
+        guard.rage(setting.duration).await;
         cx.ending.with(|ending| *ending = true);
         let is_sharer = |client: &Client| client.work == Work::Share;
         let (sharers, others): (Vec<_>, Vec<_>) = clients.into_iter().partition(is_sharer);
@@ -248,7 +251,7 @@ impl Cluster {
             None => Changed::default(),
         };
         self.judge(&cx, are_shared).await;
-        let mut report = self.report(harm, changed);
+        let mut report = self.report(changed);
         if let Some(refusals) = refusals {
             report.refusals = refusals.await.expect("the intruder's machine stays up");
         }
@@ -300,7 +303,7 @@ impl Cluster {
         }
     }
 
-    fn report(&self, harm: Harm, changed: Changed) -> Report {
+    fn report(&self, changed: Changed) -> Report {
         let sim = self.rt.sim();
         let is_commit = |operation: &&Operation| {
             let is_done = matches!(operation.completed, Some((_, Outcome::Done)));
@@ -314,7 +317,7 @@ impl Cluster {
             Report {
                 trace_hash: 0,
                 counts: history.counts(),
-                harm,
+                harm: self.bed.harm.with(|harm| *harm),
                 changed,
                 epochs: self.leaders.with(|leaders| leaders.len()),
                 passes: self.nodes.iter().map(Node::passes).sum(),
@@ -379,17 +382,17 @@ impl Cluster {
 
     fn change(&mut self, cx: &Context, keeps_disks: bool) -> Changes {
         let copies_min = if keeps_disks { 1 } else { 2 };
-        let mut topics: Vec<String> = self.topics.iter().map(|t| t.name.to_owned()).collect();
-        topics.push(short_lived::NAME.to_owned());
-        let operator = Operator {
-            rt: self.rt.clone(),
-            nodes: self.nodes.clone(),
-            random: Random::new(self.random.next_u64()),
-            topics,
+        let topics = self
+            .topics
+            .iter()
+            .map(|topic| topic.name)
+            .chain([short_lived::NAME]);
+        let operator = changes::work(
+            self.bed.clone(),
+            topics.collect(),
             copies_min,
-            ending: cx.ending.clone(),
-            entering: Shared::new(BTreeSet::new()),
-        };
+            cx.ending.clone(),
+        );
 
         let passing = Passing {
             cx: cx.clone(),
@@ -398,7 +401,7 @@ impl Cluster {
             deleted: Vec::new(),
         };
         Changes {
-            operator: self.follow(operator.work()),
+            operator: self.follow(operator),
             passing: self.follow(passing.work()),
         }
     }

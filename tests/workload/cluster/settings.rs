@@ -1,7 +1,9 @@
 //! The settings of a simulated node.
 
+use std::time::Duration;
+
 use corelog_base::Random;
-use corelog_log::{JournalOptions, Options};
+use corelog_log::{JournalOptions, Options, ScrubOptions};
 use corelog_simkafka::SimNode;
 
 use crate::placement::small_options;
@@ -33,6 +35,27 @@ pub(super) fn log(random: &mut Random, nodes: usize) -> Options {
         tail_cache_bytes_max: pick(&[0, 128 << 10]),
         unsettled_bytes_max: pick(&[512 << 10, 2 << 20]),
         settle_bytes: pick(&[4 << 10, 32 << 10, 64 << 20]),
+        ..small
+    }
+}
+
+/// Records get into segments soon, so that there are files to delete.
+pub(super) fn eager_log(random: &mut Random) -> Options {
+    let small = small_options();
+    let mut pick = |of: &[u64]| of[random.below(of.len() as u64) as usize];
+    Options {
+        journal: JournalOptions {
+            files_max: 2,
+            prewrite_bytes: 128 << 10,
+            ..small.journal
+        },
+        tail_cache_bytes_max: pick(&[0, 128 << 10]),
+        settle_bytes: pick(&[512, 512, 2 << 10, 32 << 10]),
+        compaction_bytes_max: 1 << 20,
+        scrub: ScrubOptions {
+            every: Duration::from_secs(8),
+            ..small.scrub
+        },
         ..small
     }
 }

@@ -205,8 +205,13 @@ fn main() -> ExitCode {
     }
     let mut failed = 0;
     for failure in &failures {
-        match failure.known_cause() {
-            Some(cause) => println!("seed {} shows a known fault: {cause}", failure.seed),
+        match failure.known_causes() {
+            Some(causes) => {
+                println!("seed {} shows known faults: {causes:?}", failure.seed);
+                if arguments.seeds == 1 {
+                    println!("{}", failure.message);
+                }
+            }
             None => {
                 println!("seed {} FAILED: {}", failure.seed, failure.message);
                 failed += 1;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_rt::Shared;
 
-use super::fault::{Fault, Victim};
+use super::victim::Victim;
 use crate::cluster::client::Context;
 use crate::cluster::node::Node;
 use crate::cluster::topics::RETENTION_BYTES;
@@ -48,8 +48,7 @@ pub(super) async fn watch_disks(cx: Context, victim: Rc<Victim>, largest: Shared
         let now = cx.rt.now();
         for node in &cx.nodes {
             // A slow or full disk can't rewrite or delete as fast as others. That harms only its own node.
-            let is_excused =
-                victim.is(node) && matches!(victim.fault, Fault::SlowDisk | Fault::FullDisk);
+            let is_excused = victim.has_bad_disk(node);
             for (folder, bytes) in folders(node) {
                 let is_compacted = compacted.iter().any(|topic| folder.contains(topic));
                 let (bytes_max, late_max) = match folder.starts_with("journal") {

@@ -1,6 +1,5 @@
 //! One run: a few seconds without a fault, the long time with it, and the recovery.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,13 +8,13 @@ use corelog_broker::PartitionKey;
 use corelog_rt::{Shared, timeout};
 use corelog_sim::Sim;
 
+use super::answers::{Answers, Questions};
 use super::bounds::{WRITTEN_BYTES, kill_and_weigh, watch_disks};
-use super::fault::{Fault, Victim};
 use super::load::{Load, RECORD_BYTES};
-use super::operator::{Answers, Operator};
+use super::victim::{LASTING_FAULTS, Victim};
 use crate::cluster::logging;
+use crate::cluster::nemesis::{self, Fault};
 use crate::cluster::run::{Cluster, HEALED_WITHIN, Setting};
-use crate::seeds::text;
 
 /// The load before the fault.
 const BEFORE: Duration = Duration::from_secs(3);
@@ -49,19 +48,14 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
     let nodes = if sim.fork_random().chance(250) { 5 } else { 3 };
-    let (mut cluster, driver) = Cluster::new(&sim, &Setting::bounded(nodes));
-    let victim = Rc::new(Victim::choose(
-        Fault::of(seed),
-        &cluster.nodes,
-        &mut cluster.random,
-    ));
-    let run = endure(cluster, Rc::clone(&victim), held_bytes);
-    let ended = catch_unwind(AssertUnwindSafe(|| sim.block_on(&driver, run)));
-    let endured = ended.unwrap_or_else(|panic| {
-        let message = format!("of {nodes} nodes, {victim}: {}", text(panic));
-        resume_unwind(Box::new(message))
+    let (cluster, _) = Cluster::new(&sim, &Setting::bounded(nodes));
+    let bed = cluster.bed.clone();
+    let victim = Rc::new(Victim {
+        node: bed.any_node().clone(),
+        fault: LASTING_FAULTS[seed as usize % LASTING_FAULTS.len()],
+        is_faulty: false.into(),
     });
-    sim.shut_down();
+    let endured = bed.run(endure(cluster, victim, held_bytes));
     Endured {
         trace_hash: sim.trace_hash(),
         ..endured
@@ -69,7 +63,8 @@ pub fn degraded(seed: u64, held_bytes: fn() -> isize) -> Endured {
 }
 
 async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> isize) -> Endured {
-    let (rt, nodes) = (cluster.rt.clone(), cluster.nodes.clone());
+    let bed = cluster.bed.clone();
+    let (rt, nodes) = (&bed.rt, &bed.nodes);
     let mut random = Random::new(cluster.random.next_u64());
     let keys = form(&mut cluster, &mut random).await;
     let load = Load::new(cluster.cx(keys, false));
@@ -79,10 +74,10 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
         Rc::clone(&victim),
         largest.clone(),
     ));
-    let mut operator = Operator {
+    let mut questions = Questions {
         load: &load,
         victim: &victim,
-        random: Random::new(random.next_u64()),
+        bed: &bed,
         answers: Answers::default(),
     };
     let mut clients = load.start();
@@ -90,13 +85,13 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
     if random.chance(700) {
         rt.sleep(BEFORE).await;
     }
-    tracing::info!("{victim}");
-    victim.strike(&rt, &mut random);
+    victim.is_faulty.set(true);
+    nemesis::inflict(&&bed, &victim.node, victim.fault);
     let before = load.counts();
     rt.sleep(NOTICED_WITHIN).await;
     let is_enough = |(now, then): (&u64, &u64)| (now - then) * RECORD_BYTES >= WRITTEN_BYTES;
     let is_written = || load.counts().iter().zip(&before).all(is_enough);
-    operator.work_until(is_written).await;
+    questions.work_until(is_written).await;
     let mut memory_bytes = None;
     if random.chance(500) {
         clients.close().await;
@@ -111,8 +106,8 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
         clients = load.start();
     }
     let until = rt.now() + AFTER;
-    operator.work_until(|| rt.now() >= until).await;
-    let said = timeout(&rt, HEALED_WITHIN, operator.wait_for_yes()).await;
+    questions.work_until(|| rt.now() >= until).await;
+    let said = timeout(rt, HEALED_WITHIN, questions.wait_for_yes()).await;
     assert!(
         said.is_ok(),
         "the answer stays 'no' after healing: {:?}",
@@ -132,13 +127,13 @@ async fn endure(mut cluster: Cluster, victim: Rc<Victim>, held_bytes: fn() -> is
         longest: load.longest.with(|longest| *longest),
         replica_bytes: largest.with(|largest| *largest),
         memory_bytes,
-        answers: operator.answers,
+        answers: questions.answers,
     }
 }
 
 fn heal(cluster: &Cluster, victim: &Victim) {
-    tracing::info!("the fault ends");
-    victim.heal(&cluster.rt);
+    victim.is_faulty.set(false);
+    nemesis::heal(&cluster.bed);
     // A start that has failed for a full disk is repeated, too.
     for node in cluster.nodes.iter().filter(|node| !node.is_serving()) {
         node.kill();

@@ -10,10 +10,10 @@ use corelog_base::NodeId;
 use corelog_sim::Removal;
 
 use super::ledger::{Claim, Nodes, Partition};
-use super::machine::Machine;
 use super::marks::{Marks, RecordId, files_of, in_file, in_journals, topic_folder};
 use super::scene::Scene;
 use super::topics::Topic;
+use crate::cluster::node::Node;
 
 /// The records on one disk, by where they are.
 #[derive(Default)]
@@ -29,7 +29,7 @@ struct Holdings {
 }
 
 impl Holdings {
-    fn of(scene: &Scene, machine: &Machine) -> Self {
+    fn of(scene: &Scene, machine: &Node) -> Self {
         let mut holdings = Self {
             journals: in_journals(machine, scene.seed),
             ..Self::default()
@@ -62,7 +62,15 @@ impl Holdings {
 
     /// What may be asked for a record because of this disk.
     fn supports(&self, id: RecordId, node: NodeId, partition: &Partition) -> Claim {
-        let is_in_journal = self.journals.contains(&id) && !partition.unlinked.contains(&node);
+        if partition
+            .quorum
+            .rotten
+            .get(&id)
+            .is_some_and(|rotten| rotten.contains(&node))
+        {
+            return Claim::Nothing;
+        }
+        let is_in_journal = self.journals.contains(&id) && !partition.unlinked.contains_key(&node);
         let is_in_log = is_in_journal || self.segments.contains(&id);
         let is_sound = !partition.quorum.corrupt.contains(&node);
         let is_served = is_sound && (is_in_log || self.maps.contains(&id));
@@ -82,7 +90,7 @@ type Disks = BTreeMap<NodeId, Holdings>;
 /// If a record that is owed is on no disk.
 fn check_disks(scene: &Scene) -> Disks {
     scene.look();
-    let machines = scene.machines.iter();
+    let machines = scene.nodes.iter();
     let disks: Disks = machines.map(|m| (m.id, Holdings::of(scene, m))).collect();
     for topic in Topic::ALL {
         let mut gone = scene.ledger.with(|ledger| ledger.owed(topic, Claim::Kept));
@@ -122,7 +130,7 @@ fn weaken(scene: &Scene, topics: &[Topic], disks: &Disks) {
 ///
 /// # Panics
 /// If corelog has destroyed something before.
-pub(super) fn destroy(scene: &Scene, machine: &Machine, harm: impl FnOnce()) {
+pub(super) fn destroy(scene: &Scene, machine: &Node, harm: impl FnOnce()) {
     let mut disks = check_disks(scene);
     harm();
     disks.insert(machine.id, Holdings::of(scene, machine));
@@ -165,7 +173,7 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
     };
     keep_owed(&mut gone);
     // Most records are found again at once: in a file of the same segment, on the same disk.
-    let mut machines = scene.machines.to_vec();
+    let mut machines = scene.nodes.to_vec();
     machines.sort_by_key(|machine| machine.id != node);
     for machine in machines.iter() {
         if gone.is_empty() {
@@ -210,7 +218,7 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
 ///
 /// # Panics
 /// If the node lacks such records in a partition that needs no person.
-pub(super) fn check_ready(scene: &Scene, machine: &Machine, owed: RecordId) {
+pub(super) fn check_ready(scene: &Scene, machine: &Node, owed: RecordId) {
     scene.look();
     let holdings = Holdings::of(scene, machine);
     scene.ledger.with(|ledger| {

@@ -4,24 +4,35 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_broker::{
-    Acks, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch, MarkerPart,
-    PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+    Acks, AdminReply, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation,
+    MarkerEpoch, MarkerPart, PartitionKey, ProducePart, ProduceRequest, Source, Verified,
 };
+use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
 use corelog_record::{Aborted, BatchBuilder, BatchHeader, Codec, ProducerState, batches, records};
 
-use super::ledger::{Claim, Record};
-use super::machine::{Machine, PATIENCE};
+use super::ledger::Record;
 use super::marks::{self, RecordId};
-use super::scene::Scene;
+use super::scene::{PATIENCE, Scene};
 use super::topics::Topic;
-use crate::cluster::node::Handle;
+use super::{groups, transactions};
+use crate::cluster::node::{Handle, Node};
 
+/// Batches of such records are written around the journal.
+const LARGE_BYTES: u64 = 100_000;
 const PRODUCE_WITHIN: Duration = Duration::from_secs(1);
 /// A partition puts aborted transactions into a file once it has more than 20,000.
 const ABORTS: i64 = 21_000;
 const ABORTS_AT_ONCE: i64 = 1_000;
+
+fn request(key: PartitionKey, batch: BytesMut) -> ProduceRequest {
+    ProduceRequest {
+        acks: Acks::InSync,
+        timeout: PRODUCE_WITHIN,
+        parts: vec![part(key, batch, Verified::No)],
+    }
+}
 
 fn part(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
     ProducePart {
@@ -34,6 +45,47 @@ fn part(key: PartitionKey, batch: BytesMut, verified: Verified) -> ProducePart {
 
 /// Sends one batch, once. True if it is acknowledged.
 pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
+    match topic {
+        Topic::Offsets => groups::commit(scene, Topic::Kept).await,
+        Topic::Transactions => transactions::transact(scene).await,
+        Topic::Kept if scene.notes.with(|notes| notes.is_heavy) => {
+            send_padded(scene, topic, LARGE_BYTES).await
+        }
+        _ => send_padded(scene, topic, if scene.chance(50) { 3000 } else { 200 }).await,
+    }
+}
+
+/// Sends up to 3 MB in large batches, as fast as they are acknowledged.
+pub(super) async fn burst(scene: &Scene, topic: Topic) {
+    scene.tell(format!("a burst for {topic:?}"));
+    for _ in 0..10 + scene.below(20) {
+        if !send_padded(scene, topic, LARGE_BYTES).await {
+            return;
+        }
+    }
+}
+
+/// Whether any node acknowledges a record of a topic that the ledger doesn't know.
+pub(super) async fn is_taken(scene: &Scene, topic: TopicId) -> bool {
+    let key = PartitionKey {
+        topic,
+        partition: PartitionIndex(0),
+    };
+    for node in scene.nodes.iter() {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder
+            .push(scene.rt.wall(), None, None, &[])
+            .expect("a small record fits");
+        let request = request(key, builder.finish());
+        let produce = |broker: Handle| async move { broker.produce(request).await[0].is_ok() };
+        if node.call(&scene.rt, PATIENCE, produce).await == Some(true) {
+            return true;
+        }
+    }
+    false
+}
+
+async fn send_padded(scene: &Scene, topic: Topic, padding_bytes: u64) -> bool {
     let Some(leader) = scene.leader(topic) else {
         return false;
     };
@@ -42,29 +94,18 @@ pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
     for _ in 0..1 + scene.below(3) {
         let is_superseded = scene.chance(400);
         let record = Record {
-            topic,
-            sent: scene.rt.now(),
             is_superseded,
-            offset: None,
-            claim: Claim::Unanswered,
+            ..Record::new(topic, scene.rt.now())
         };
         let id = scene.ledger.with(|ledger| ledger.send(record));
         let key = if is_superseded { RecordId::MAX } else { id };
-        let padding_bytes = match scene.notes.with(|notes| notes.is_heavy) {
-            true if topic == Topic::Kept => 100_000,
-            _ if scene.chance(50) => 3000,
-            _ => 200,
-        };
+
         let value = marks::value(id, scene.below(padding_bytes) as usize);
         let pushed = builder.push(time, Some(&key.to_le_bytes()), Some(&value), &[]);
         pushed.expect("a small record fits");
         ids.push(id);
     }
-    let request = ProduceRequest {
-        acks: Acks::InSync,
-        timeout: PRODUCE_WITHIN,
-        parts: vec![part(scene.key(topic), builder.finish(), Verified::No)],
-    };
+    let request = request(scene.key(topic), builder.finish());
     let ledger = scene.ledger.clone();
     let produce = |broker: Handle| async move {
         let produced = broker.produce(request).await.pop()?.ok()?;
@@ -75,6 +116,26 @@ pub(super) async fn send(scene: &Scene, topic: Topic) -> bool {
         Some(())
     };
     leader.call(&scene.rt, PATIENCE, produce).await == Some(Some(()))
+}
+
+/// Writes 1.5 MB of settings for a group that nobody uses, so that a replica of the metadata needs many appends to catch up.
+pub(super) async fn fill_metadata(scene: &Scene) {
+    for round in 0..50 {
+        let change = ConfigChange {
+            name: "consumer.session.timeout.ms".into(),
+            operation: ConfigOperation::Set,
+            value: Some((50_000 + round).to_string()),
+        };
+        let request = AdminRequest::AlterConfigs {
+            resources: vec![(ConfigResource::Group("g".repeat(30_000)), vec![change])],
+            replace: false,
+            validate_only: false,
+        };
+        match scene.ask(request).await {
+            Some(reply) => assert_eq!(reply, AdminReply::Done(vec![Ok(())])),
+            None => return,
+        }
+    }
 }
 
 /// Aborts so many transactions that each replica has a `.aside` file. No coordinator takes part.
@@ -103,7 +164,7 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
         rule: MarkerEpoch::Above,
     };
     let producers = || (0..ABORTS_AT_ONCE).map(ProducerId);
-    let reserved = scene.ask(corelog_broker::AdminRequest::ReserveProducerIds);
+    let reserved = scene.ask(AdminRequest::ReserveProducerIds);
     assert!(
         reserved.await.is_some(),
         "a sound cluster gives producer ids"
@@ -138,7 +199,7 @@ pub(super) async fn abort_many(scene: &Scene, topic: Topic) {
 /// If a reader of committed records gets one of an aborted transaction.
 pub(super) async fn read(
     scene: &Scene,
-    machine: &Machine,
+    machine: &Node,
     topic: Topic,
     isolation: Isolation,
 ) -> Result<BTreeMap<Offset, RecordId>, String> {
@@ -159,7 +220,7 @@ pub(super) async fn read(
         };
         let fetch = |broker: Handle| async move { broker.fetch(request).await.pop() };
         let fetched = match machine.call(&scene.rt, PATIENCE, fetch).await.flatten() {
-            None => return Err(format!("is {:?}", machine.stage())),
+            None => return Err(format!("is {:?}: {:?}", machine.stage(), machine.unready())),
             Some(Err(Error::OffsetOutOfRange { start, .. })) if start > next => {
                 next = start;
                 continue;

@@ -1,7 +1,8 @@
 //! What corelog owes: which records must be served, which must at least stay on some disk, and which groups may wait
 //! for a person. This is bookkeeping only; it sees no disk and no broker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use corelog_base::{Monotonic, NodeId, Offset};
 use corelog_broker::PartitionKey;
@@ -29,12 +30,30 @@ pub(super) enum Claim {
 #[derive(Clone, Debug)]
 pub(super) struct Record {
     pub topic: Topic,
+    /// It goes with this topic. That is another one for a committed offset.
+    pub about: Topic,
+    /// Its transaction was committed, and its producer has heard so.
+    pub is_committed: bool,
     pub sent: Monotonic,
     /// Later records have its key, so compaction may remove it.
     pub is_superseded: bool,
     /// None until it is acknowledged.
     pub offset: Option<Offset>,
     pub claim: Claim,
+}
+
+impl Record {
+    pub(super) fn new(topic: Topic, sent: Monotonic) -> Self {
+        Self {
+            topic,
+            about: topic,
+            is_committed: false,
+            sent,
+            is_superseded: false,
+            offset: None,
+            claim: Claim::Unanswered,
+        }
+    }
 }
 
 /// A setting that lets records go. It covers all that was sent before the operator heard that it was taken back.
@@ -69,16 +88,32 @@ pub(super) struct Quorum {
     pub configurations: BTreeSet<Nodes>,
     /// Files of their replicas were deleted. Nobody knows when that is noticed, so it counts until the disk is replaced.
     pub corrupt: Nodes,
+    /// The nodes on which a bit of a record's batch was flipped. For all other records they count.
+    pub rotten: BTreeMap<RecordId, Nodes>,
+    /// They may have lost what they had acknowledged and not flushed, since all was well.
+    pub unflushed: Nodes,
     /// At some moment no majority of a configuration was intact.
     pub may_wait: bool,
 }
 
 impl Quorum {
-    fn judge(&mut self, wounded: &Nodes) {
-        let is_intact = |node: &&NodeId| !wounded.contains(node) && !self.corrupt.contains(node);
-        let has_majority =
-            |voters: &Nodes| 2 * voters.iter().filter(is_intact).count() > voters.len();
-        self.may_wait |= !self.configurations.iter().all(has_majority);
+    /// Whether each record is intact on a majority of each configuration.
+    fn holds(&self, lost: &Nodes) -> bool {
+        let none = Nodes::new();
+        self.rotten.values().chain([&none]).all(|rotten| {
+            let is_intact = |node: &&NodeId| {
+                [lost, &self.corrupt, &self.unflushed, rotten]
+                    .iter()
+                    .all(|all| !all.contains(node))
+            };
+            self.configurations
+                .iter()
+                .all(|voters| 2 * voters.iter().filter(is_intact).count() > voters.len())
+        })
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        !self.corrupt.is_empty() || self.rotten.values().any(|nodes| !nodes.is_empty())
     }
 }
 
@@ -89,6 +124,18 @@ pub(super) struct Assignment {
     pub target: Nodes,
     /// All that may have a replica.
     pub members: Nodes,
+}
+
+impl fmt::Display for Assignment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ids = |nodes: &Nodes| Vec::from_iter(nodes.iter().map(|node| node.0));
+        write!(
+            f,
+            "on {:?} for {:?}",
+            ids(&self.replicas),
+            ids(&self.target)
+        )
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -103,7 +150,8 @@ pub(super) struct Partition {
     /// An operator has named these nodes as lost. They may be alive, and what they acknowledge counts for nothing.
     pub given_up: Nodes,
     /// The file of their newest segment was deleted while they ran. They may go on writing to it, and nobody can read that.
-    pub unlinked: Nodes,
+    /// Each with the life of that process.
+    pub unlinked: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Default)]
@@ -115,10 +163,24 @@ pub(super) struct Ledger {
     pub members: Nodes,
     /// They have lost their state since all was well.
     pub wounded: Nodes,
+    /// A machine that nobody can start. Its disk is intact.
+    pub dead: Option<NodeId>,
+    /// Health has asked to finalize an upgrade, and the operator has not done it.
+    pub unfinalized: Permit,
+    /// [`Topic::Renewed`] was not made again yet.
+    is_deleted: bool,
+    /// It was deleted at some time.
+    was_deleted: bool,
+    /// Its deletion may happen at any time, or may have been undone.
+    pub is_deletion_open: bool,
+    /// A transaction may hang, until somebody aborts it.
+    has_lost_transactions: bool,
 }
 
 impl Ledger {
     pub(super) fn add(&mut self, topic: Topic, key: PartitionKey) {
+        // Only the last topic is made again.
+        self.partitions.truncate(topic as usize);
         self.partitions.push(Partition {
             key,
             assignment: Assignment::default(),
@@ -130,15 +192,19 @@ impl Ledger {
             },
             trimmed: Offset(0),
             given_up: Nodes::new(),
-            unlinked: Nodes::new(),
+            unlinked: BTreeMap::new(),
         });
+        self.is_deleted = false;
     }
 
     pub(super) fn of(&mut self, topic: Topic) -> &mut Partition {
         &mut self.partitions[topic as usize]
     }
 
-    pub(super) fn send(&mut self, record: Record) -> RecordId {
+    pub(super) fn send(&mut self, mut record: Record) -> RecordId {
+        if self.may_be_deleted(record.about) {
+            record.claim = Claim::Nothing;
+        }
         self.records.push(record);
         (self.records.len() - 1) as RecordId
     }
@@ -148,7 +214,11 @@ impl Ledger {
         record.offset = Some(offset);
         let partition = &self.partitions[record.topic as usize];
         let replicas = &partition.assignment.replicas;
-        let is_in_vain = 2 * replicas.intersection(&partition.unlinked).count() > replicas.len();
+        let is_in_vain = 2 * replicas
+            .iter()
+            .filter(|node| partition.unlinked.contains_key(node))
+            .count()
+            > replicas.len();
         if record.claim == Claim::Unanswered && !partition.given_up.contains(&by) && !is_in_vain {
             record.claim = Claim::Served;
         }
@@ -158,7 +228,13 @@ impl Ledger {
     pub(super) fn claim(&self, id: RecordId) -> Claim {
         let record = &self.records[id as usize];
         let partition = &self.partitions[record.topic as usize];
+        let is_unprotected = !matches!(
+            record.topic,
+            Topic::Kept | Topic::Compacted | Topic::Written | Topic::Renewed
+        );
         let may_go = partition.retention.covers(record)
+            || self.may_be_deleted(record.about)
+            || is_unprotected && self.unfinalized.covers(record)
             || record.is_superseded && partition.compaction.covers(record)
             || record
                 .offset
@@ -203,7 +279,70 @@ impl Ledger {
 
     pub(super) fn judge_quorums(&mut self) {
         let wounded = self.wounded.clone();
-        self.quorums().for_each(|quorum| quorum.judge(&wounded));
+        self.quorums()
+            .for_each(|quorum| quorum.may_wait |= !quorum.holds(&wounded));
+        self.has_lost_transactions |= self.metadata.may_wait
+            || self.of(Topic::Kept).quorum.may_wait
+            || self.of(Topic::Transactions).quorum.may_wait;
+        let written = &self.of(Topic::Written).quorum;
+        if written.may_wait && !written.unflushed.is_empty() {
+            self.release(|record| record.topic == Topic::Written);
+        }
+    }
+
+    pub(super) fn does_without(&self, topic: Topic, dead: NodeId) -> bool {
+        let lost = &self.wounded | &Nodes::from([dead]);
+        [&self.metadata, &self.partitions[topic as usize].quorum]
+            .iter()
+            .all(|quorum| !quorum.may_wait && quorum.holds(&lost))
+    }
+
+    /// Those of these records that a reader of committed records must get.
+    pub(super) fn committed(&self, ids: &[RecordId]) -> Vec<RecordId> {
+        let may_hang = self.has_lost_transactions
+            || self
+                .dead
+                .is_some_and(|dead| !self.does_without(Topic::Transactions, dead));
+        ids.iter()
+            .copied()
+            .filter(|id| !may_hang && self.records[*id as usize].is_committed)
+            .collect()
+    }
+
+    pub(super) fn lose_power(&mut self, node: NodeId) {
+        self.of(Topic::Written).quorum.unflushed.insert(node);
+        self.judge_quorums();
+    }
+
+    pub(super) fn rot(&mut self, id: RecordId, node: NodeId) {
+        let topic = self.records[id as usize].topic;
+        self.of(topic)
+            .quorum
+            .rotten
+            .entry(id)
+            .or_default()
+            .insert(node);
+    }
+
+    /// The operator asks to delete [`Topic::Renewed`].
+    pub(super) fn delete(&mut self) {
+        (self.is_deleted, self.was_deleted) = (true, true);
+        self.release(|record| record.about == Topic::Renewed);
+    }
+
+    pub(super) fn may_be_deleted(&self, topic: Topic) -> bool {
+        topic == Topic::Renewed && (self.is_deleted || self.is_deletion_open)
+    }
+
+    /// Whether the nemesis has deleted or changed a file that this node has now.
+    pub(super) fn is_damaged(&mut self, node: NodeId) -> bool {
+        self.quorums().any(|quorum| {
+            quorum
+                .rotten
+                .values()
+                .chain([&quorum.corrupt])
+                .any(|nodes| nodes.contains(&node))
+        })
     }
 
     /// A node has lost its state.
@@ -215,7 +354,9 @@ impl Ledger {
     /// A node has none of its former files.
     pub(super) fn forget_disk(&mut self, node: NodeId) {
         for quorum in self.quorums() {
-            quorum.corrupt.remove(&node);
+            for nodes in quorum.rotten.values_mut().chain([&mut quorum.corrupt]) {
+                nodes.remove(&node);
+            }
         }
     }
 
@@ -224,6 +365,7 @@ impl Ledger {
         self.wounded.clear();
         for quorum in self.quorums() {
             quorum.configurations.clear();
+            quorum.unflushed.clear();
             quorum.may_wait = false;
         }
         for partition in &mut self.partitions {
@@ -233,8 +375,13 @@ impl Ledger {
 
     /// The metadata may have gone back to an earlier state, and with it to any setting that it ever had.
     pub(super) fn reopen_permits(&mut self) {
-        let altered = self.of(Topic::Altered);
-        for permit in [&mut altered.retention, &mut altered.compaction] {
+        self.is_deletion_open |= self.was_deleted;
+        let altered = &mut self.partitions[Topic::Altered as usize];
+        for permit in [
+            &mut altered.retention,
+            &mut altered.compaction,
+            &mut self.unfinalized,
+        ] {
             if *permit != Permit::Never {
                 *permit = Permit::Open;
             }
@@ -245,7 +392,12 @@ impl Ledger {
     pub(super) fn describe(&self, ids: &[RecordId]) -> String {
         let records = || ids.iter().map(|id| &self.records[*id as usize]);
         let offsets = || records().filter_map(|record| Some(record.offset?.0));
-        let topic = records().next().map(|record| record.topic.name());
+        let topic = records()
+            .next()
+            .map(|record| match record.about == record.topic {
+                true => record.topic.name().into(),
+                false => format!("{} for {}", record.topic.name(), record.about.name()),
+            });
         let (first, last) = (offsets().min(), offsets().max());
         format!(
             "{} records of {} at offsets {} to {}",

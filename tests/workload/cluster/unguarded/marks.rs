@@ -12,28 +12,32 @@ use corelog_simkafka::SimNode;
 
 use crate::placement::DIR;
 
-const MAGIC: [u8; 4] = [0xC7, b'o', b'w', b'd'];
-const MARK_BYTES: usize = 12;
+const MAGIC: &str = "~owd";
+const DIGITS: usize = 6;
 
 /// Records are numbered in the order in which they were sent.
 pub(super) type RecordId = u32;
 pub(super) type Marks = BTreeSet<RecordId>;
 
+/// It is text, so that it can also name a group.
+pub(super) fn mark(record: RecordId) -> String {
+    format!("{MAGIC}{record:0DIGITS$}{:0DIGITS$}", 999_999 - record).repeat(2)
+}
+
 pub(super) fn value(record: RecordId, padding_bytes: usize) -> Vec<u8> {
-    let mark = [MAGIC, record.to_le_bytes(), (!record).to_le_bytes()].concat();
-    let mut value = mark.repeat(2);
+    let mut value = mark(record).into_bytes();
     value.resize(value.len() + padding_bytes, b'.');
     value
 }
 
 pub(super) fn in_bytes(bytes: &[u8]) -> impl Iterator<Item = RecordId> {
-    let found = bytes.array_windows::<MARK_BYTES>();
-    found.filter_map(|mark| {
-        let [magic, record, check] = mark.as_chunks::<4>().0 else {
-            return None;
-        };
-        let record = u32::from_le_bytes(*record);
-        (*magic == MAGIC && *check == (!record).to_le_bytes()).then_some(record)
+    let number = |digits: &[u8]| str::from_utf8(digits).ok()?.parse::<RecordId>().ok();
+    memchr::memchr_iter(b'~', bytes).filter_map(move |at| {
+        let digits = bytes[at..]
+            .strip_prefix(MAGIC.as_bytes())?
+            .get(..2 * DIGITS)?;
+        let record = number(&digits[..DIGITS])?;
+        (record + number(&digits[DIGITS..])? == 999_999).then_some(record)
     })
 }
 

@@ -1,122 +1,162 @@
-//! The commands that give up lost nodes: `cluster recover` for one partition, and `log recover` for a whole cluster.
+//! What health tells an operator, and the commands that it names.
 
-use std::time::Duration;
+use corelog_base::{NodeId, Offset};
+use corelog_simkafka::{Command, Finding, Prospect, Remains};
 
-use corelog_base::NodeId;
-use corelog_broker::{AdminRequest, Leaderless, PartitionKey};
-use corelog_simkafka::Remains;
-
-use super::ledger::{Ledger, Nodes};
-use super::machine::{Machine, PATIENCE};
+use super::ledger::Nodes;
 use super::scene::Scene;
 use super::topics::Topic;
-use super::{audit, harm};
-use crate::cluster::node::Handle;
+use super::{audit, retention};
+use crate::cluster::nemesis::{Fault, cure, inflict};
+use crate::cluster::node::Node;
+use crate::cluster::operator;
 
-/// `cluster recover`, naming the nodes that the command lists. The operator may be wrong about them: they may only be
-/// down or cut off.
-pub(super) async fn recover_partition(scene: &Scene, topic: Topic) {
-    let (key, Some(machine)) = (scene.key(topic), scene.any_serving()) else {
-        return;
-    };
-    let look = |broker: Handle| what_is_left(broker, key);
-    let Some(Some(left)) = machine.call(&scene.rt, 4 * PATIENCE, look).await else {
-        return;
-    };
-    let survivor = left.survivor().cloned();
-    let with = survivor
-        .as_ref()
-        .map(|one| (one.replica.node, &one.offsets));
-    let lost: Nodes = left.lost.iter().copied().collect();
-    scene.tell(format!("recover {topic:?} with {with:?}; lost: {lost:?}"));
-    let is_away = |node: &NodeId| machine.broker().is_none_or(|b| !b.can_reach(*node));
-    let away: Nodes = lost.iter().copied().filter(is_away).collect();
-    audit::give_up(scene, topic, &lost, &away);
-    let survive =
-        |broker: Handle| async move { broker.survive(key, survivor.as_ref(), PATIENCE).await };
-    let done = machine.call(&scene.rt, PATIENCE, survive).await;
-    if done != Some(Ok(())) {
-        scene.tell(format!("  not done: {done:?}"));
-    }
+/// What `cluster health` says on each member, or `/ready` on one that lets no client in.
+#[derive(Default)]
+pub(super) struct Advice {
+    pub problems: Vec<Finding>,
+    /// The topics that are offline or under-replicated.
+    lacking: Vec<String>,
+    /// All sentences and commands, also those of warnings.
+    words: String,
 }
 
-/// The steps of the unclean election in `corelog_front`. None if it is refused.
-async fn what_is_left(broker: Handle, key: PartitionKey) -> Option<Leaderless> {
-    let rt = broker.runtime();
-    let left = broker.leaderless(key).await.ok()?;
-    if broker.led_by(key).is_some() || left.survivor().is_none() && !left.is_empty() {
-        return None;
+impl Advice {
+    pub(super) async fn ask(scene: &Scene) -> Self {
+        let mut advice = Self::default();
+        for node in scene.nodes_that(|node| node.is_running()) {
+            if !node.is_serving() {
+                advice.words += &node.unready().unwrap_or_default();
+            } else if let Ok(health) = operator::terminal(scene, &node).health().await {
+                for found in health.problems.iter().chain(&health.warnings) {
+                    advice.words += &format!("{} {:?}", found.message, found.command);
+                }
+                advice
+                    .lacking
+                    .extend(health.lacking.into_iter().map(|one| one.topic));
+                advice
+                    .problems
+                    .retain(|found| !health.problems.contains(found));
+                advice.problems.extend(health.problems);
+            }
+        }
+        advice
     }
-    if let Some(survivor) = left.survivor() {
-        while !broker.has_read(key, survivor).await {
-            rt.sleep(Duration::from_millis(20)).await;
+
+    pub(super) fn names(&self, command: &str) -> bool {
+        self.words.contains(&format!("corelog {command}"))
+    }
+
+    /// The kinds of the problems that are about this topic.
+    pub(super) fn about(&self, topic: Topic) -> Vec<&str> {
+        let is_about = |found: &&Finding| {
+            found
+                .partitions
+                .iter()
+                .any(|(name, _)| name == topic.name())
+        };
+        let kinds = self
+            .problems
+            .iter()
+            .filter(is_about)
+            .map(|found| found.kind.as_str());
+        let lacks = self.lacking.iter().any(|name| name == topic.name());
+        kinds.chain(lacks.then_some("under_replicated")).collect()
+    }
+
+    /// Runs the commands that the problems name for a running cluster.
+    pub(super) async fn follow(&self, scene: &Scene) {
+        for found in &self.problems {
+            let command = found.command.as_deref().unwrap_or_default();
+            match Vec::from_iter(command.split(' ').skip(1))[..] {
+                [] | ["cluster", "recover"] => {}
+                ["cluster", "drain", node] => {
+                    let node = NodeId(node.parse().expect("an id"));
+                    operator::drain(scene, node, scene.members().len() - 1).await;
+                }
+                ["cluster", "moves", "--cancel", partition] => {
+                    let topic = Topic::named(partition.trim_end_matches(":0"));
+                    operator::run(scene, Command::Reassign(topic.name(), 0, None)).await;
+                }
+                ["topic", "alter", topic, "--replicas", "3"] => {
+                    operator::run(scene, Command::SetReplicas(vec![topic.into()], 3)).await;
+                }
+                ["topic", "trim", topic, "-p", "0", "-o", before] => {
+                    let before = Offset(before.parse().expect("an offset"));
+                    retention::trim_before(scene, Topic::named(topic), before).await;
+                }
+                _ => panic!("health names a command that the operator doesn't know: {command}"),
+            }
+        }
+        if self.names("cluster recover") {
+            recover_partitions(scene).await;
         }
     }
-    let now = broker.leaderless(key).await.ok()?;
-    let chosen = |left: &Leaderless| left.survivor().map(|one| one.replica);
-    let is_same = chosen(&now) == chosen(&left) && now.lost == left.lost;
-    let is_led = broker.stays_led(key, rt.now() + PATIENCE).await;
-    (is_same && !is_led).then_some(left)
 }
 
-/// `log recover --lost` on the first machine that has the metadata. All other disks are emptied, and those machines
-/// stay down. False if no machine has the metadata.
+/// `cluster recover`, naming the nodes that it lists. The operator may be wrong about them: they may only be down or
+/// cut off. Gives the topics that were given up.
+pub(super) async fn recover_partitions(scene: &Scene) -> Vec<Topic> {
+    let (Some(asked), mut done) = (scene.any_serving(), Vec::new()) else {
+        return Vec::new();
+    };
+    let terminal = operator::terminal(scene, &asked);
+    // As the command does, this lists again while a replica reads its log.
+    for _ in 0..4 * Topic::ALL.len() {
+        let mut offline = terminal.offline_partitions().await.unwrap_or_default();
+        offline.retain(|left| matches!(left.prospect, Prospect::NeedsNodes | Prospect::NoReplica));
+        offline.retain(|left| !done.contains(&Topic::named(&left.partition.topic)));
+        let Some(left) = offline.pop() else { break };
+        let topic = Topic::named(&left.partition.topic);
+        scene.tell(format!("recover {topic:?}: {}", left.left));
+        let lost: Nodes = left.lost.iter().copied().map(NodeId).collect();
+        let is_away = |node: &NodeId| asked.broker(0).is_none_or(|b| !b.can_reach(*node));
+        let away: Nodes = lost.iter().copied().filter(is_away).collect();
+        audit::give_up(scene, topic, &lost, &away);
+        let elected = terminal.elect(left).await;
+        if elected.map_err(|why| scene.tell(format!("  not done: {why}"))) != Ok(false) {
+            done.push(topic);
+        }
+    }
+    done
+}
+
+/// `log recover --lost` on some node that has the metadata. All other disks are emptied, and those machines
+/// stay down. False if no node has the metadata.
 pub(super) async fn recover_alone(scene: &Scene) -> bool {
-    let mut candidates = scene.machines_that(|machine| !machine.is_blank());
+    let mut candidates = scene.nodes_that(|node| !node.is_blank());
     while !candidates.is_empty() {
-        let machine = candidates.remove(scene.below(candidates.len() as u64) as usize);
-        harm::kill(scene, &machine);
-        // No timer of an earlier fault starts it meanwhile.
-        machine.state.with(|state| state.turn += 1);
-        machine.host.disk(|disk| disk.faults.capacity_bytes = None);
-        match machine.recover(None).await {
+        let node = candidates.remove(scene.below(candidates.len() as u64) as usize);
+        inflict(scene, &node, Fault::Kill);
+        node.keep_down();
+        cure(scene, &node, Fault::FullDisk(0, 0));
+        match node.recover(None).await {
             // A node that has only just joined may not have heard of the topics. Nobody would choose it.
-            Ok(remains) if remains.partitions.len() < Topic::ALL.len() => {}
+            Ok(remains) if remains.partitions.len() < Topic::ALL.len() - 1 => {}
             Ok(remains) => {
-                go_on_alone(scene, &machine, remains).await;
+                go_on_alone(scene, &node, remains).await;
                 return true;
             }
-            Err(why) => scene.tell(format!("log recover on {}: {why}", machine.id)),
+            Err(why) => scene.tell(format!("log recover on {}: {why}", node.id)),
         }
     }
     false
 }
 
-async fn go_on_alone(scene: &Scene, machine: &Machine, remains: Remains) {
-    scene.tell(format!(
-        "log recover on {}, which goes on alone",
-        machine.id
-    ));
-    for other in scene.machines_that(|other| other.id != machine.id) {
-        other.state.with(|state| state.turn += 1);
-        match other.is_blank() {
-            false => harm::lose_disk(scene, &other),
-            true => other.wipe(),
-        }
+async fn go_on_alone(scene: &Scene, node: &Node, remains: Remains) {
+    scene.tell(format!("log recover on {}, which goes on alone", node.id));
+    for other in scene.others(node) {
+        other.keep_down();
+        inflict(scene, &other, Fault::LoseDisk);
     }
+    // The command asks the lost nodes whether they are alive, so it needs their addresses.
+    cure(scene, node, Fault::NameServer);
     let lost = remains.others.iter().map(|(node, _)| node.0).collect();
-    let written = machine.recover(Some(lost)).await.map(drop);
-    assert_eq!(written, Ok(()), "log recover fails on node {}", machine.id);
+    let written = node.recover(Some(lost)).await.map(drop);
+    assert_eq!(written, Ok(()), "log recover fails on node {}", node.id);
     scene
         .ledger
-        .with(|ledger| ledger.members = Nodes::from([machine.id]));
-    metadata_went_back(scene);
-    harm::start(scene, machine);
-}
-
-/// The cluster goes on from an earlier state of its metadata.
-pub(super) fn metadata_went_back(scene: &Scene) {
-    scene.ledger.with(Ledger::reopen_permits);
-    scene.notes.with(|notes| notes.recency = Default::default());
-}
-
-/// Whether the metadata has a leader. Without one, `cluster recover` refuses.
-pub(super) async fn has_controller(scene: &Scene) -> bool {
-    for _ in 0..5 {
-        if scene.ask(AdminRequest::ReserveProducerIds).await.is_some() {
-            return true;
-        }
-        scene.sleep_ms(500).await;
-    }
-    false
+        .with(|ledger| ledger.members = Nodes::from([node.id]));
+    scene.metadata_went_back();
+    scene.start(node);
 }

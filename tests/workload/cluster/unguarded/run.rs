@@ -1,21 +1,20 @@
 //! One seed, from the forming of the cluster to the verdict.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use corelog_base::{CoreId, PartitionIndex};
-use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
+use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
 use corelog_rt::Shared;
-use corelog_sim::{Host, Sim};
+use corelog_sim::Sim;
+use corelog_simkafka::planted::register_level;
 
 use super::ledger::{Claim, Ledger};
-use super::machine::{Machine, PATIENCE};
-use super::scene::{Notes, Scene};
+use super::scene::{Notes, PATIENCE, Scene};
 use super::steps::{Kind, Steps};
-use super::topics::Topic;
-use super::{audit, client, verdict};
-use crate::cluster::logging;
-use crate::seeds::text;
+use super::topics::{File, Topic};
+use super::{audit, client, groups, retention, verdict};
+use crate::cluster::node::Node;
+use crate::cluster::testbed::{Harm, Testbed};
+use crate::cluster::{logging, operator};
 
 /// No step begins later.
 const HARM_MAX: Duration = Duration::from_secs(25);
@@ -52,19 +51,13 @@ pub struct Survived {
 pub fn unguarded(seed: u64) -> Survived {
     let sim = Sim::new(seed, corelog_sim::Options::default());
     let _logging = logging::if_asked(&sim);
-    let (scene, driver, founders) = set_up(&sim, seed);
-    let living = || sim.block_on(&driver, live(scene.clone(), founders));
-    let ending = catch_unwind(AssertUnwindSafe(living)).unwrap_or_else(|panic| {
-        let story = scene.notes.with(|notes| notes.story.join("\n"));
-        let seconds = sim.now().0 as f64 / 1e9;
-        resume_unwind(Box::new(format!(
-            "{}\n{story}\n{seconds:8.3} fails",
-            text(panic)
-        )))
-    });
-
-    sim.shut_down();
-    let (kills, power_losses) = scene.notes.with(|notes| (notes.kills, notes.power_losses));
+    let (scene, founders) = set_up(&sim, seed);
+    let ending = scene.run(live(scene.clone(), founders));
+    let Harm {
+        kills,
+        power_losses,
+        ..
+    } = scene.harm.with(|harm| *harm);
     scene.ledger.with(|ledger| {
         let acknowledged = ledger.records.iter().filter(|r| r.offset.is_some());
         let owed = Topic::ALL.map(|topic| ledger.owed(topic, Claim::Kept).len() as u64);
@@ -79,42 +72,52 @@ pub fn unguarded(seed: u64) -> Survived {
     })
 }
 
-/// Gives the machine of the clients too, and the number of founders.
-fn set_up(sim: &Sim, seed: u64) -> (Scene, Host, usize) {
+/// Gives the number of founders, too.
+fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
     let mut random = sim.fork_random();
-    let founders = [1, 1, 1, 1, 2, 3, 3, 3, 3, 5][random.below(10) as usize];
+    let founders = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
     let count = founders.max([3, 3, 4, 5][random.below(4) as usize]);
 
     let machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
-        Machine::new(sim.add_host(), cores)
+        let node = Node::unguarded(sim.add_host(), File::Keeps.flags());
+        node.setup.with(|setup| setup.cores = cores);
+        let threads = vec![sim.now(); 4 * random.below(3) as usize];
+        node.host
+            .disk(|disk| (disk.threads, disk.is_thin) = (threads, random.chance(300)));
+        node
     };
     let machines = (0..count).map(machine).collect();
-    let driver = sim.add_host();
+
     let scene = Scene {
         seed,
-        rt: driver.runtime(CoreId(0)),
-        machines,
+        bed: Testbed::new(sim, machines),
         ledger: Shared::new(Ledger::default()),
         notes: Shared::new(Notes::default()),
-        random: Shared::new(random),
     };
-    for machine in scene.machines.iter() {
+    for machine in scene.nodes.iter() {
         let (scene, node) = (scene.clone(), machine.id);
         machine
             .host
             .watch_removals(move |removal| audit::removed(&scene, node, removal));
     }
-    (scene, driver, founders)
+    for machine in scene.nodes.iter() {
+        let (scene, node) = (scene.clone(), machine.clone());
+        machine
+            .host
+            .watch_panics(move |words| scene.abort(&node, words));
+    }
+    (scene, founders)
 }
 
 async fn live(scene: Scene, founders: usize) -> Ending {
-    let mut steps = Steps::draw(&scene);
-    let (count, kinds) = (scene.machines.len(), &steps.kinds);
+    let mut steps = Steps::draw(&scene, founders);
+    let (count, kinds) = (scene.nodes.len(), &steps.kinds);
     scene.tell(format!(
         "{founders} of {count} machines form the cluster; {kinds:?}"
     ));
-    form(&scene, founders).await;
+
+    form(&scene, founders, kinds.contains(&Kind::Finalize)).await;
     scene.rt.spawn(scene.clone().watch());
     if kinds.contains(&Kind::LoseFile) && scene.chance(120) {
         scene.tell("abort many transactions in Kept");
@@ -126,24 +129,24 @@ async fn live(scene: Scene, founders: usize) -> Ending {
     }
     let is_ending = Shared::new(false);
     for topic in Topic::ALL {
+        // Coordinators are asked through sockets, which takes the simulator longer.
+        let pause_ms_max = if topic.is_internal() { 2000 } else { 400 };
         let (scene, is_ending) = (scene.clone(), is_ending.clone());
         scene.rt.clone().spawn(async move {
             while !is_ending.with(|is_ending| *is_ending) {
                 client::send(&scene, topic).await;
-                scene.sleep_ms(scene.below(400)).await;
+                scene.sleep_ms(scene.below(pause_ms_max)).await;
             }
         });
     }
     scene.sleep_ms(500 + scene.below(3000)).await;
-    if founders < 3 && scene.chance(900) {
-        steps.grow(3.max(count - scene.below(2) as usize)).await;
-    }
+    steps.begin().await;
     if scene.chance(500) {
         scene.wait_until(4 * PATIENCE, || scene.is_well()).await;
     }
     let end = scene.rt.now() + HARM_MAX;
     for _ in 0..3 + scene.below(10) {
-        if scene.rt.now() < end {
+        if scene.rt.now() < end && !scene.nodes.iter().all(Node::is_blank) {
             let pause = Duration::from_millis(scene.below(2) * scene.below(3000));
             scene.rt.sleep(pause + scene.any_time(1000)).await;
             steps.take_one().await;
@@ -155,34 +158,41 @@ async fn live(scene: Scene, founders: usize) -> Ending {
     verdict::judge(&scene).await
 }
 
-/// Starts the founders, and makes the topics.
-async fn form(scene: &Scene, founders: usize) {
-    let founders = &scene.machines[..founders];
-    for machine in founders {
-        machine.start(founders);
-    }
-    let is_formed = scene.wait_until(10 * PATIENCE, || founders.iter().all(Machine::is_serving));
-    assert!(is_formed.await, "the cluster does not form");
-    let segment_age = Duration::from_millis(700 + scene.below(2500));
-    let specs = Topic::ALL.map(|topic| {
-        let replicas = scene.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 5]).unwrap_or(1);
-        topic.spec(replicas.min(founders.len() as i16), segment_age)
-    });
-    let request = AdminRequest::CreateTopics {
-        topics: specs.into(),
-        validate_only: false,
+/// Starts the founders, and makes the topics. A cluster that `is_old` was formed by an earlier release, and upgraded.
+async fn form(scene: &Scene, founders: usize, is_old: bool) {
+    let founders = &scene.nodes[..founders];
+    let start = async |level| {
+        register_level(level);
+        founders.iter().for_each(|node| scene.start(node));
+        let is_formed = scene.wait_until(10 * PATIENCE, || founders.iter().all(Node::is_serving));
+        assert!(is_formed.await, "the cluster does not form");
+        // The controller raises the level once all have registered.
+        scene.sleep_ms(300).await;
     };
-    let Some(AdminReply::Created(created)) = scene.ask(request).await else {
-        panic!("a sound cluster makes no topics")
-    };
-    for (topic, created) in Topic::ALL.into_iter().zip(created) {
-        let key = PartitionKey {
-            topic: created.expect("the topic is made").id,
-            partition: PartitionIndex(0),
-        };
-        scene.ledger.with(|ledger| ledger.add(topic, key));
+    founders.iter().for_each(|node| node.join(founders));
+    start(if is_old {
+        LEVEL_OF_SAFETY_RULES - 1
+    } else {
+        LEVEL
+    })
+    .await;
+    for topic in Topic::ALL {
+        match topic.is_internal() {
+            true => create_internal(scene, topic).await,
+            false => scene
+                .create(topic, founders.len())
+                .await
+                .expect("a sound cluster makes topics"),
+        }
     }
-    scene.look();
+    if is_old {
+        scene.tell(format!("upgrade a cluster of {}", founders.len()));
+        for node in founders {
+            operator::stop(scene, node).await;
+        }
+        start(LEVEL).await;
+        retention::consider_finalizing(scene).await;
+    }
     let is_led = || {
         Topic::ALL
             .iter()
@@ -192,8 +202,20 @@ async fn form(scene: &Scene, founders: usize) {
         scene.wait_until(10 * PATIENCE, is_led).await,
         "new topics get no leaders"
     );
-    let replicas = scene
-        .ledger
-        .with(|l| Topic::ALL.map(|t| l.of(t).assignment.replicas.clone()));
-    scene.tell(format!("{:?} are on {replicas:?}", Topic::ALL));
+    scene.look();
+}
+
+/// The first client that looks for a coordinator makes it.
+async fn create_internal(scene: &Scene, topic: Topic) {
+    groups::coordinator(scene, topic).await;
+    let id = || {
+        scene.nodes[0]
+            .broker(0)?
+            .image(|image| Some(image.topic_named(topic.name())?.id))
+    };
+    scene.wait_until(PATIENCE, || id().is_some()).await;
+    scene.add(
+        topic,
+        id().expect("a sound cluster makes its internal topics"),
+    );
 }

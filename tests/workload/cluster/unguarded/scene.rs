@@ -1,19 +1,28 @@
-//! What all who take part in a run share: the machines, the ledger, and the story of what was done.
+//! The testbed with its ledger, which this keeps up with the cluster.
 
 use std::cmp::Reverse;
-use std::rc::Rc;
+use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::time::Duration;
 
-use corelog_base::{Member, Monotonic, NodeId, PartitionIndex, Random};
+use corelog_base::{Member, Monotonic, NodeId, PartitionIndex, TopicId};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::Image;
-use corelog_rt::{Runtime, Shared};
-use corelog_simkafka::{End, Stage};
+use corelog_rt::Shared;
+use corelog_simkafka::Partition;
 
+use super::backup::Unnoticed;
 use super::ledger::{Assignment, Ledger, Nodes, Permit};
-use super::machine::{Machine, PATIENCE};
-use super::topics::{DAY_MS, File, Topic};
-use crate::cluster::node::Handle;
+use super::topics::{File, Topic};
+use crate::cluster::nemesis::{self, DAY_MS, Fault};
+use crate::cluster::node::{Handle, Node};
+use crate::cluster::operator;
+use crate::cluster::testbed::Testbed;
+
+/// An answer that takes longer is not waited for.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+/// No fault that passes lasts longer.
+pub(super) const FAULT_MS_MAX: u64 = 6_000;
 
 /// Between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -27,9 +36,9 @@ type Recency = (u32, Reverse<usize>);
 
 #[derive(Default)]
 pub(super) struct Notes {
-    pub story: Vec<String>,
-    pub kills: u32,
-    pub power_losses: u32,
+    /// Of the nodes that were given one. The others have [`File::Keeps`].
+    pub files: BTreeMap<NodeId, File>,
+    pub unnoticed: Vec<Unnoticed>,
     /// Of the image that the ledger goes by.
     pub recency: Recency,
     /// A member was restarted with a changed file.
@@ -43,77 +52,121 @@ pub(super) struct Notes {
     well_since: Option<Monotonic>,
 }
 
-/// Clones share everything. Its tasks run on a machine that no fault reaches.
+/// Clones share everything.
 #[derive(Clone)]
 pub(super) struct Scene {
     pub seed: u64,
-    pub rt: Runtime,
-    pub machines: Rc<[Machine]>,
+    pub bed: Testbed,
     pub ledger: Shared<Ledger>,
     pub notes: Shared<Notes>,
-    pub random: Shared<Random>,
+}
+
+impl Deref for Scene {
+    type Target = Testbed;
+
+    fn deref(&self) -> &Testbed {
+        &self.bed
+    }
 }
 
 impl Scene {
-    pub(super) fn tell(&self, what: impl AsRef<str>) {
-        let (what, seconds) = (what.as_ref(), self.rt.now().0 as f64 / 1e9);
-        tracing::info!("==== {what}");
-        let line = format!("{seconds:8.3} {what}");
-        self.notes.with(|notes| notes.story.push(line));
-    }
-
-    pub(super) fn below(&self, bound: u64) -> u64 {
-        self.random.with(|random| random.below(bound))
-    }
-
-    pub(super) fn chance(&self, per_mille: u64) -> bool {
-        self.random.with(|random| random.chance(per_mille))
-    }
-
-    pub(super) fn pick<T: Clone>(&self, of: &[T]) -> Option<T> {
-        let count = of.len() as u64;
-        (count > 0).then(|| of[self.below(count) as usize].clone())
-    }
-
-    /// Up to `ms_max`. Each power of ten is as likely, because some states last a millisecond and others for seconds.
-    pub(super) fn any_time(&self, ms_max: u64) -> Duration {
-        let most = (ms_max * 1000) >> self.below(10);
-        Duration::from_micros(most / 2 + self.below(most / 2 + 1))
-    }
-
-    pub(super) async fn sleep_ms(&self, ms: u64) {
-        self.rt.sleep(Duration::from_millis(ms)).await;
-    }
-
-    /// False if the time is over first.
-    pub(super) async fn wait_until(&self, limit: Duration, holds: impl Fn() -> bool) -> bool {
-        let (end, mut pause_ms) = (self.rt.now() + limit, 1);
-        while !holds() {
-            if self.rt.now() >= end {
-                return false;
-            }
-            self.sleep_ms(1 + pause_ms / 50).await;
-            pause_ms += 1;
+    /// Half of the faults last for seconds, longer than an election.
+    fn lasting(&self) -> Duration {
+        match self.chance(500) {
+            true => self.any_time(FAULT_MS_MAX),
+            false => Duration::from_millis(self.below(FAULT_MS_MAX)),
         }
-        true
     }
 
-    pub(super) fn machine(&self, node: NodeId) -> Machine {
-        self.machines[node.0 as usize].clone()
+    /// The fault ends by a timer of its own, so the next ones come on top of it.
+    pub(super) fn for_a_while(&self, node: &Node, fault: Fault) {
+        match fault {
+            Fault::SlowNetwork(..) | Fault::Lag => self.for_long(node, fault),
+            _ => self.for_time(node, fault, self.lasting()),
+        }
     }
 
-    pub(super) fn machines_that(&self, matches: impl Fn(&Machine) -> bool) -> Vec<Machine> {
-        let matching = self.machines.iter().filter(|machine| matches(machine));
-        matching.cloned().collect()
+    pub(super) fn for_long(&self, node: &Node, fault: Fault) {
+        self.for_time(node, fault, Duration::from_millis(FAULT_MS_MAX));
     }
 
-    pub(super) fn members(&self) -> Vec<Machine> {
+    fn for_time(&self, node: &Node, fault: Fault, time: Duration) {
+        nemesis::inflict(self, node, fault);
+        let node = node.clone();
+        self.later(time, move |bed| nemesis::cure(bed, &node, fault));
+    }
+
+    /// A panic is a bug, but for the one by which a node leaves its cluster after a failed flush of the metadata.
+    pub(super) fn abort(&self, node: &Node, words: &str) -> bool {
+        let is_meant = words.contains("replica of the metadata failed") && is_failed_flush(words);
+        if is_meant {
+            self.tell(format!("node {} aborts: {words}", node.id));
+            node.kill();
+            self.start_later(node);
+        }
+        is_meant
+    }
+
+    pub(super) fn start(&self, node: &Node) {
+        if self.ledger.with(|ledger| ledger.dead) != Some(node.id) {
+            operator::start(self, node, 100);
+        }
+    }
+
+    pub(super) fn start_later(&self, node: &Node) {
+        let turn = |node: &Node| node.setup.with(|setup| setup.turn);
+        let (scene, node, before) = (self.clone(), node.clone(), turn(node));
+        self.later(self.lasting(), move |_| {
+            if turn(&node) == before {
+                scene.start(&node);
+            }
+        });
+    }
+
+    /// Both have their transports, and nothing keeps them from hearing each other.
+    pub(super) fn are_in_reach(&self, one: &Node, other: &Node) -> bool {
+        let is_cut = |from: &Node, to: &Node| {
+            from.brokers().is_empty()
+                || from.host.is_paused()
+                || self.links(|links| links.is_cut(from.host.index(), to.host.index()))
+        };
+        !is_cut(one, other) && !is_cut(other, one)
+    }
+
+    pub(super) async fn create(&self, topic: Topic, nodes: usize) -> Result<(), String> {
+        let id = operator::any_terminal(self)
+            .create(topic.spec(self, nodes))
+            .await?;
+        self.add(topic, id);
+        Ok(())
+    }
+
+    pub(super) fn add(&self, topic: Topic, id: TopicId) {
+        let key = PartitionKey {
+            topic: id,
+            partition: PartitionIndex(0),
+        };
+        self.ledger.with(|ledger| ledger.add(topic, key));
+        self.look();
+    }
+
+    pub(super) fn partition(&self, topic: Topic) -> Partition {
+        Partition {
+            name: topic.name(),
+            topic: self.key(topic).topic,
+            index: 0,
+        }
+    }
+
+    /// The cluster goes on from an earlier state of its metadata.
+    pub(super) fn metadata_went_back(&self) {
+        self.ledger.with(Ledger::reopen_permits);
+        self.notes.with(|notes| notes.recency = Recency::default());
+    }
+
+    pub(super) fn members(&self) -> Vec<Node> {
         let members = self.ledger.with(|ledger| ledger.members.clone());
-        self.machines_that(|machine| members.contains(&machine.id))
-    }
-
-    pub(super) fn any_serving(&self) -> Option<Machine> {
-        self.pick(&self.machines_that(Machine::is_serving))
+        self.nodes_that(|machine| members.contains(&machine.id))
     }
 
     pub(super) fn key(&self, topic: Topic) -> PartitionKey {
@@ -121,13 +174,13 @@ impl Scene {
     }
 
     /// Some node that takes itself for the leader.
-    pub(super) fn leader(&self, topic: Topic) -> Option<Machine> {
+    pub(super) fn leader(&self, topic: Topic) -> Option<Node> {
         let key = self.key(topic);
-        let leads = |machine: &Machine| {
-            let leader = machine.broker().and_then(|b| b.leadership(key).leader);
+        let leads = |machine: &Node| {
+            let leader = machine.broker(0).and_then(|b| b.leadership(key).leader);
             leader == Some(machine.id)
         };
-        self.pick(&self.machines_that(leads))
+        self.pick(&self.nodes_that(leads))
     }
 
     /// Asks some node. None if there is no answer, or an error after which the change may still happen.
@@ -139,49 +192,40 @@ impl Scene {
             .ok()
     }
 
-    /// Whether the change is committed.
-    pub(super) async fn command(&self, what: String, request: AdminRequest) -> bool {
-        self.tell(what);
-        let why = match self.ask(request).await {
-            Some(AdminReply::Done(parts)) => parts.into_iter().find_map(Result::err),
-            _ => Some(corelog_broker::Error::TimedOut),
-        };
-        if let Some(why) = &why {
-            self.tell(format!("  not done: {why}"));
-        }
-        why.is_none()
-    }
-
     /// All members serve and say that each replica is in sync, and nothing moves.
     pub(super) fn is_well(&self) -> bool {
-        let is_well = |machine: &Machine| {
-            machine.broker().is_some_and(|broker| {
+        let is_well = |machine: &Node| {
+            machine.broker(0).is_some_and(|broker| {
                 let health = broker.health();
                 let is_quiet = broker.image(|image| image.moves().next().is_none());
-                is_quiet && health.lacking.is_empty() && !machine.lacks_state()
+                let is_ours =
+                    broker.image(|image| image.topic(self.key(Topic::Kept).topic).is_some());
+                is_ours && is_quiet && health.lacking.is_empty() && !machine.lacks_state()
             })
         };
         let members = self.members();
-        members.iter().all(Machine::is_serving) && members.iter().all(is_well)
+        members.iter().all(Node::is_serving) && members.iter().all(is_well)
     }
 
-    /// Empties the disks of nodes that were removed, and keeps the ledger up with the cluster.
+    /// Judges how processes have ended, and keeps the ledger up with the cluster.
     pub(super) async fn watch(self) {
         loop {
             self.rt.sleep(LOOK_EVERY).await;
-            for machine in self.machines.iter() {
-                if let Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) = machine.stage()
-                {
-                    let may_leave = machine.state.with(|state| state.may_leave);
-                    assert!(
-                        may_leave,
-                        "expelled: nobody has removed node {}",
-                        machine.id
-                    );
-                    // Its records are owed as before: a node that is removed has none that others lack.
-                    self.tell(format!("node {} hears that it was removed", machine.id));
-                    machine.wipe();
+            for machine in self.nodes.iter() {
+                // Its records are owed as before: a node that is removed has none that others lack.
+                if !machine.is_member() {
                     self.ledger.with(|ledger| ledger.forget_disk(machine.id));
+                }
+                for why in machine.take_failures() {
+                    let exit = format!("exits: node {}: {}", machine.id, why.replace('\n', " "));
+                    let is_meant = why == "stopped while starting" || is_failed_flush(&why);
+                    match is_meant
+                        || self.ledger.with(|ledger| {
+                            ledger.is_damaged(machine.id) || ledger.metadata.may_wait
+                        }) {
+                        true => self.tell(exit),
+                        false => self.fail(exit),
+                    }
                 }
             }
             let (now, is_well) = (self.rt.now(), self.is_well());
@@ -203,29 +247,51 @@ impl Scene {
 
     /// Brings the ledger up to the latest metadata, the nodes' files and their clocks.
     pub(super) fn look(&self) {
-        if self.ledger.with(|ledger| ledger.partitions.is_empty()) {
+        if self
+            .ledger
+            .with(|ledger| ledger.partitions.len() < Topic::ALL.len())
+        {
             return;
         }
+        let mut unnoticed = self
+            .notes
+            .with(|notes| std::mem::take(&mut notes.unnoticed));
+        unnoticed.retain_mut(|restored| restored.follow(self));
+        self.notes.with(|notes| notes.unnoticed = unnoticed);
         // A node that is starting may lead the metadata, and what it has applied is committed.
-        for machine in self.machines.iter() {
+        for machine in self.nodes.iter() {
             if let Some(broker) = machine.brokers().first() {
                 broker.image(|image| self.read(image));
             }
         }
         let members = self.members();
-        let is_ahead = |machine: &&Machine| machine.state.with(|state| state.skew_ms > 6 * DAY_MS);
+        let is_ahead = |machine: &&Node| machine.setup.with(|setup| setup.skew_ms > 6 * DAY_MS);
         let ahead = members.iter().filter(is_ahead).count();
         let is_median_ahead = 2 * ahead > members.len();
         let is_tie = ahead > 1 && 2 * ahead == members.len();
         self.notes.with(|notes| notes.has_clock_tie = is_tie);
-        let keeps = |machine: &Machine| machine.state.with(|state| state.file == File::Keeps);
+        let keeps = |machine: &Node| {
+            self.notes.with(|notes| {
+                notes
+                    .files
+                    .get(&machine.id)
+                    .is_none_or(|file| *file == File::Keeps)
+            })
+        };
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
         let is_default_changed = is_edited && !members.iter().any(keeps);
         self.ledger.with(|ledger| {
-            let aged = &mut ledger.of(Topic::Aged).retention;
-            match is_median_ahead {
-                true => *aged = Permit::Open,
-                false => aged.close(self.rt.now() + CLOCK_LAG),
+            for partition in &mut ledger.partitions {
+                partition
+                    .unlinked
+                    .retain(|node, life| self.node(*node).life() == *life);
+            }
+            for topic in [Topic::Aged, Topic::Offsets] {
+                let aged = &mut ledger.of(topic).retention;
+                match is_median_ahead {
+                    true => *aged = Permit::Open,
+                    false => aged.close(self.rt.now() + CLOCK_LAG),
+                }
             }
             if is_default_changed {
                 ledger.of(Topic::Inherited).retention = Permit::Open;
@@ -254,6 +320,11 @@ impl Scene {
             self.ledger.with(|ledger| assign(ledger, image));
         }
     }
+}
+
+/// A flush that has failed is never repeated, so it may end a process.
+fn is_failed_flush(why: &str) -> bool {
+    why.contains("flush") && why.contains("No space left")
 }
 
 fn nodes<'a>(members: impl IntoIterator<Item = &'a Member>) -> Nodes {

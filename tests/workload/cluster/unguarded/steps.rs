@@ -3,29 +3,35 @@
 
 use std::time::Duration;
 
-use corelog_cluster::NodeState;
+use corelog_simkafka::{Command, NodeWish};
 
-use super::harm::{self, Backup};
-use super::ledger::Nodes;
-use super::machine::{Machine, PATIENCE};
+use super::backup::Backup;
 use super::marks::RecordId;
-use super::scene::Scene;
+use super::procedures::{
+    SLOW_DISK, SLOW_NETWORK, WAIT_MAX, add_node, change_retention, damage_file, die, edit_file,
+    end, reassign, recover, restart, restart_all, set_clock, set_replicas, stop_if_allowed,
+};
+use super::scene::{FAULT_MS_MAX, PATIENCE, Scene};
 use super::topics::{File, Topic};
-use super::{audit, operator, recovery};
-
-/// A careful operator waits at most so long for good health, and an orchestrator for `/ready`.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+use super::{audit, client, groups, recovery, retention, rivals};
+use crate::cluster::nemesis::{self, Fault, inflict};
+use crate::cluster::node::Node;
+use crate::cluster::operator;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Restart,
     RestartAll,
-    Split,
-    Pause,
-    Slowness,
-    FullDisk,
+    /// It ends by itself.
+    Passing(Fault),
+    /// A machine is gone until the verdict.
+    Death,
+    SmallDisk,
     Clock,
+    Flip,
     LoseDisk,
+    /// At once.
+    LoseDisks,
     /// One after the other, as an orchestrator does.
     ReplaceAllDisks,
     LoseFile,
@@ -37,19 +43,33 @@ pub(super) enum Kind {
     Retention,
     EditFile,
     Trim,
+    Renew,
+    Finalize,
+    MayStop,
     /// Nodes go down, and `cluster recover` gives them up.
     Recover,
     RecoverAlone,
 }
 
 /// Each kind, and in how many of a thousand seeds it occurs.
-const KINDS: [(Kind, u64); 20] = [
+const KINDS: &[(Kind, u64)] = &[
     (Kind::Restart, 450),
     (Kind::RestartAll, 200),
-    (Kind::Split, 300),
-    (Kind::Pause, 100),
-    (Kind::Slowness, 150),
-    (Kind::FullDisk, 120),
+    (Kind::Passing(Fault::Split), 300),
+    (Kind::Passing(Fault::Pause(1, FAULT_MS_MAX)), 100),
+    (Kind::Passing(SLOW_DISK), 80),
+    (Kind::Passing(SLOW_NETWORK), 80),
+    (Kind::Passing(Fault::Lag), 150),
+    (Kind::Passing(Fault::FullDisk(0, 0)), 100),
+    (Kind::Passing(Fault::FullDisk(1, 2)), 80),
+    (Kind::Passing(Fault::NameServer), 80),
+    (Kind::Death, 100),
+    (Kind::SmallDisk, 80),
+    (Kind::Flip, 150),
+    (Kind::LoseDisks, 80),
+    (Kind::Renew, 150),
+    (Kind::Finalize, 120),
+    (Kind::MayStop, 60),
     (Kind::Clock, 150),
     (Kind::LoseDisk, 400),
     (Kind::ReplaceAllDisks, 80),
@@ -69,16 +89,18 @@ const KINDS: [(Kind, u64); 20] = [
 pub(super) struct Steps {
     scene: Scene,
     pub kinds: Vec<Kind>,
+    /// The kinds whose turn has not come in this round.
+    due: Vec<Kind>,
     /// Machines that join may have another file than the founders.
     do_files_differ: bool,
     /// Of a thousand destructive steps, so many wait for good health first.
     care: u64,
-    backup: Option<Backup>,
-    restored: Nodes,
+    backups: Vec<Backup>,
+    founders: usize,
 }
 
 impl Steps {
-    pub(super) fn draw(scene: &Scene) -> Self {
+    pub(super) fn draw(scene: &Scene, founders: usize) -> Self {
         let mut kinds = Vec::new();
         while kinds.len() < 2 {
             let drawn = KINDS.iter().filter(|(_, share)| scene.chance(*share));
@@ -87,29 +109,76 @@ impl Steps {
         Self {
             scene: scene.clone(),
             kinds,
-            do_files_differ: scene.chance(150),
+            due: Vec::new(),
+            do_files_differ: scene.chance(500),
             care: scene.pick(&[0, 500, 1000]).unwrap_or(0),
-            backup: None,
-            restored: Nodes::new(),
+            backups: Vec::new(),
+            founders,
         }
     }
 
+    /// The founders may be backed up, and a small cluster mostly grows, at once or after a few steps.
+    pub(super) async fn begin(&mut self) {
+        let scene = &self.scene.clone();
+        if self.kinds.contains(&Kind::Restore) {
+            let chosen = scene.nodes_that(|_| scene.chance(500));
+            self.backups
+                .extend(chosen.iter().filter_map(|node| Backup::take(scene, node)));
+        }
+        if self.founders < 3 && scene.chance(900) {
+            while scene.chance(200) {
+                self.take_one().await;
+            }
+            self.disturb();
+            self.grow(3.max(scene.nodes.len() - scene.below(2) as usize))
+                .await;
+        }
+    }
+
+    /// Each passing fault of this seed may last through the next step. Otherwise the two would seldom meet.
+    fn disturb(&self) {
+        for kind in &self.kinds {
+            if let Kind::Passing(fault) = kind
+                && self.scene.chance(350)
+            {
+                self.scene.for_long(&self.victim(), *fault);
+            }
+        }
+    }
+
+    /// Each kind has its turn, and may have it several times.
+    fn next(&mut self) -> Kind {
+        if self.due.is_empty() {
+            self.due.clone_from(&self.kinds);
+        }
+        let at = self.scene.below(self.due.len() as u64) as usize;
+        let kind = if self.scene.chance(700) {
+            self.due.remove(at)
+        } else {
+            self.due[at]
+        };
+        if !matches!(kind, Kind::Passing(_)) {
+            self.disturb();
+        }
+        kind
+    }
+
     /// Adds nodes until there are so many. Most topics get up to three replicas then.
-    pub(super) async fn grow(&self, count: usize) {
+    async fn grow(&self, count: usize) {
         let scene = &self.scene;
         for _ in scene.members().len()..count {
             let file = scene.pick(&File::ALL).filter(|_| self.do_files_differ);
-            operator::add_node(scene, file.unwrap_or(File::Keeps)).await;
+            add_node(scene, file.unwrap_or(File::Keeps)).await;
         }
         let topics: Vec<Topic> = Topic::ALL
             .into_iter()
             .filter(|_| scene.chance(900))
             .collect();
-        operator::set_replicas(scene, &topics, scene.members().len().min(3)).await;
+        set_replicas(scene, &topics, scene.members().len().min(3)).await;
     }
 
     /// The first node is hit more often than the others: in a cluster that has grown, it was once the only voter.
-    fn victim(&self) -> Machine {
+    fn victim(&self) -> Node {
         let (scene, members) = (&self.scene, self.scene.members());
         let first = members.first().filter(|_| scene.chance(300)).cloned();
         let victim = first.or_else(|| scene.pick(&members));
@@ -127,86 +196,97 @@ impl Steps {
 
     pub(super) async fn take_one(&mut self) {
         let scene = &self.scene.clone();
-        let kind = scene.pick(&self.kinds).expect("two were drawn");
-        let topic = scene.pick(&Topic::ALL).expect("there are five");
-        let machine = &self.victim();
-        match kind {
+        let (topic, machine) = (scene.one_of(Topic::ALL), &self.victim());
+        let members = scene.members();
+        match self.next() {
             Kind::Restart => restart(scene, machine).await,
             Kind::RestartAll => restart_all(scene).await,
-            Kind::Split => harm::isolate(scene, &scene.machines_that(|_| scene.chance(400))),
-            Kind::Pause => harm::pause(scene, machine),
-            Kind::Slowness if scene.chance(500) => harm::slow_disk(scene, machine),
-            Kind::Slowness => harm::slow_network(scene, machine),
-            Kind::FullDisk => harm::fill_disk(scene, machine),
-            Kind::Clock => {
-                harm::set_clock(scene, machine);
-                if scene.chance(700) {
-                    restart(scene, machine).await;
-                }
+            Kind::Passing(fault) => scene.for_a_while(machine, fault),
+            Kind::Death => die(scene, machine),
+            Kind::SmallDisk => {
+                inflict(scene, machine, Fault::SmallDisk(1100, 2000));
+                client::burst(scene, Topic::Renewed).await;
             }
+            Kind::Clock => set_clock(scene, machine).await,
+            Kind::Flip => self.flip(topic).await,
             Kind::LoseDisk => self.lose_disk(machine).await,
+            Kind::LoseDisks => {
+                self.take_care().await;
+                rivals::lose_disks(
+                    scene,
+                    &members[..members.len().min(scene.one_of([1, 2, 2, 3]))],
+                    self.founders,
+                )
+                .await;
+            }
             Kind::ReplaceAllDisks => self.replace_all_disks().await,
-            Kind::LoseFile => {
-                let is_stopped = scene.chance(600);
-                if is_stopped {
-                    restart(scene, machine).await;
-                }
-                harm::lose_file(scene, machine);
-            }
+            Kind::LoseFile => damage_file(scene, machine, Fault::LoseFile).await,
             Kind::Restore => self.restore(machine).await,
-            Kind::AddNode => self.grow(scene.members().len() + 1).await,
-            Kind::RemoveNode => operator::remove_node(scene, machine.id).await,
+            Kind::AddNode => self.grow(members.len() + 1).await,
+            Kind::RemoveNode => operator::remove_node(scene, machine, members.len() - 1).await,
             Kind::Replicas => {
-                let count = 1 + scene.below(scene.members().len() as u64) as usize;
-                let topics = if scene.chance(500) {
-                    &Topic::ALL[..]
-                } else {
-                    &[topic]
-                };
-                operator::set_replicas(scene, topics, count).await;
+                let topics = scene.one_of([&Topic::ALL[..], std::slice::from_ref(&topic)]);
+                set_replicas(
+                    scene,
+                    topics,
+                    1 + scene.below(members.len() as u64) as usize,
+                )
+                .await;
             }
-            Kind::Move if scene.chance(600) => operator::reassign(scene, topic).await,
+            Kind::Move if scene.chance(600) => reassign(scene, topic).await,
             Kind::Move => {
-                let state = if scene.chance(600) {
-                    NodeState::Draining
-                } else {
-                    NodeState::Active
-                };
-                operator::set_state(scene, machine.id, state).await;
+                let wish = scene.one_of([NodeWish::Drained, NodeWish::Drained, NodeWish::Active]);
+                operator::run(scene, Command::SetNode(machine.id, wish)).await;
             }
             Kind::Retention => change_retention(scene).await,
-            Kind::EditFile => {
-                let file = scene.pick(&File::ALL).expect("there are four");
-                operator::edit_file(scene, machine, file).await;
+            Kind::EditFile => edit_file(scene, machine).await,
+            Kind::Trim => retention::trim(scene, topic).await,
+            Kind::Renew => {
+                retention::renew(scene).await;
+                groups::commit(scene, Topic::Renewed).await;
             }
-            Kind::Trim => operator::trim(scene, topic).await,
+            Kind::Finalize => retention::consider_finalizing(scene).await,
+            Kind::MayStop => stop_if_allowed(scene, machine).await,
             Kind::Recover => recover(scene, machine).await,
-            Kind::RecoverAlone => {
-                if scene.members().len() > 1 && recovery::recover_alone(scene).await {
-                    scene
-                        .wait_until(PATIENCE, || scene.any_serving().is_some())
-                        .await;
-                    self.grow(3).await;
-                }
-            }
+            Kind::RecoverAlone => self.recover_alone().await,
+        }
+    }
+
+    async fn recover_alone(&self) {
+        let scene = &self.scene;
+        if scene.members().len() > 1 && recovery::recover_alone(scene).await {
+            scene
+                .wait_until(PATIENCE, || scene.any_serving().is_some())
+                .await;
+            self.grow(3).await;
+        }
+    }
+
+    /// Bits flip on up to three nodes, often while the newest batches are large.
+    async fn flip(&self, topic: Topic) {
+        if !topic.is_internal() && self.scene.chance(600) {
+            client::burst(&self.scene, topic).await;
+        }
+        for _ in 0..=self.scene.below(3) {
+            damage_file(&self.scene, &self.victim(), Fault::Flip).await;
         }
     }
 
     /// Mostly something else happens while the node catches up.
-    async fn lose_disk(&self, machine: &Machine) {
+    async fn lose_disk(&self, machine: &Node) {
         let scene = &self.scene;
         self.take_care().await;
-        harm::lose_disk(scene, machine);
+        inflict(scene, machine, Fault::LoseDisk);
         if scene.chance(250) {
-            return harm::start_later(scene, machine);
+            return scene.start_later(machine);
         }
         let is_heavy = scene.notes.with(|notes| notes.is_heavy);
         if is_heavy {
-            harm::slow_network(scene, machine);
+            scene.for_a_while(machine, SLOW_NETWORK);
         } else if scene.chance(400) {
-            harm::slow_disk(scene, machine);
+            scene.for_a_while(machine, SLOW_DISK);
         }
-        harm::start(scene, machine);
+        scene.start(machine);
         scene
             .wait_until(WAIT_MAX, || !machine.brokers().is_empty())
             .await;
@@ -226,7 +306,7 @@ impl Steps {
             };
             match scene.chance(750) {
                 true => restart(scene, &other).await,
-                false => harm::isolate(scene, &[other]),
+                false => scene.for_a_while(&other, Fault::CutOff),
             }
         }
     }
@@ -235,12 +315,12 @@ impl Steps {
         let scene = &self.scene;
         self.take_care().await;
         for machine in scene.members() {
-            harm::lose_disk(scene, &machine);
+            inflict(scene, &machine, Fault::LoseDisk);
             if scene.chance(500) {
-                harm::slow_disk(scene, &machine);
+                scene.for_a_while(&machine, SLOW_DISK);
             }
             let sent = scene.ledger.with(|ledger| ledger.records.len() as RecordId);
-            harm::start(scene, &machine);
+            scene.start(&machine);
             let end = scene.rt.now() + WAIT_MAX;
             while machine.unready().is_some() {
                 if scene.rt.now() >= end {
@@ -252,132 +332,44 @@ impl Steps {
         }
     }
 
-    /// Takes a backup, or puts the last one back. Then the other nodes may lag or be away.
-    async fn restore(&mut self, machine: &Machine) {
+    /// Takes a backup, or puts one back, or all. Then the other nodes may lag or be away.
+    async fn restore(&mut self, machine: &Node) {
         let scene = &self.scene.clone();
-        if self.backup.is_none() || scene.chance(300) {
+        if self.backups.is_empty() || scene.chance(400) {
             let is_stopped = scene.chance(700);
             if is_stopped {
-                harm::end(scene, machine).await;
+                end(scene, machine).await;
             }
-            self.backup = Backup::take(scene, machine);
+            self.backups.extend(Backup::take(scene, machine));
             if !is_stopped && scene.chance(700) {
-                harm::end(scene, machine).await;
+                end(scene, machine).await;
             }
-            let is_restarted = !machine.is_running();
-            harm::start(scene, machine);
-            if let Some(backup) = self.backup.as_mut().filter(|_| is_restarted) {
-                backup.find_witnesses(scene).await;
+            scene.start(machine);
+            scene.wait_until(PATIENCE, || machine.is_serving()).await;
+            scene.sleep_ms(scene.below(3000)).await;
+            if scene.chance(500) {
+                return;
             }
         }
-        let Some(backup) = self.backup.take_if(|_| scene.chance(700)) else {
+        let Some(backup) = self.backups.pop() else {
             return;
         };
         self.take_care().await;
         let mut others = scene.members();
-        others.retain(|other| other.id != backup.machine.id);
+        others.retain(|other| other.id != backup.node.id);
         if let Some(lagging) = scene.pick(&others).filter(|_| scene.chance(600)) {
             others.retain(|other| other.id != lagging.id);
-            harm::cut_off(scene, &[lagging]);
+            nemesis::cut_off(scene, &[lagging]);
             scene.sleep_ms(scene.below(3000)).await;
             for other in others.iter().filter(|_| scene.chance(800)) {
                 restart(scene, other).await;
             }
-            harm::heal_network(scene);
+            nemesis::heal_links(scene);
         }
-        backup.put_back(scene, &self.restored);
-        self.restored.insert(backup.machine.id);
-        harm::start(scene, &backup.machine);
-    }
-}
-
-async fn restart(scene: &Scene, machine: &Machine) {
-    harm::end(scene, machine).await;
-    harm::start_later(scene, machine);
-}
-
-/// The nodes come back one by one, so the first ones run without a quorum.
-async fn restart_all(scene: &Scene) {
-    let members = scene.members();
-    for machine in &members {
-        harm::end(scene, machine).await;
-    }
-    for machine in &members {
-        harm::start_later(scene, machine);
-    }
-}
-
-/// A retention is lowered and lifted again. Some nodes may not hear of the latter, or start before a quorum is there.
-async fn change_retention(scene: &Scene) {
-    if scene.chance(300) {
-        operator::reassign(scene, Topic::Altered).await;
-    }
-    operator::lower_retention(scene).await;
-    scene.sleep_ms(scene.below(2000)).await;
-    let replicas = scene
-        .ledger
-        .with(|l| l.of(Topic::Altered).assignment.replicas.clone());
-    let mut majority = scene.machines_that(|machine| replicas.contains(&machine.id));
-    majority.truncate(replicas.len() / 2 + 1);
-    let is_cut = scene.chance(400);
-    if is_cut {
-        harm::cut_off(scene, &majority);
-    } else if scene.chance(500) {
-        // A start settles the metadata, with the lower retention in it.
-        for machine in &majority {
-            harm::end(scene, machine).await;
-            harm::start(scene, machine);
-            scene.wait_until(PATIENCE, || machine.is_serving()).await;
+        let kept = scene.one_of([0, self.backups.len()]);
+        for backup in self.backups.drain(kept..).chain([backup]) {
+            backup.put_back(scene);
+            scene.start(&backup.node);
         }
-    }
-    for _ in 0..3 {
-        if operator::lift_retention(scene).await {
-            break;
-        }
-    }
-    scene.sleep_ms(scene.below(5000)).await;
-    if is_cut {
-        harm::heal_network(scene);
-    } else if scene.chance(500) {
-        restart_all(scene).await;
-    }
-}
-
-async fn recover(scene: &Scene, first: &Machine) {
-    let mut others = scene.members();
-    others.retain(|other| other.id != first.id);
-    let lagging = scene.pick(&others).filter(|_| scene.chance(500));
-    if let Some(lagging) = &lagging {
-        others.retain(|other| other.id != lagging.id);
-        harm::kill(scene, lagging);
-        scene.sleep_ms(scene.below(3000)).await;
-    }
-    let lost = scene.machines_that(|m| m.id == first.id || m.is_running() && scene.chance(200));
-    for machine in &lost {
-        match scene.chance(400) {
-            true => harm::lose_disk(scene, machine),
-            false => harm::kill(scene, machine),
-        }
-        // No timer of an earlier fault starts it meanwhile.
-        machine.state.with(|state| state.turn += 1);
-    }
-    // The replica that has most may be corrupt.
-    if let Some(corrupt) = scene.pick(&others).filter(|_| scene.chance(400)) {
-        harm::end(scene, &corrupt).await;
-        (0..3).for_each(|_| harm::lose_file(scene, &corrupt));
-        harm::start(scene, &corrupt);
-    }
-    lagging.inspect(|lagging| harm::start(scene, lagging));
-    scene.sleep_ms(2000 + scene.below(2000)).await;
-    if recovery::has_controller(scene).await {
-        for topic in Topic::ALL {
-            recovery::recover_partition(scene, topic).await;
-        }
-    }
-    for machine in &lost {
-        if scene.chance(300) {
-            operator::remove_node(scene, machine.id).await;
-        }
-        harm::start_later(scene, machine);
     }
 }

@@ -1,22 +1,25 @@
-//! The end of a run: all faults pass, and each partition must be served, by itself or after a command.
+//! The end of a run: the faults pass, and each partition must be served, by itself or after what health names.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_broker::{Isolation, Lacking, Reported, Scope, Severity};
-use corelog_simkafka::Stage;
+use corelog_base::{NodeId, Offset};
+use corelog_broker::{AdminRequest, Isolation};
 
-use super::harm::{self, FAULT_MS_MAX};
 use super::ledger::Claim;
-use super::machine::Machine;
+use super::marks::{RecordId, files_of};
+use super::recovery::{self, Advice};
 use super::run::Ending;
-use super::scene::Scene;
+use super::scene::{FAULT_MS_MAX, Scene};
 use super::topics::Topic;
-use super::{audit, client, operator, recovery};
+use super::{audit, client, groups, retention};
+use crate::cluster::node::Node;
+use crate::cluster::{nemesis, operator};
 
 /// A cluster that needs no person has healed within this.
 const HEALED_WITHIN: Duration = Duration::from_secs(90);
 /// An operator who knows of a lost quorum looks at health after this.
-const COMMAND_AFTER: Duration = Duration::from_secs(10);
+const COMMAND_AFTER: Duration = Duration::from_secs(16);
 /// One command may uncover the need for the next one.
 const ROUNDS_MAX: u32 = 5;
 
@@ -26,10 +29,16 @@ type Unserved = (Topic, String);
 /// # Panics
 /// If a property of the workload does not hold.
 pub(super) async fn judge(scene: &Scene) -> Ending {
-    harm::heal_network(scene);
-    for machine in scene.machines.iter() {
-        machine.host.disk(|disk| disk.faults = Default::default());
+    make_room(scene).await;
+    nemesis::heal(scene);
+    // Some harm shows only at the next start.
+    if scene.chance(400) {
+        for node in scene.nodes_that(Node::is_serving) {
+            operator::stop(scene, &node).await;
+            scene.start(&node);
+        }
     }
+    go_on_without_the_dead(scene).await;
     let (mut ending, mut topics) = (Ending::Healed, Topic::ALL.to_vec());
     for round in 1..=ROUNDS_MAX {
         let is_last = round == ROUNDS_MAX;
@@ -44,10 +53,11 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
                 may_wait(scene, *topic),
                 "unserved: a quorum's disks are intact, and {why}"
             );
-            scene.tell(format!("waits: {why}"));
         }
+        scene.tell(format!("waits: {why}"));
         ending = ending.max(Ending::Recovered);
-        if !recovery::has_controller(scene).await {
+        let advice = Advice::ask(scene).await;
+        if !has_controller(scene).await {
             let may_wait = scene.ledger.with(|ledger| ledger.metadata.may_wait);
             assert!(
                 may_wait,
@@ -56,13 +66,32 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
             if !recovery::recover_alone(scene).await {
                 return Ending::MetadataLost;
             }
+            if !advice.names("log recover") {
+                scene
+                    .fail("silent: the metadata has no leader, and health names no command".into());
+            }
             continue;
         }
+        advice.follow(scene).await;
+        if round > 1 && !advice.names("cluster recover") {
+            for topic in recovery::recover_partitions(scene).await {
+                let said = advice.about(topic);
+                scene.fail(format!(
+                    "silent: a partition needs `cluster recover`, and health says only {said:?}"
+                ));
+            }
+        }
         for (topic, why) in unserved {
-            assert!(is_named(scene, topic), "silent: health is good, and {why}");
-            drain_contradicted(scene, topic).await;
-            recovery::recover_partition(scene, topic).await;
-            if round > 1 && is_beyond_repair(scene, topic) {
+            assert!(
+                !advice.about(topic).is_empty(),
+                "silent: health is good, and {why}"
+            );
+            // No replica may have all records, and only salvage gets the rest.
+            if round > 2
+                && scene
+                    .ledger
+                    .with(|ledger| ledger.of(topic).quorum.is_damaged())
+            {
                 topics.retain(|other| *other != topic);
                 ending = Ending::Corrupt;
             }
@@ -77,130 +106,196 @@ fn may_wait(scene: &Scene, topic: Topic) -> bool {
         .with(|ledger| ledger.metadata.may_wait || ledger.of(topic).quorum.may_wait)
 }
 
-/// Files were deleted, and no quorum was intact. So no replica may have all records, and only salvage gets the rest.
-fn is_beyond_repair(scene: &Scene, topic: Topic) -> bool {
-    let is_corrupt = scene
-        .ledger
-        .with(|ledger| !ledger.of(topic).quorum.corrupt.is_empty());
-    is_corrupt && may_wait(scene, topic)
+async fn has_controller(scene: &Scene) -> bool {
+    for _ in 0..5 {
+        if scene.ask(AdminRequest::ReserveProducerIds).await.is_some() {
+            return true;
+        }
+        scene.sleep_ms(500).await;
+    }
+    false
 }
 
-/// Whether health tells of the partition, or of a node that is away.
-fn is_named(scene: &Scene, topic: Topic) -> bool {
-    let mut brokers = scene.machines.iter().filter_map(Machine::broker);
-    let lacks = |lacking: &Lacking| lacking.topic == topic.name();
-    brokers.any(|broker| broker.health().lacking.iter().any(lacks))
-        || !problems(scene, topic).is_empty()
-}
-
-/// What the nodes report about a partition.
-fn problems(scene: &Scene, topic: Topic) -> Vec<Reported> {
-    let serving = scene.machines_that(Machine::is_serving);
-    let brokers = serving.iter().flat_map(|machine| machine.brokers());
-    let is_about = |found: &Reported| {
-        let is_named =
-            matches!(&found.scope, Scope::Partition { topic: name, .. } if *name == topic.name());
-        is_named && found.severity == Severity::Problem
-    };
-    brokers
-        .flat_map(|broker| broker.findings())
-        .filter(is_about)
-        .collect()
-}
-
-/// Moves a replica away that refuses its leader, as health advises.
-async fn drain_contradicted(scene: &Scene, topic: Topic) {
-    for found in problems(scene, topic) {
-        if found.kind == "contradicted" {
-            operator::drain(scene, found.node).await;
+/// A disk that is too small stays so. Health says to delete records, and that must free their space.
+async fn make_room(scene: &Scene) {
+    let is_small = |node: &Node| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
+    if !scene.nodes.iter().any(is_small) {
+        return;
+    }
+    scene.sleep_ms(FAULT_MS_MAX).await;
+    let (advice, old) = (Advice::ask(scene).await, scene.key(Topic::Renewed).topic);
+    if advice
+        .problems
+        .iter()
+        .any(|found| found.kind == "disk_full")
+        && retention::renew(scene).await
+    {
+        let keeps = |node: &Node| {
+            is_small(node) && node.is_serving() && !files_of(&node.host, old).is_empty()
+        };
+        if !scene
+            .wait_until(2 * COMMAND_AFTER, || !scene.nodes.iter().any(keeps))
+            .await
+        {
+            scene.fail("full: a full disk keeps the files of a deleted topic".into());
         }
     }
 }
 
-/// Starts all members, and gives the partitions that are not served when the time is over.
+/// A machine that is dead stays so at first. Each partition that has a quorum without it must be served and repaired.
+async fn go_on_without_the_dead(scene: &Scene) {
+    let Some(dead) = scene.ledger.with(|ledger| ledger.dead) else {
+        return;
+    };
+    let needs_not = |topic: &Topic| {
+        scene
+            .ledger
+            .with(|ledger| ledger.does_without(*topic, dead))
+    };
+    let topics = Vec::from_iter(Topic::ALL.into_iter().filter(needs_not));
+    let unserved = wait_for(scene, &topics, true).await;
+    if let Some((_, why)) = unserved.iter().find(|(topic, _)| needs_not(topic)) {
+        scene.fail(format!(
+            "unserved: a quorum is intact without the dead node {dead}, and {why}"
+        ));
+    }
+    scene.ledger.with(|ledger| ledger.dead = None);
+}
+
+/// Gives the partitions that are not served when the time is over.
 async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserved> {
-    let begin = scene.rt.now();
-    let mut left = topics.to_vec();
+    let (begin, mut left) = (scene.rt.now(), topics.to_vec());
     loop {
         start_members(scene);
-        scene.sleep_ms(1000).await;
+        scene
+            .sleep_ms(1000 + scene.rt.now().since(begin).as_millis() as u64 / 4)
+            .await;
         let mut unserved = Vec::new();
         for topic in left {
-            if let Err(why) = serves(scene, topic).await {
-                let problems = problems(scene, topic)
-                    .into_iter()
-                    .map(|found| (found.node.0, found.kind));
-                let (name, problems) = (topic.name(), Vec::from_iter(problems));
-                unserved.push((topic, format!("{name}: {why}; health: {problems:?}")));
-            }
+            unserved.extend(serves(scene, topic).await.err().map(|why| (topic, why)));
         }
         left = unserved.iter().map(|(topic, _)| *topic).collect();
-        let needs_person = !is_last && left.iter().all(|topic| may_wait(scene, *topic));
-        let limit = match needs_person {
-            true => COMMAND_AFTER + Duration::from_millis(FAULT_MS_MAX),
-            false => HEALED_WITHIN,
-        };
-        if left.is_empty() || scene.rt.now().since(begin) >= limit {
-            // What needs no person comes first.
-            unserved.sort_by_key(|(topic, _)| may_wait(scene, *topic));
+        if left.is_empty() {
             return unserved;
+        }
+        let advice = Advice::ask(scene).await;
+        let needs_person = !is_last && left.iter().all(|topic| may_wait(scene, *topic));
+        if scene.rt.now().since(begin)
+            >= if needs_person {
+                COMMAND_AFTER
+            } else {
+                HEALED_WITHIN
+            }
+        {
+            // A partition that needs no person comes first.
+            unserved.sort_by_key(|(topic, _)| may_wait(scene, *topic));
+            let tell = |(topic, why): Unserved| {
+                (
+                    topic,
+                    format!("{}: {why}; health: {:?}", topic.name(), advice.about(topic)),
+                )
+            };
+            return unserved.into_iter().map(tell).collect();
+        }
+        restart_after_failed_flushes(scene, &advice).await;
+    }
+}
+
+/// A flush that has failed is never repeated, so health asks for a restart.
+async fn restart_after_failed_flushes(scene: &Scene, advice: &Advice) {
+    let asking = advice
+        .problems
+        .iter()
+        .filter(|found| found.message.contains("restart the node"));
+    for node in asking
+        .filter_map(|found| found.node)
+        .map(|id| scene.node(id))
+    {
+        if node.host.disk(|disk| disk.is_thin) {
+            operator::stop(scene, node).await;
         }
     }
 }
 
 /// As a service manager does. A machine that is no member by the ledger may be one by its own metadata.
 fn start_members(scene: &Scene) {
-    let members = scene.ledger.with(|ledger| ledger.members.clone());
-    for machine in scene.machines_that(|m| members.contains(&m.id) || !m.is_blank()) {
-        if let Stage::Exited(Err(why)) = machine.stage() {
-            scene.tell(format!("node {} has exited: {why:?}", machine.id));
-        }
-        harm::start(scene, &machine);
+    for node in scene.members().iter().filter(|node| !node.is_member()) {
+        node.join(&scene.others(node));
+    }
+    for node in [scene.members(), scene.nodes_that(|node| !node.is_blank())].concat() {
+        scene.start(&node);
     }
 }
 
 /// The partition takes a record, and each replica by itself gives all that is owed.
 async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
-    let assignment = scene
-        .ledger
-        .with(|ledger| ledger.of(topic).assignment.clone());
-    if !client::send(scene, topic).await {
-        let stages: Vec<_> = scene
-            .members()
-            .iter()
-            .map(|m| (m.id.0, m.unready()))
-            .collect();
-        return Err(format!("it takes no record; {assignment:?}, {stages:?}"));
+    if scene.ledger.with(|ledger| ledger.may_be_deleted(topic)) {
+        return Ok(());
     }
-    if assignment.replicas != assignment.target {
-        return Err(format!("its move does not end; {assignment:?}"));
+    let (assignment, dead) = scene
+        .ledger
+        .with(|ledger| (ledger.of(topic).assignment.clone(), ledger.dead));
+    if !client::send(scene, topic).await {
+        let unready = Vec::from_iter(
+            scene
+                .members()
+                .iter()
+                .filter_map(|m| Some((m.id.0, m.unready()?))),
+        );
+        return Err(format!(
+            "it takes no record; {assignment}, unready: {unready:?}"
+        ));
+    }
+    if assignment.replicas != assignment.target && dead.is_none() {
+        return Err(format!("its move does not end; {assignment}"));
     }
     let owed = scene
         .ledger
         .with(|ledger| ledger.owed(topic, Claim::UntilMoved));
-    // Followers hear of the commit with the next heartbeat.
-    scene.sleep_ms(150).await;
-    for node in assignment.replicas {
-        let machine = scene.machine(node);
-        let read = async |isolation| {
-            let read = client::read(scene, &machine, topic, isolation).await;
-            read.map_err(|why| format!("node {node} {why}"))
-        };
-        // This reader may stop early: a recovery can leave transactions open, until somebody aborts them.
-        read(Isolation::Committed).await?;
-        let read = read(Isolation::Uncommitted).await?;
-        scene.ledger.with(|ledger| {
-            let is_missing = |id: &&u32| {
-                let offset = ledger.records[**id as usize].offset;
-                let is_there = offset.and_then(|offset| read.get(&offset)) == Some(*id);
-                !is_there && ledger.claim(**id) >= Claim::UntilMoved
-            };
-            let missing: Vec<u32> = owed.iter().filter(is_missing).copied().collect();
-            match missing.is_empty() {
-                true => Ok(()),
-                false => Err(format!("node {node} lacks {}", ledger.describe(&missing))),
-            }
-        })?;
+    match topic {
+        Topic::Transactions => return Ok(()),
+        Topic::Offsets => return has_all(scene, &owed, &groups::read(scene, &owed).await?),
+        // Followers hear of the commit with the next heartbeat.
+        _ => scene.sleep_ms(150).await,
+    }
+    for node in assignment
+        .replicas
+        .into_iter()
+        .filter(|node| dead != Some(*node))
+    {
+        let read = read_replica(scene, topic, node, &owed).await;
+        read.map_err(|why| format!("node {node} {why}"))?;
     }
     Ok(())
+}
+
+async fn read_replica(
+    scene: &Scene,
+    topic: Topic,
+    node: NodeId,
+    owed: &[RecordId],
+) -> Result<(), String> {
+    let read = |isolation| client::read(scene, scene.node(node), topic, isolation);
+    has_all(scene, owed, &read(Isolation::Uncommitted).await?)?;
+    let visible = scene.ledger.with(|ledger| ledger.committed(owed));
+    has_all(scene, &visible, &read(Isolation::Committed).await?)
+        .map_err(|why| format!("{why} for read_committed"))
+}
+
+fn has_all(
+    scene: &Scene,
+    owed: &[RecordId],
+    read: &BTreeMap<Offset, RecordId>,
+) -> Result<(), String> {
+    scene.ledger.with(|ledger| {
+        let is_missing = |id: &RecordId| {
+            let offset = ledger.records[*id as usize].offset;
+            let is_there = offset.and_then(|offset| read.get(&offset)) == Some(id);
+            !is_there && ledger.claim(*id) >= Claim::UntilMoved
+        };
+        match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
+            [] => Ok(()),
+            missing => Err(format!("lacks {}", ledger.describe(missing))),
+        }
+    })
 }

@@ -1,16 +1,16 @@
 //! One node is dead, slow, full or half cut off for a whole run.
 
-use corelog_workload::cluster::{Answers, Fault, degraded};
+use corelog_workload::cluster::{Answers, Fault, LASTING_FAULTS, degraded};
 use corelog_workload::seeds;
 
 #[test]
 fn the_others_go_on_with_each_fault_of_one_node() {
-    let count = Fault::ALL.len() as u64;
+    let count = LASTING_FAULTS.len() as u64;
     let run = |seed| degraded(seed, corelog_fuzz::held_bytes);
     let (reports, failures) = seeds("degraded", 0..count, 3, run);
     assert_eq!(failures, []);
     let faults: Vec<Fault> = reports.iter().map(|(_, report)| report.fault).collect();
-    assert_eq!(faults, Fault::ALL);
+    assert_eq!(faults, LASTING_FAULTS);
     assert!(reports.iter().any(|(_, r)| r.memory_bytes.is_some()));
     let sum = |of: fn(&Answers) -> u32| {
         reports

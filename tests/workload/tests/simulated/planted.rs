@@ -15,7 +15,7 @@ fn check_caught<T: Send>(name: &str, words: &[&str], run: impl Fn(u64) -> T + Sy
         said.extend(
             failures
                 .into_iter()
-                .filter(|failure| failure.known_cause().is_none())
+                .filter(|failure| failure.known_causes().is_none())
                 .map(|failure| failure.message),
         );
         let sees = |message: &String| words.iter().any(|word| message.contains(word));

@@ -1,25 +1,25 @@
-//! An operator who asks any node at random moments, and takes the answers at their word.
+//! The checker of commands: it asks any node at random moments, and takes the answers at their word.
 //!
 //! - "Healthy": every partition takes a record, and each of its replicas gets that record.
 //! - "May stop": the node is stopped, and every partition and coordinator goes on without it.
 
 use std::time::Duration;
 
-use corelog_base::{Offset, Random};
+use corelog_base::Offset;
 use corelog_broker::{Error, FetchPart, FetchRequest, Isolation, Source};
 use corelog_history::Key;
 use corelog_rt::timeout;
-use corelog_simkafka::{Task, is_healthy, may_stop};
 
 use super::client::PAUSE_MAX;
-use super::fault::{Fault, Victim};
 use super::load::Load;
+use super::victim::Victim;
 use crate::cluster::node::{Handle, Node};
+use crate::cluster::operator::terminal;
+use crate::cluster::testbed::Testbed;
 use crate::cluster::topics::BOUNDED_REPLICAS;
 
 const QUESTION_MS_MAX: u64 = 2_000;
-/// The operator interrupts a command that takes longer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// How often each answer was given.
@@ -33,20 +33,20 @@ pub struct Answers {
     pub none: u32,
 }
 
-pub(super) struct Operator<'a> {
+pub(super) struct Questions<'a> {
     pub(super) load: &'a Load,
     pub(super) victim: &'a Victim,
-    pub(super) random: Random,
+    pub(super) bed: &'a Testbed,
     pub(super) answers: Answers,
 }
 
-impl Operator<'_> {
+impl Questions<'_> {
     /// Asks and tests until the condition holds.
     pub(super) async fn work_until(&mut self, is_done: impl Fn() -> bool) {
         while !is_done() {
-            let ms = self.random.below(QUESTION_MS_MAX);
+            let ms = self.bed.below(QUESTION_MS_MAX);
             self.load.cx.rt.sleep(Duration::from_millis(ms)).await;
-            match self.random.chance(500) {
+            match self.bed.chance(500) {
                 true => self.ask_health().await,
                 false => self.ask_may_stop().await,
             };
@@ -66,8 +66,9 @@ impl Operator<'_> {
 
     async fn ask_health(&mut self) -> bool {
         let cx = &self.load.cx;
-        let asked = cx.any_node(&mut self.random);
-        match self.hear(is_healthy(&cx.rt, asked.address())).await {
+        let asked = self.bed.any_node();
+        let told = terminal(self.bed, asked).health().await;
+        match self.hear(told).map(|health| health.is_healthy()) {
             Some(true) => self.answers.healthy += 1,
             Some(false) => {
                 self.answers.not_healthy += 1;
@@ -75,10 +76,10 @@ impl Operator<'_> {
             }
             None => return false,
         }
-        let said = self.note(&asked, "that the cluster is healthy");
+        let said = self.note(asked, "that the cluster is healthy");
         for key in cx.all_keys() {
             let offset = self.load.visit(key).await;
-            let replicas = replicas(&asked, self.load, key);
+            let replicas = replicas(asked, self.load, key);
             assert!(
                 replicas.len() >= BOUNDED_REPLICAS,
                 "{said}, and {key:?} lacks a replica"
@@ -97,8 +98,12 @@ impl Operator<'_> {
 
     async fn ask_may_stop(&mut self) -> bool {
         let cx = &self.load.cx;
-        let (asked, node) = (cx.any_node(&mut self.random), cx.any_node(&mut self.random));
-        match self.hear(may_stop(&cx.rt, asked.address(), node.id)).await {
+        let (asked, node) = (self.bed.any_node(), self.bed.any_node());
+        let told = terminal(self.bed, asked).may_stop(node.id).await;
+        match self
+            .hear(told)
+            .map(|may| may.expect("corelog gives a verdict"))
+        {
             Some(true) => self.answers.may_stop += 1,
             Some(false) => {
                 self.answers.may_not_stop += 1;
@@ -107,14 +112,12 @@ impl Operator<'_> {
             None => return false,
         }
         // A victim that is stopped often would have another fault than the one that is to be tested.
-        let is_victim = self.victim.is(&node);
-        if !node.is_running() || is_victim && self.random.chance(800) {
+        let is_victim = self.victim.is(node);
+        if !node.is_running() || is_victim && self.bed.chance(800) {
             return true;
         }
-        self.note(&asked, &format!("that node {} may stop", node.id));
-        let has_bad_disk =
-            is_victim && matches!(self.victim.fault, Fault::SlowDisk | Fault::FullDisk);
-        if has_bad_disk || self.random.chance(300) || !node.stop(&cx.rt).await {
+        self.note(asked, &format!("that node {} may stop", node.id));
+        if self.victim.has_bad_disk(node) || self.bed.chance(300) || !node.stop(&cx.rt).await {
             node.kill();
         }
         for key in cx.all_keys() {
@@ -124,18 +127,16 @@ impl Operator<'_> {
         true
     }
 
-    async fn hear(&mut self, command: Task<Result<bool, String>>) -> Option<bool> {
-        let told = timeout(&self.load.cx.rt, ANSWER_WITHIN, command).await;
-        let told = told.ok().and_then(Result::ok);
-        self.answers.none += u32::from(told.is_none());
-        told
+    fn hear<T>(&mut self, told: Result<T, String>) -> Option<T> {
+        self.answers.none += u32::from(told.is_err());
+        told.ok()
     }
 
-    /// Puts an answer between the nodes' log lines, and gives it in words.
+    /// Puts an answer into the story, and gives it in words.
     fn note(&self, asked: &Node, what: &str) -> String {
         let now = self.load.cx.rt.now().0 as f64 / 1e9;
         let said = format!("node {} says at {now:.1} s {what}", asked.id);
-        tracing::info!("{said}");
+        self.bed.tell(&said);
         said
     }
 

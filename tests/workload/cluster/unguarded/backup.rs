@@ -1,0 +1,137 @@
+//! Backups, and the one excuse that they have in `docs/reliability.md`: a restored one "is not noticed if no peer that
+//! can be reached has heard a later value of its counter".
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Buf;
+use corelog_base::{Monotonic, NodeId};
+use corelog_sim::Snapshot;
+
+use super::audit;
+use super::scene::Scene;
+use crate::cluster::node::Node;
+use crate::placement::DIR;
+
+/// A record that was sent so long before a backup may have reached the disk after it.
+const UNDER_WAY: Duration = Duration::from_secs(2);
+/// The counter of a directory that was found outdated rises by more than this.
+const JUMP_MIN: u64 = 1 << 31;
+
+/// A data directory as it was.
+pub(super) struct Backup {
+    pub node: Node,
+    snapshot: Snapshot,
+    directory: u64,
+    taken: Monotonic,
+    /// How many voters the directory knows.
+    voters: usize,
+}
+
+/// A backup that was put back, and doesn't know that yet.
+pub(super) struct Unnoticed {
+    node: NodeId,
+    directory: u64,
+    taken: Monotonic,
+    counter: u64,
+    /// The peers that have a later value on disk, each with that value.
+    witnesses: Vec<(NodeId, u64)>,
+}
+
+/// The file `age`, as `src/peers/age_file.rs` describes it.
+#[derive(Default)]
+struct Age {
+    counter: u64,
+    heard: Vec<(NodeId, u64)>,
+}
+
+impl Age {
+    fn of(node: &Node) -> Self {
+        let bytes = node
+            .host
+            .disk(|disk| disk.peek(&Path::new(DIR).join("age")));
+        let peer = |peer: &[u8]| {
+            (
+                NodeId((&peer[..4]).get_i32_le()),
+                (&peer[12..]).get_u64_le(),
+            )
+        };
+        bytes.map_or_else(Self::default, |bytes| Self {
+            counter: (&bytes[28..]).get_u64_le(),
+            heard: bytes[37..].chunks(23).map(peer).collect(),
+        })
+    }
+}
+
+impl Backup {
+    /// Of a running node, this is the snapshot of a virtual machine's disk.
+    pub(super) fn take(scene: &Scene, node: &Node) -> Option<Self> {
+        node.cluster()?;
+        scene.tell(format!("back up {}", node.id));
+        Some(Self {
+            node: node.clone(),
+            snapshot: node.host.disk(|disk| disk.snapshot()),
+            directory: node.directory(),
+            taken: scene.rt.now(),
+            voters: node.stored("member.json")?["voters"].as_array()?.len(),
+        })
+    }
+
+    /// Puts it in the place of the node's data directory, unless the cluster knows the node by another one since.
+    pub(super) fn put_back(&self, scene: &Scene) {
+        let node = &self.node;
+        if node.directory() != self.directory {
+            return;
+        }
+        scene.tell(format!(
+            "restore {}, from a cluster of {}",
+            node.id, self.voters
+        ));
+        audit::destroy(scene, node, || {
+            node.kill();
+            node.host.disk(|disk| disk.restore(&self.snapshot));
+            scene.ledger.with(|ledger| ledger.wound(node.id));
+        });
+        let counter = Age::of(node).counter;
+        let witness = |peer: &Node| {
+            let mut heard = Age::of(peer).heard.into_iter();
+            let (_, later) = heard.find(|(of, heard)| *of == node.id && *heard > counter)?;
+            Some((peer.id, later))
+        };
+        let unnoticed = Unnoticed {
+            node: node.id,
+            directory: self.directory,
+            taken: self.taken,
+            counter,
+            witnesses: scene.others(node).iter().filter_map(witness).collect(),
+        };
+        scene.notes.with(|notes| notes.unnoticed.push(unnoticed));
+        scene.look();
+    }
+}
+
+impl Unnoticed {
+    /// Excuses what has to be excused now. False once the node has noticed, or never will.
+    pub(super) fn follow(&mut self, scene: &Scene) -> bool {
+        let node = scene.node(self.node);
+        if node.directory() != self.directory || Age::of(node).counter > self.counter + JUMP_MIN {
+            return false;
+        }
+        self.witnesses.retain(|(peer, later)| {
+            Age::of(scene.node(*peer))
+                .heard
+                .contains(&(node.id, *later))
+        });
+        let is_in_reach = |(peer, _): &(NodeId, u64)| scene.are_in_reach(node, scene.node(*peer));
+        let takes_part = !node.brokers().is_empty();
+        if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_in_reach) {
+            // All that was decided since the backup may be decided otherwise.
+            scene.ledger.with(|ledger| {
+                ledger.release(|record| record.sent + UNDER_WAY >= self.taken);
+                ledger.metadata.may_wait = true;
+            });
+            scene.metadata_went_back();
+        }
+        !self.witnesses.is_empty()
+    }
+}
