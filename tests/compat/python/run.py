@@ -19,7 +19,7 @@ import traceback
 import checks
 import secure
 from broker import Corelog, Kafka
-from clients import Skipped, all_clients
+from clients import Skipped, all_clients, archive_classes
 from cluster import Cluster, corelog_nodes, kafka_nodes
 from secure_cluster import SecureCluster
 
@@ -104,6 +104,7 @@ def main():
         parser.error(f"checks are {', '.join(sorted(known))}")
     context = checks.Context(options, broker, clients)
     broker.start()
+    archive_classes(broker.bootstrap)
     outcomes = []
     for check in chosen:
         name = check.__name__
