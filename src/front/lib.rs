@@ -3,34 +3,26 @@
 //! [`kafka`] speaks Kafka's protocol on every core, [`native`] corelog's own. A listener translates: it
 //! knows no disk, no Raft and no partition, only the broker's operations. What is no protocol's own
 //! is beside them: connections, and what is asked of a broker.
+//!
+//! Tests that need a broker are in `tests/simkafka/tests/listeners`.
 
 mod access;
 pub mod audit;
-#[cfg(test)]
-mod broker_test;
 mod connection;
-#[cfg(test)]
-mod guarded;
 mod housekeeping;
 pub mod http;
 pub mod kafka;
 mod linger;
 pub mod login;
-#[cfg(test)]
-mod meter_test;
 pub mod native;
-#[cfg(test)]
-mod node;
 mod operation;
 mod quota;
 mod recovering;
 mod sasl;
 mod status;
 mod tls;
-#[cfg(test)]
-mod trio;
 
-pub use access::{Access, Viewer};
+pub use access::{Access, Needs, Viewer, Want};
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use connection::{Budget, Counters, Door, Options};
 pub use housekeeping::Housekeeping;

@@ -229,7 +229,7 @@ impl Machine for Process {
             .map(CoreId)
             .zip(&self.cpus)
             .map(|(core, &cpu)| CorePlan { core, cpu });
-        let main = move |rt| main(rt, Box::new(|_| {}));
+        let main = move |rt| main(rt, Box::new(|_, _| {}));
         let started = corelog_rt::start(self.runtime, plans.collect(), self.options.get(), main)?;
         self.cores.with(|cores| *cores = Some(started));
         Ok(())

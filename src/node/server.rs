@@ -104,7 +104,7 @@ impl<'a> Server<'a> {
         let security = security::start(rt, settings, &mut past).await?;
         let names = bootstrap::names(settings, &past)?;
         let certificates = Certificates::load(settings)?;
-        let logins = Logins::start(settings, self.board).await?;
+        let logins = Logins::start(settings, self.board, self.machine.key_set()).await?;
         let own = self.locate(settings, &past, &names).await?;
         // A host that is too small is refused before a cluster is formed with it. The others' cores are a guess so far.
         limits.connections_max(
@@ -175,6 +175,9 @@ impl<'a> Server<'a> {
         }
         let (core_end, link) = metadata_link::open();
         let mut plan = plan(settings, identity, cores, core_end)?;
+        if let Some(audit) = self.machine.audit_log() {
+            plan.door.access = plan.door.access.with_audit(audit);
+        }
         if self.process.is_some() {
             board.desk().open(identity.node, board.figures());
             plan.door.desk = Some(board.desk());

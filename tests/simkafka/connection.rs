@@ -71,6 +71,15 @@ impl Connection {
         !self.queues.with(|queues| queues.has_ended)
     }
 
+    /// The next frame without its length, or None if the stream ends first. `received` keeps the bytes behind the frame.
+    /// Cancelling loses a frame that has begun.
+    pub async fn read_frame(stream: &TcpStream, received: &mut BytesMut) -> Option<Bytes> {
+        let mut begun = fill(stream, std::mem::take(received), 4).await?;
+        let bytes = u32::from_be_bytes(*begun.split_to(4).first_chunk()?) as usize;
+        *received = fill(stream, begun, bytes).await?;
+        Some(received.split_to(bytes).freeze())
+    }
+
     /// Queues a request. `read` gets the body of its response.
     pub(crate) fn call<'m, M: Message<'m>, T: 'static>(
         &self,
@@ -123,14 +132,8 @@ async fn send(stream: &TcpStream, queues: &Shared<Queues>, queued: &Notify) -> O
 async fn receive(rt: &Runtime, stream: &TcpStream, queues: &Shared<Queues>) -> Option<Infallible> {
     let mut received = BytesMut::new();
     loop {
-        received = fill(stream, received, 4).await?;
-        let prefix = received.split_to(4);
-        let bytes = u32::from_be_bytes(*prefix.first_chunk()?) as usize;
-        received = fill(stream, received, bytes).await?;
-        let answer = Answer {
-            at: rt.now(),
-            told: received.split_to(bytes).freeze(),
-        };
+        let told = Connection::read_frame(stream, &mut received).await?;
+        let answer = Answer { at: rt.now(), told };
         let waiting = queues.with(|queues| queues.waiting.pop_front());
         // The caller may have given up.
         let _ = waiting.expect("a response has its request").send(answer);

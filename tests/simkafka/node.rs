@@ -10,6 +10,8 @@ use std::rc::Rc;
 use clap::Parser;
 use corelog_base::{CoreId, Monotonic};
 use corelog_broker::Broker;
+use corelog_front::Door;
+use corelog_front::audit::{Audit, Reader};
 use corelog_front::http::Board;
 use corelog_log::{JournalId, Scan};
 use corelog_node::{
@@ -53,7 +55,10 @@ struct State {
     ends: BTreeMap<u64, Monotonic>,
     running: Option<Running>,
     keeps_journals: bool,
+    keeps_listeners: bool,
     watcher: Option<Watcher>,
+    audit: Option<Audit>,
+    key_set: Option<String>,
 }
 
 type Watcher = Rc<dyn Fn(&Stage, &[Broker])>;
@@ -61,6 +66,7 @@ type Watcher = Rc<dyn Fn(&Stage, &[Broker])>;
 struct Running {
     /// By core.
     brokers: Vec<Option<Broker>>,
+    listeners: BTreeMap<CoreId, Vec<Door>>,
     board: Rc<Board>,
     sigterm: Notify,
 }
@@ -103,18 +109,23 @@ impl SimNode {
             "serve --data {DIR} --listen-kafka {kafka} --advertise-kafka {kafka} --listen-native off --insecure \
              --security-dir off -s audit.file=off {flags}"
         );
-        let parsed =
-            Serve::try_parse_from(line.split_whitespace()).unwrap_or_else(|why| panic!("{why}"));
-        let mut settings = parsed
-            .flags
-            .sources(None, &[])
-            .unchecked()
-            .expect("the flags can be read");
+        let mut settings = Self::settings(line.split_whitespace());
         settings.log = log;
         self.spawn(settings);
     }
 
-    fn spawn(&self, settings: Settings) {
+    /// The settings of a whole command line, from the word `serve` on.
+    ///
+    /// # Panics
+    /// If a flag can't be read.
+    pub fn settings<'a>(words: impl IntoIterator<Item = &'a str>) -> Settings {
+        let parsed = Serve::try_parse_from(words).unwrap_or_else(|why| panic!("{why}"));
+        let sources = parsed.flags.sources(None, &[]);
+        sources.unchecked().expect("the flags can be read")
+    }
+
+    /// As [`SimNode::serve`], for a caller that chooses all settings.
+    pub fn spawn(&self, settings: Settings) {
         let (board, sigterm) = (Rc::new(Board::new()), Notify::new());
         let process = Process {
             node: self.clone(),
@@ -123,6 +134,7 @@ impl SimNode {
         };
         let running = Running {
             brokers: vec![None; process.resources().cores.into()],
+            listeners: BTreeMap::new(),
             board: Rc::clone(&board),
             sigterm,
         };
@@ -191,6 +203,32 @@ impl SimNode {
     /// No fault of this run destroys a flushed frame, so a start that misses one panics.
     pub fn expect_whole_journals(&self) {
         self.state.with(|state| state.keeps_journals = true);
+    }
+
+    /// Later processes show their [`SimNode::listeners`]. That changes the order in which a kill closes sockets, and so
+    /// the course of a seed.
+    pub fn keep_listeners(&self) {
+        self.state.with(|state| state.keeps_listeners = true);
+    }
+
+    /// Of a core that serves. The native listener is the last.
+    pub fn listeners(&self, core: CoreId) -> Vec<Door> {
+        let kept = self
+            .state
+            .with(|state| state.running.as_ref()?.listeners.get(&core).cloned());
+        kept.unwrap_or_default()
+    }
+
+    /// Later processes keep an audit log in memory.
+    pub fn record_audit(&self) -> Reader {
+        let (audit, reader) = Audit::queue();
+        self.state.with(|state| state.audit = Some(audit));
+        reader
+    }
+
+    /// Later processes find this JSON at `sasl.oauth.jwks_url`.
+    pub fn provide_key_set(&self, json: String) {
+        self.state.with(|state| state.key_set = Some(json));
     }
 
     pub fn stage(&self) -> Stage {
@@ -308,10 +346,13 @@ impl Machine for Process {
     fn start_cores(&self, main: CoreMain) -> io::Result<()> {
         self.node.host.start(self.resources().cores, |rt| {
             let state = self.node.state.clone();
-            let keep = move |broker: &Broker| {
+            let keep = move |broker: &Broker, listeners: &[Door]| {
                 state.with(|state| {
                     let running = state.running.as_mut().expect("its core runs");
                     running.brokers[usize::from(broker.core().0)] = Some(broker.clone());
+                    if state.keeps_listeners {
+                        running.listeners.insert(broker.core(), listeners.to_vec());
+                    }
                 });
             };
             let (host, core) = (self.node.host.clone(), rt.core());
@@ -322,6 +363,14 @@ impl Machine for Process {
             }
         });
         Ok(())
+    }
+
+    fn audit_log(&self) -> Option<Audit> {
+        self.node.state.with(|state| state.audit.clone())
+    }
+
+    fn key_set(&self) -> Option<String> {
+        self.node.state.with(|state| state.key_set.clone())
     }
 
     fn on_scanned(&self, scan: &Scan) {

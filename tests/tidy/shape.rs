@@ -192,7 +192,6 @@ fn error_codes_stay_at_the_doors() {
             "src/front/kafka/",
             "src/front/native/",
             "src/front/operation/",
-            "src/front/node.rs",
             "src/client/",
             "src/native/",
             "src/cli/",

@@ -7,6 +7,6 @@ mod needs;
 mod settings;
 
 pub(crate) use grants::Grants;
-pub(crate) use needs::{Needs, Want};
+pub use needs::{Needs, Want};
 pub(crate) use settings::Ground;
 pub use settings::{Access, Viewer};

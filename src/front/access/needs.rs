@@ -4,20 +4,20 @@ use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, ResourceType};
 
 /// The operation that an API needs on each resource that a request names, by the resource's type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Needs {
+pub struct Needs {
     topic: Option<AclOperation>,
     group: Option<AclOperation>,
     transactional_id: Option<AclOperation>,
     cluster: Option<AclOperation>,
     /// This operation on the cluster stands in for all the others.
-    pub(crate) instead: Option<AclOperation>,
+    pub instead: Option<AclOperation>,
 }
 
 /// One operation on one resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Want<'a> {
-    pub(crate) operation: AclOperation,
-    pub(crate) resource_type: ResourceType,
+pub struct Want<'a> {
+    pub operation: AclOperation,
+    pub resource_type: ResourceType,
     pub(crate) name: &'a str,
 }
 
@@ -79,7 +79,7 @@ impl Needs {
     }
 
     /// None if the API needs nothing on resources of this type.
-    pub(crate) fn on(self, resource_type: ResourceType, name: &str) -> Option<Want<'_>> {
+    pub fn on(self, resource_type: ResourceType, name: &str) -> Option<Want<'_>> {
         let operation = match resource_type {
             ResourceType::Topic => self.topic,
             ResourceType::Group => self.group,

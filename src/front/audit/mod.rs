@@ -12,6 +12,4 @@ mod audit_test;
 
 pub use line::Login;
 pub(crate) use line::{Event, Line, Outcome, Verdict, text};
-pub use queue::Audit;
-#[cfg(test)]
-pub(crate) use queue::Reader;
+pub use queue::{Audit, Reader};

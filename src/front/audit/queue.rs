@@ -46,7 +46,7 @@ enum Message {
 }
 
 /// The other end of the queue.
-pub(crate) struct Reader {
+pub struct Reader {
     messages: Receiver<Message>,
     counts: Arc<Counts>,
     /// Dropped lines that the log itself has told of.
@@ -67,7 +67,8 @@ impl Audit {
         Ok(audit)
     }
 
-    pub(crate) fn queue() -> (Self, Reader) {
+    /// A log without a file or a thread. The caller reads the lines.
+    pub fn queue() -> (Self, Reader) {
         let ((sender, messages), counts) = (channel(), Arc::<Counts>::default());
         let reader = Reader {
             messages,
@@ -116,6 +117,21 @@ impl Audit {
 }
 
 impl Reader {
+    /// Takes the lines that wait.
+    pub fn lines(&self) -> Vec<serde_json::Value> {
+        let lines = self
+            .messages
+            .try_iter()
+            .filter_map(|message| match message {
+                Message::Line(line) => {
+                    self.counts.queued.fetch_sub(1, Relaxed);
+                    Some(serde_json::to_value(line).expect("a line is JSON"))
+                }
+                Message::Flush(_) => None,
+            });
+        lines.collect()
+    }
+
     pub(super) fn write_to(mut self, mut file: AuditFile) {
         while let Ok(first) = self.messages.recv() {
             let rest = self.messages.try_iter().take(BATCH_LINES_MAX - 1);
@@ -158,19 +174,4 @@ impl Reader {
 fn now() -> TimestampMs {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
-
-#[cfg(test)]
-impl Reader {
-    /// Takes the lines that wait.
-    pub(crate) fn lines(&self) -> Vec<serde_json::Value> {
-        let lines = self.messages.try_iter().map(|message| {
-            self.counts.queued.fetch_sub(1, Relaxed);
-            match message {
-                Message::Line(line) => serde_json::to_value(line).unwrap(),
-                Message::Flush(_) => panic!("nobody flushes"),
-            }
-        });
-        lines.collect()
-    }
 }

@@ -157,15 +157,14 @@ impl Door {
         self.0.budget.frames.free()
     }
 
-    /// For frames, for decoding, for records.
-    #[cfg(test)]
-    pub(crate) fn pools(&self) -> [corelog_rt::Credits; 3] {
+    /// The memory for frames, for decoding and for records. Tests look for leaks in it.
+    pub fn pools(&self) -> [corelog_rt::Credits; 3] {
         let budget = self.0.budget.clone();
         [budget.frames, budget.work, budget.records]
     }
 
-    #[cfg(test)]
-    pub(crate) fn stream_bytes_free(&self) -> u64 {
+    /// Bytes of the streams' memory that nobody holds.
+    pub fn stream_bytes_free(&self) -> u64 {
         self.0.budget.streams.free()
     }
 

@@ -28,13 +28,13 @@ pub(super) type Start = fn(Call) -> Task<Started>;
 
 /// One API. It says nothing of the runtime: who only looks it up builds none of the handlers.
 #[derive(Debug)]
-pub(super) struct Api {
-    pub(super) key: ApiKey,
+pub struct Api {
+    pub key: ApiKey,
     /// Versions served.
-    pub(super) versions: RangeInclusive<i16>,
+    pub versions: RangeInclusive<i16>,
     /// Memory that the handler takes beyond the frame.
     pub(super) estimate: Estimate,
-    pub(super) needs: Needs,
+    pub needs: Needs,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,12 +88,12 @@ macro_rules! refusal {
 ///
 /// The last column has the operations that the ACLs must allow. With `=> refusal`, the whole request needs the one on the
 /// cluster, and `checkpoint.rs` refuses it. Otherwise the handler gives each resource to `Call::rights`; the cluster is
-/// then the resource of some requests only, such as a Fetch with a replica id. `rights_test.rs` asks every row.
+/// then the resource of some requests only, such as a Fetch with a replica id. A test of `listeners` asks every row.
 macro_rules! table {
     ($($key:ident $versions:expr, $estimate:expr, $start:expr, $needs:expr $(=> $refusal:ident)?;)*) => {
         impl Api {
             /// Sorted by key.
-            pub(super) const TABLE: &'static [Api] = &[$(Api {
+            pub const TABLE: &'static [Api] = &[$(Api {
                 key: ApiKey::$key,
                 versions: $versions,
                 estimate: $estimate,
@@ -264,7 +264,7 @@ impl Api {
 
 /// What ApiVersions lists: exactly what is served, but for Produce, which is told from 0. Older
 /// librdkafka concludes from that which codecs there are; frames of versions 0 to 2 are refused.
-pub(super) fn advertised() -> Vec<ApiVersion> {
+pub fn advertised() -> Vec<ApiVersion> {
     let row = |api: &Api| ApiVersion {
         api_key: api.key.number(),
         min_version: match api.key {

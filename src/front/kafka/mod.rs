@@ -19,18 +19,9 @@ mod share_sessions;
 mod stranded;
 
 #[cfg(test)]
-pub(crate) mod client;
-#[cfg(test)]
-mod login_test;
-#[cfg(test)]
-mod protocol_test;
-#[cfg(test)]
-mod rights_cases_test;
-#[cfg(test)]
-mod rights_effects_test;
-#[cfg(test)]
-mod rights_test;
+mod api_test;
 
+pub use api::{Api, advertised};
 #[cfg(test)]
 pub(crate) use door::FRAMING;
 pub use door::{Listener, open};

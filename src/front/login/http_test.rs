@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use corelog_auth::testing::TestIssuer;
 use corelog_auth::{Mechanism, Verifiers};
-use corelog_base::TimestampMs;
-use corelog_cluster::Image;
+use corelog_base::{NodeId, TimestampMs};
+use corelog_cluster::{
+    ClusterId, Image, LEVEL, LEVEL_FEATURE, Local, PolicyRequest, Record, UserChange, plan_policy,
+};
 
 use super::http::PLACES_PER_ADDRESS_MAX;
-use super::testing::{check, set_password};
-use super::{HttpLogins, HttpRefusal};
+use super::{HttpLogins, HttpRefusal, stored_credentials};
 
 /// `alice:secret` and `alice:wrong`.
 const RIGHT: &str = "Basic YWxpY2U6c2VjcmV0";
@@ -18,16 +19,24 @@ const WRONG: &str = "Basic YWxpY2U6d3Jvbmc=";
 
 /// With the user alice, and after she has got another password.
 fn images() -> [Image; 2] {
-    let (sender, images) = std::sync::mpsc::channel();
-    check(
-        |_, _| {},
-        |node| async move {
-            sender.send(node.broker(0).image(Image::clone)).unwrap();
-            set_password(&node, "alice", Some("new")).await;
-            sender.send(node.broker(0).image(Image::clone)).unwrap();
-        },
-    );
-    [images.recv().unwrap(), images.recv().unwrap()]
+    let mut image = Image::new(Arc::new(Local::new(NodeId(0))));
+    let cluster = Record::Cluster(ClusterId::from_random([9; 16]));
+    let _ = image.apply(&cluster);
+    let _ = image.apply(&Record::Feature {
+        name: LEVEL_FEATURE.into(),
+        level: LEVEL,
+    });
+    ["secret", "new"].map(|password| {
+        let request = PolicyRequest::AlterUsers(vec![UserChange {
+            name: "alice".into(),
+            set: stored_credentials(&password.into(), b"some salt"),
+            delete: Vec::new(),
+        }]);
+        for record in plan_policy(&image, &request, 0).unwrap() {
+            let _ = image.apply(&record);
+        }
+        image.clone()
+    })
 }
 
 fn logins() -> HttpLogins {

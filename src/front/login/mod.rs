@@ -12,8 +12,6 @@ mod users;
 
 #[cfg(test)]
 mod http_test;
-#[cfg(test)]
-pub(crate) mod testing;
 
 pub(crate) use guarded::{Dialect, Guarded, Route};
 pub use http::{HttpLogins, HttpRefusal};

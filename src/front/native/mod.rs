@@ -17,23 +17,6 @@ mod requests;
 mod routes;
 mod subscriptions;
 
-#[cfg(test)]
-pub(crate) mod client;
-#[cfg(test)]
-mod evolution_test;
-#[cfg(test)]
-mod login_test;
-#[cfg(test)]
-mod quota_test;
-#[cfg(test)]
-mod requests_test;
-#[cfg(test)]
-mod rights_test;
-#[cfg(test)]
-mod subscribe_test;
-#[cfg(test)]
-mod watch_test;
-
 pub use context::Address;
 pub use door::open;
 pub use recovering::Recovering;

@@ -6,8 +6,6 @@
 mod account;
 mod bucket;
 mod ledger;
-#[cfg(test)]
-pub(crate) mod testing;
 
 pub(crate) use account::{Account, Admission};
 pub use ledger::Ledger;

@@ -70,7 +70,7 @@ pub struct Settings {
     /// A core's; fewer where memory or descriptors are short.
     pub connections_max: u32,
     /// A core's pool for requests and responses; None for as much as they need.
-    pub(crate) request_memory_bytes: Option<u64>,
+    pub request_memory_bytes: Option<u64>,
     /// How long a request may take to arrive, beside a second for each MiB of it.
     pub request_wait: Duration,
     /// How long a client may take to receive 1 MiB of a response.

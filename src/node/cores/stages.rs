@@ -164,8 +164,12 @@ impl Listeners {
         }
     }
 
+    fn all(&self) -> impl Iterator<Item = &Door> {
+        self.kafka.iter().chain(&self.native)
+    }
+
     async fn drain(&self) {
-        join_all(self.kafka.iter().chain(&self.native).map(Door::drain)).await;
+        join_all(self.all().map(Door::drain)).await;
     }
 }
 
@@ -242,12 +246,13 @@ async fn execute(
                 opened.lose_state();
             }
             let broker = opened.start().await?;
-            on_start(&broker);
+            on_start(&broker, &[]);
             await_metadata(rt, plan, &broker, transport.as_ref(), scanned).await?;
             Ok((Stage::Started(broker, transport), Report::Started))
         }
         (Order::Serve, Stage::Started(broker, transport)) => {
             let listeners = serve(&broker, transport.as_ref(), plan, channels).await?;
+            on_start(&broker, &Vec::from_iter(listeners.all().cloned()));
             Ok((
                 Stage::Serving(broker, transport, listeners),
                 Report::Serving,

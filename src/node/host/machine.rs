@@ -4,6 +4,8 @@ use std::io;
 use std::path::Path;
 
 use corelog_broker::Broker;
+use corelog_front::Door;
+use corelog_front::audit::Audit;
 use corelog_log::{JournalId, Scan};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{BoxFuture, Runtime};
@@ -17,6 +19,16 @@ pub trait Machine {
 
     /// Runs `main` on each of [`Resources::cores`] cores. All of them start, or none.
     fn start_cores(&self, main: CoreMain) -> io::Result<()>;
+
+    /// Takes the place of `audit.file`, which needs a real thread.
+    fn audit_log(&self) -> Option<Audit> {
+        None
+    }
+
+    /// The JSON at `sasl.oauth.jwks_url`, on a machine that has no HTTP to fetch it with.
+    fn key_set(&self) -> Option<String> {
+        None
+    }
 
     /// The start has read the journals.
     fn on_scanned(&self, _scan: &Scan) {}
@@ -42,8 +54,9 @@ pub trait Machine {
 /// All that one core does.
 pub type CoreMain = Box<dyn Fn(Runtime, OnStart) -> Boxed<()> + Send + Sync>;
 
-/// Is shown a core's broker once its replicas are started. The simulator's checkers look into it.
-pub type OnStart = Box<dyn Fn(&Broker)>;
+/// Is shown a core's broker once its replicas are started, and again with its listeners once they are open. The native
+/// listener is the last. The simulator's checkers look into them.
+pub type OnStart = Box<dyn Fn(&Broker, &[Door])>;
 
 /// What a node may use.
 #[derive(Clone, Copy, Debug)]

@@ -87,7 +87,12 @@ impl KeySource {
             .get(self.tls.clone())
             .await
             .map_err(|error| error.to_string())?;
-        let keys = KeySet::parse(&json).map_err(|error| format!("{url}: {error}"))?;
+        self.set_keys(&json)
+    }
+
+    pub(super) fn set_keys(&self, json: &[u8]) -> Result<(), String> {
+        let url = &self.oauth.url;
+        let keys = KeySet::parse(json).map_err(|error| format!("{url}: {error}"))?;
         self.verifier.set_keys(keys);
         Ok(())
     }

@@ -32,14 +32,21 @@ pub(crate) struct Logins {
 
 impl Logins {
     /// Reads the files that the settings name, and from now on keeps the key sets current. The board is for the HTTP
-    /// listener, which so never opens without its logins.
+    /// listener, which so never opens without its logins. With `key_set`, no provider is asked.
     ///
     /// # Errors
     /// A file can't be read.
-    pub(crate) async fn start(settings: &Settings, board: &Board) -> Result<Self, String> {
+    pub(crate) async fn start(
+        settings: &Settings,
+        board: &Board,
+        key_set: Option<String>,
+    ) -> Result<Self, String> {
         let (logins, sources) = Self::read(settings).await?;
         for source in sources {
-            tokio::spawn(source.keep_current());
+            match &key_set {
+                Some(json) => source.set_keys(json.as_bytes())?,
+                None => drop(tokio::spawn(source.keep_current())),
+            }
         }
 
         if let Some(http) = logins.http.clone() {

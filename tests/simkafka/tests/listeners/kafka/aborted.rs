@@ -1,0 +1,186 @@
+//! More aborted transactions than a partition keeps in memory.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_broker::{
+    Acks, AdminRequest, EndMarker, Error, FetchPart, FetchRequest, Fetched, Isolation, MarkerEpoch,
+    MarkerPart, PartitionKey, ProducePart, ProduceRequest, Source, Verified,
+};
+use corelog_cluster::{ConfigChange, ConfigOperation, ConfigResource};
+use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
+
+use crate::fixtures::node::{Node, check};
+
+const TRANSACTIONS: i64 = 36_000;
+const AT_ONCE: i64 = 1_000;
+
+fn key(topic: TopicId) -> PartitionKey {
+    PartitionKey {
+        topic,
+        partition: PartitionIndex(0),
+    }
+}
+
+fn batch(id: i64) -> BytesMut {
+    let mut builder = BatchBuilder::new(Codec::None);
+    builder.transactional().producer(ProducerState {
+        id: ProducerId(id),
+        epoch: ProducerEpoch(0),
+        base_sequence: 0,
+    });
+    let pushed = builder.push(TimestampMs(1_700_000_000_000), None, Some(&[7; 300]), &[]);
+    pushed.unwrap();
+    builder.finish()
+}
+
+/// One transaction of each producer, all aborted.
+async fn abort(node: &Node, topic: TopicId, ids: std::ops::Range<i64>) {
+    let parts = ids.clone().map(|id| {
+        let batch = batch(id);
+        ProducePart {
+            key: key(topic),
+            verified: Verified::ByEpoch,
+            header: BatchHeader::parse(&batch).unwrap(),
+            batch,
+        }
+    });
+    let request = ProduceRequest {
+        acks: Acks::InSync,
+        timeout: Duration::from_secs(60),
+        parts: parts.collect(),
+    };
+    let written = node.broker(0).produce(request).await;
+    assert!(written.iter().all(Result::is_ok), "{:?}", written.first());
+    let markers = ids.map(|id| MarkerPart {
+        key: key(topic),
+        producer: ProducerId(id),
+        epoch: ProducerEpoch(1),
+        marker: EndMarker {
+            committed: false,
+            coordinator_epoch: 0,
+        },
+        rule: MarkerEpoch::Above,
+    });
+    let ended = node.broker(0).write_markers(markers.collect()).await;
+    assert!(ended.iter().all(Result::is_ok), "{:?}", ended.first());
+}
+
+async fn try_fetch(node: &Node, topic: TopicId, offset: i64) -> Result<Fetched, Error> {
+    let request = FetchRequest {
+        source: Source::Leader,
+        isolation: Isolation::Committed,
+        wait_max: Duration::ZERO,
+        bytes_min: 1,
+        bytes_max: 100_000,
+        parts: vec![FetchPart {
+            key: key(topic),
+            offset: Offset(offset),
+            leader_epoch: None,
+            bytes_max: 100_000,
+        }],
+    };
+    let mut found = node.broker(0).fetch(request).await;
+    found.pop().unwrap()
+}
+
+async fn fetch(node: &Node, topic: TopicId, offset: i64) -> Fetched {
+    try_fetch(node, topic, offset).await.unwrap()
+}
+
+/// A topic with so many aborted transactions that the oldest are in a file.
+async fn with_a_file(node: &Node, transactions: i64) -> TopicId {
+    let configs = [("segment.bytes", "1048576"), ("retention.ms", "-1")];
+    let topic = node.topic("t", &configs).await;
+    for first in (0..transactions).step_by(AT_ONCE as usize) {
+        abort(node, topic, first..first + AT_ONCE).await;
+    }
+    while node.count_files("aside") == 0 {
+        node.runtime().sleep(Duration::from_secs(1)).await;
+    }
+    // The file is named by the next turn of its partition.
+    node.runtime().sleep(Duration::from_secs(1)).await;
+    topic
+}
+
+/// Checks that each batch with records is named as aborted, and counts these batches.
+fn count_named(found: &Fetched) -> usize {
+    let bytes = found.batches.concat();
+    let headers = corelog_record::batches(&bytes).map(|batch| batch.unwrap().0);
+    let data = headers.filter(|h| h.record_count > 0 && !h.attributes.is_control());
+    let check = |header: &BatchHeader| {
+        let wanted = (header.producer_id, header.base_offset);
+        let mut named = found.aborted.iter().map(|a| (a.producer, a.first));
+        assert!(named.any(|named| named == wanted), "{wanted:?}");
+    };
+    data.inspect(check).count()
+}
+
+#[test]
+fn readers_are_refused_where_a_list_is_corrupt() {
+    check(|node| async move {
+        let topic = with_a_file(&node, 24_000).await;
+        node.damage_largest("aside", 100);
+        let refused = try_fetch(&node, topic, 0).await;
+        assert!(matches!(&refused, Err(Error::Storage(why)) if why.contains(".aside")));
+        assert!(count_named(&fetch(&node, topic, 46_000).await) > 100);
+        let findings = (0..2).flat_map(|core| node.broker(core).findings());
+        let kinds: Vec<String> = findings.map(|found| found.kind).collect();
+        assert_eq!(kinds, ["corrupt_only_replica"]);
+    });
+}
+
+/// Such a reader holds batches that the pass removes, and the partition forgets their transactions with them.
+#[test]
+fn a_reader_that_compaction_overtakes_gets_no_aborted_record() {
+    check(|node| async move {
+        let topic = with_a_file(&node, 24_000).await;
+        let change = ConfigChange {
+            name: "cleanup.policy".into(),
+            operation: ConfigOperation::Set,
+            value: Some("compact".into()),
+        };
+        let request = AdminRequest::AlterConfigs {
+            resources: vec![(ConfigResource::Topic("t".into()), vec![change])],
+            replace: false,
+            validate_only: false,
+        };
+        let broker = node.broker(0);
+        broker.admin(request, Duration::from_secs(5)).await.unwrap();
+        let read = |core| node.broker(core).stats().log.compaction.read_bytes;
+        while read(0) + read(1) == 0 {
+            node.runtime().sleep(Duration::from_millis(1)).await;
+        }
+        // One fetch follows the other, and each spends its time waiting for the file.
+        let mut before = 0;
+        while count_named(&fetch(&node, topic, 0).await) > 0 {
+            before += 1;
+        }
+        assert!(before > 0, "the pass was over before the first fetch");
+    });
+}
+
+#[test]
+fn readers_hear_of_aborted_transactions_however_many_there_are() {
+    check(|node| async move {
+        let topic = with_a_file(&node, TRANSACTIONS).await;
+        // Each run of data is followed by one of markers.
+        for offset in [0, 500, 2_000, 20_700, 2 * (TRANSACTIONS - AT_ONCE)] {
+            let found = fetch(&node, topic, offset).await;
+            assert!(!found.batches.is_empty());
+            let bytes = found.batches.concat();
+            let mut data = 0;
+            for batch in corelog_record::batches(&bytes) {
+                let (header, _) = batch.unwrap();
+                let first = header.base_offset;
+                let is_named = |aborted: &corelog_broker::Aborted| {
+                    (aborted.producer, aborted.first) == (header.producer_id, first)
+                };
+                assert!(found.aborted.iter().any(is_named), "{first} from {offset}");
+                data += 1;
+            }
+            assert!(data > 100);
+        }
+    });
+}

@@ -1,0 +1,31 @@
+//! Kafka's protocol.
+
+mod aborted;
+mod admin;
+mod cluster;
+mod compressed;
+mod damaged_coordinator;
+mod dead_letters;
+mod describe;
+mod failover;
+mod fetch;
+mod fetch_wait;
+mod full_disk;
+mod groups;
+mod login;
+mod metadata;
+mod offsets;
+mod policy;
+mod produce;
+mod producer;
+mod protocol;
+mod quota;
+mod retention;
+mod rights;
+mod rights_cases;
+mod rights_effects;
+mod shares;
+mod streams;
+mod transaction_coordinator;
+mod transactions;
+mod transactions_disk;

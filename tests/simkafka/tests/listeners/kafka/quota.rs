@@ -1,0 +1,254 @@
+//! The rates that clients of Kafka's protocol reach under quotas. These clients never pause by themselves.
+
+use corelog_base::TopicId;
+use corelog_cluster::QuotaKind;
+use corelog_rt::timeout;
+use corelog_wire::kafka::*;
+use futures_lite::future::zip;
+
+use crate::fixtures::node::{Client, Node, check, check_with, produce_request, values};
+use crate::fixtures::quotas::{RATE, SECOND, check_rate, fill, large_batch, measure, set_quota};
+
+/// The throttle time of the response.
+async fn produce(client: &mut Client, batch: &[u8]) -> i32 {
+    let body = client
+        .ask(9, &produce_request("t", TopicId::ZERO, 0, batch))
+        .await;
+    assert_eq!(crate::fixtures::node::produced(&body).0, ErrorCode::NONE);
+    ProduceResponse::decode(9, &body).unwrap().throttle_time_ms
+}
+
+/// The codes of topics with so many partitions each, and the throttle time.
+async fn create(
+    node: &Node,
+    version: i16,
+    topics: &[(&str, i32)],
+    validate_only: bool,
+) -> (Vec<i16>, i32) {
+    let topics = topics.iter().map(|(name, count)| CreatableTopic {
+        name,
+        num_partitions: *count,
+        replication_factor: 1,
+        ..Default::default()
+    });
+    let request = CreateTopicsRequest {
+        topics: topics.collect(),
+        timeout_ms: 5000,
+        validate_only,
+    };
+    let body = node.client(1).await.ask(version, &request).await;
+    let response = CreateTopicsResponse::decode(version, &body).unwrap();
+    let codes = response.topics.iter().map(|topic| topic.error_code.0);
+    (codes.collect(), response.throttle_time_ms)
+}
+
+#[test]
+fn producers_on_two_cores_share_one_quota() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        set_quota(&node, None, QuotaKind::Produce, Some(RATE)).await;
+        let run = async |core| {
+            let (mut client, batch, mut told) = (node.client(core).await, large_batch(), 0);
+            let step = async || {
+                told = produce(&mut client, &batch).await;
+                batch.len()
+            };
+            let sum = measure(&node, step).await;
+            // Each waits for its own batch and for the other's.
+            assert!((350..=420).contains(&told), "{told} ms");
+            sum
+        };
+        let (first, second) = zip(run(0), run(1)).await;
+        check_rate(first + second, RATE);
+        assert!(first.abs_diff(second) < first / 5, "{first} {second}");
+    });
+}
+
+#[test]
+fn a_producer_without_acknowledgements_is_slowed_and_loses_nothing() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        set_quota(&node, Some("test"), QuotaKind::Produce, Some(RATE)).await;
+        let (mut client, batch) = (node.client(0).await, large_batch());
+        let request = ProduceRequest {
+            acks: 0,
+            ..produce_request("t", TopicId::ZERO, 0, &batch)
+        };
+        let start = node.runtime().now();
+        for _ in 0..99 {
+            client.send(9, &request).await;
+        }
+        assert_eq!(client.produce("t", 0, &batch).await, (ErrorCode::NONE, 99));
+        // Half of the 100 batches are the burst.
+        let took = node.runtime().now().since(start).as_secs_f64();
+        assert!((9.8..10.3).contains(&took), "{took} s");
+    });
+}
+
+#[test]
+fn a_consumer_reaches_its_rate_in_small_responses() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        fill(&node).await;
+        set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+        let (mut client, mut offset) = (node.client(1).await, 0);
+        let step = async || {
+            let bytes = client.fetch_bytes("t", 0, offset).await;
+            assert!(bytes.len() as f64 <= RATE);
+            offset += values(&bytes).len() as i64;
+            bytes.len()
+        };
+        check_rate(measure(&node, step).await, RATE);
+        // Its reads don't slow the same user's writes.
+        assert_eq!(produce(&mut node.client(0).await, &large_batch()).await, 0);
+    });
+}
+
+#[test]
+fn a_share_consumer_reaches_its_rate() {
+    check(|node| async move {
+        let topic_id = node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let mut epochs = super::shares::begin(&mut client, topic_id).await..;
+        fill(&node).await;
+        set_quota(&node, None, QuotaKind::Fetch, Some(RATE)).await;
+        let mut told = 0;
+        let step = async || {
+            let request = ShareFetchRequest {
+                group_id: Some("g"),
+                member_id: Some("m"),
+                share_session_epoch: epochs.next().unwrap(),
+                max_wait_ms: 300,
+                max_records: 100,
+                ..Default::default()
+            };
+            let body = client.ask(2, &request).await;
+            told = ShareFetchResponse::decode(2, &body)
+                .unwrap()
+                .throttle_time_ms;
+            body.len()
+        };
+        check_rate(measure(&node, step).await, RATE);
+        assert!((500..1300).contains(&told), "{told} ms");
+    });
+}
+
+#[test]
+fn request_time_limits_every_api() {
+    check(|node| async move {
+        // No time passes in a simulated handler, so each request costs its overhead: 0.001 % of a second.
+        set_quota(&node, None, QuotaKind::Request, Some(0.02)).await;
+        let (mut client, mut told) = (node.client(0).await, 0);
+        let step = async || {
+            let body = client.ask(3, &ApiVersionsRequest::default()).await;
+            told = ApiVersionsResponse::decode(3, &body)
+                .unwrap()
+                .throttle_time_ms;
+            1
+        };
+        check_rate(measure(&node, step).await, 20.0);
+        assert!((45..=50).contains(&told), "{told} ms");
+        // However small the quota is, a pause for request time ends after a second.
+        set_quota(&node, None, QuotaKind::Request, Some(1e-300)).await;
+        for _ in 0..3 {
+            let body = client.ask(3, &ApiVersionsRequest::default()).await;
+            assert_eq!(
+                ApiVersionsResponse::decode(3, &body)
+                    .unwrap()
+                    .throttle_time_ms,
+                1000
+            );
+        }
+    });
+}
+
+#[test]
+fn partitions_beyond_the_quota_are_refused_or_waited_for() {
+    let creates = "-s broker.auto.create.topics.enable=true";
+    check_with(creates, |node| async move {
+        set_quota(&node, None, QuotaKind::Mutation, Some(0.5)).await;
+        let topics = [("a", 4), ("b", 4), ("c", 1)];
+        assert_eq!(create(&node, 7, &topics, true).await, (vec![0; 3], 0));
+        // The burst is 5 partitions. The second topic overdraws it by 3, which take 6 seconds.
+        let (codes, told) = create(&node, 7, &topics, false).await;
+        assert_eq!((codes, told), (vec![0, 0, 89], 6000));
+        let (codes, told) = create(&node, 7, &[("a", 4), ("c", 1)], false).await;
+        assert!(codes == [36, 89] && told > 5000, "{codes:?} {told}");
+        let (codes, told) = create(&node, 5, &[("old", 1)], false).await;
+        assert!(codes == [0] && told > 7000, "{codes:?} {told}");
+
+        let delete = DeleteTopicsRequest {
+            topic_names: vec!["a"].into(),
+            ..Default::default()
+        };
+        let body = node.client(0).await.ask(5, &delete).await;
+        let deleted = DeleteTopicsResponse::decode(5, &body).unwrap();
+        assert_eq!(deleted.responses.first().unwrap().error_code.0, 89);
+        let grown = CreatePartitionsTopic {
+            name: "a",
+            count: 5,
+            assignments: None,
+        };
+        let grow = CreatePartitionsRequest {
+            topics: vec![grown].into(),
+            ..Default::default()
+        };
+        let body = node.client(0).await.ask(3, &grow).await;
+        let grown = CreatePartitionsResponse::decode(3, &body).unwrap();
+        assert_eq!(grown.results.first().unwrap().error_code.0, 89);
+
+        let asked = MetadataRequestTopic {
+            name: Some("auto"),
+            ..Default::default()
+        };
+        let lookup = MetadataRequest {
+            topics: Some(vec![asked].into()),
+            allow_auto_topic_creation: true,
+            ..Default::default()
+        };
+        for is_created in [false, true] {
+            node.client(0).await.ask(12, &lookup).await;
+            let found = node
+                .broker(0)
+                .image(|image| image.topic_named("auto").is_some());
+            assert_eq!(found, is_created);
+            node.runtime().sleep(8 * SECOND).await;
+        }
+        assert_eq!(create(&node, 7, &[("c", 1)], false).await, (vec![0], 0));
+    });
+}
+
+#[test]
+fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        let (rt, batch) = (node.runtime(), large_batch());
+        set_quota(&node, Some("another"), QuotaKind::Produce, Some(1.0)).await;
+        let mut client = node.client(0).await;
+        assert_eq!(produce(&mut client, &batch).await, 0);
+        set_quota(&node, Some("test"), QuotaKind::Produce, Some(1.0)).await;
+        assert!(produce(&mut client, &batch).await > 10_000_000);
+        let request = produce_request("t", TopicId::ZERO, 0, &batch);
+        let mut again = node.client(1).await;
+        again.send(9, &request).await;
+        assert_eq!(again.frame().await, None);
+        client.send(9, &request).await;
+        assert!(timeout(rt, 20 * SECOND, client.frame()).await.is_err());
+        set_quota(&node, Some("test"), QuotaKind::Produce, None).await;
+        rt.sleep(2 * SECOND).await;
+        // The first two batches and the one that has waited are there, and the refused one is not.
+        assert_eq!(node.client(1).await.produce("t", 0, &batch).await.1, 3);
+    });
+}
+
+#[test]
+fn a_throttled_connection_does_not_hold_up_a_stop() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        set_quota(&node, None, QuotaKind::Produce, Some(1.0)).await;
+        let mut client = node.client(0).await;
+        assert!(produce(&mut client, &large_batch()).await > 0);
+        let drained = timeout(node.runtime(), SECOND / 2, node.door(0).drain()).await;
+        assert!(drained.is_ok());
+    });
+}

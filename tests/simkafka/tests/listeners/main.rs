@@ -1,0 +1,7 @@
+//! What clients get from the listeners of a node that runs in the simulator, request by request.
+
+mod broker;
+mod fixtures;
+mod kafka;
+mod meter;
+mod native;
