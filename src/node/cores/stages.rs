@@ -26,6 +26,8 @@ use crate::membership::transport::Transport;
 const REGISTER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Between two tries in a cluster.
 const REGISTER_EVERY: Duration = Duration::from_millis(200);
+/// How long the monitor may take to end a node that was removed while it started.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Between two reports of statistics.
 const STATS_EVERY: Duration = Duration::from_secs(1);
 /// Between two looks at [`Plan::split_brain`].
@@ -285,7 +287,13 @@ async fn await_metadata(
         if let Some(desk) = &plan.door.desk {
             desk.attach(broker, &plan.door.access);
         }
-        register(broker, plan).await?;
+        let registered = register(broker, plan).await;
+        if registered.is_err() && is_delisted(broker, plan) {
+            // A removal is no failure. Once the monitor has the members, it notes the removal and ends the node.
+            run_on_core(broker, &plan.core_end);
+            rt.sleep(REMOVAL_WAIT_MAX).await;
+        }
+        registered?;
         run_on_core(broker, &plan.core_end);
         plan.logins
             .run_on_core(broker, plan.door.access.audit())
@@ -383,6 +391,16 @@ async fn register(broker: &Broker, plan: &Plan) -> Result<(), String> {
         },
         _ => unreachable!("a registration is done or not"),
     }
+}
+
+/// Whether the committed metadata has dropped this node's replica.
+fn is_delisted(broker: &Broker, plan: &Plan) -> bool {
+    let mut replicas = plan.voters.iter().chain(&plan.learners);
+    let mine = replicas.find(|replica| replica.node == plan.node.id);
+    broker.image(|image| {
+        let mut listed = image.voters().iter().chain(image.learners());
+        mine.is_some_and(|mine| mine.id < image.next_replica() && !listed.any(|one| one == mine))
+    })
 }
 
 /// Makes this core refuse writes, now or once the node has a rival.

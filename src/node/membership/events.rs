@@ -40,14 +40,21 @@ pub(super) enum Event {
     Alone,
 }
 
-/// Metadata from before this node was let in lacks it too. But its replica's id was not given out then.
+/// Metadata from before this node was let in lacks it too. But its replica's id was not given out then. A later
+/// member that has got this node's id is another node.
 pub(super) fn is_removed(
     identity: Identity,
     member: &Member,
     members: &[MemberInfo],
     next_replica: u64,
 ) -> bool {
-    let is_listed = members.iter().any(|one| one.node == identity.node.0);
+    let is_later = |one: &MemberInfo| {
+        let me = member.me();
+        me.is_some_and(|me| one.replica > me.replica.id && one.incarnation != me.incarnation)
+    };
+    let is_listed = members
+        .iter()
+        .any(|one| one.node == identity.node.0 && !is_later(one));
     !is_listed && member.me().map_or(0, |me| me.replica.id) < next_replica
 }
 
@@ -57,19 +64,14 @@ pub(super) fn standing(identity: Identity, member: &Member, says: &Introduction)
         .founded
         .as_ref()
         .filter(|of| of.cluster == identity.cluster.0)?;
-    match founded
-        .members
-        .iter()
-        .find(|one| one.node == identity.node.0)
-    {
-        // A node that was away may still know an earlier one that had this id. That says nothing of this one.
-        Some(known) if member.me().is_some_and(|me| known.replica < me.replica.id) => None,
-        Some(known) => succeeds(known.incarnation, member.incarnation).then_some(Event::Out),
-        None => {
-            let is_removed = is_removed(identity, member, &founded.members, founded.next_replica);
-            (is_removed && member.me().is_some()).then_some(Event::Removed)
-        }
+    if is_removed(identity, member, &founded.members, founded.next_replica) {
+        return member.me().map(|_| Event::Removed);
     }
+    let mut members = founded.members.iter();
+    let known = members.find(|one| one.node == identity.node.0)?;
+    // The directory of an earlier or later member with this node id says nothing of this one.
+    let is_me = member.me().is_none_or(|me| known.replica == me.replica.id);
+    (is_me && succeeds(known.incarnation, member.incarnation)).then_some(Event::Out)
 }
 
 pub(super) fn news(identity: Identity, member: &Member, heard: &Heard) -> Event {

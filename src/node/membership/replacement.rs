@@ -47,20 +47,37 @@ pub(crate) fn cluster(heard: &Answers) -> Option<Result<(&str, ClusterView), Str
                 ClusterId(founded.cluster)
             )));
         }
-        for told in &founded.members {
-            let mut members = latest.members.iter_mut();
-            match members.find(|member| member.node == told.node) {
-                Some(member) => {
-                    member.is_new &= told.is_new;
-                    if succeeds(told.incarnation, member.incarnation) {
-                        member.incarnation = told.incarnation;
-                    }
-                }
-                None => latest.members.push(told.clone()),
-            }
-        }
+        latest = merge(latest, founded.clone());
     }
     Some(Ok((name, latest)))
+}
+
+/// The view that knows the newest member says who votes.
+///
+/// A node id may be given out again, but a replica's id never is. So two entries with different replicas are different
+/// members, and the later one counts as a whole. A node that took the earlier replica's id would ignore its leader.
+fn merge(one: ClusterView, other: ClusterView) -> ClusterView {
+    let newest = |view: &ClusterView| view.members.iter().map(|member| member.replica).max();
+    let (mut latest, earlier) = match newest(&other) > newest(&one) {
+        true => (other, one),
+        false => (one, other),
+    };
+    for told in earlier.members {
+        let mut members = latest.members.iter_mut();
+        match members.find(|member| member.node == told.node) {
+            // Older versions name no replicas.
+            Some(member) if told.replica == member.replica || told.replica == 0 => {
+                member.is_new &= told.is_new;
+                if succeeds(told.incarnation, member.incarnation) {
+                    member.incarnation = told.incarnation;
+                }
+            }
+            Some(member) if told.replica > member.replica => *member = told,
+            Some(_) => {}
+            None => latest.members.push(told),
+        }
+    }
+    latest
 }
 
 /// The member with a name. Two have it where one has lost its directory and was given up, and has joined as a new one:

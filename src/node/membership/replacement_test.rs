@@ -170,3 +170,24 @@ fn what_cannot_come_true_is_refused() {
         assert!(why.contains(says), "{why}");
     }
 }
+
+/// Node 3 has joined again as a new member, and only one of the others knows that.
+#[test]
+fn nothing_is_taken_over_from_the_earlier_owner_of_a_node_id() {
+    let says = |replica, incarnation| {
+        let mut says = member("a:1", 11, incarnation);
+        let third = &mut says.founded.as_mut().unwrap().members[2];
+        (third.replica, third.is_new) = (replica, replica > 3);
+        says
+    };
+    // The incarnations of different members are random, so either may look like the later one.
+    for (earlier, later) in [(LOST, successor(LOST, 1)), (successor(LOST, 1), LOST)] {
+        let (stale, current) = (says(3, earlier), says(9, later));
+        for (a, b) in [(&stale, &current), (&current, &stale)] {
+            let heard =
+                [("a:1", a), ("b:1", b)].map(|(name, says)| (name.into(), Ok(says.clone())));
+            let (_, founded) = cluster(&Answers::from(heard)).unwrap().unwrap();
+            assert_eq!(Some(founded), current.founded);
+        }
+    }
+}

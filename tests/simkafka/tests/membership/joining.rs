@@ -1,5 +1,9 @@
 //! Nodes that join a cluster, and leave it.
 
+use std::time::Duration;
+
+use futures_lite::future::{block_on, poll_once};
+
 use crate::world::World;
 
 #[test]
@@ -98,4 +102,32 @@ fn a_node_with_the_id_of_a_removed_one_is_heard_after_a_restart() {
         b.is_ready();
         b.is_healthy();
     }
+}
+
+#[test]
+fn a_removed_node_is_told_so_although_another_has_its_id() {
+    let world = World::new();
+    let ([a, b], c) = (world.grown(), world.node());
+    b.kill();
+    a.remove(2);
+    c.join(&format!("{} --node-id 2", a.name()));
+    c.is_ready();
+    b.start("");
+    b.exits(2, "node 2 was removed");
+}
+
+#[test]
+fn a_node_that_is_removed_just_before_it_registers_stays_stopped() {
+    let world = World::new();
+    let ([a], b) = (world.grown(), world.node());
+    b.join(&a.name());
+    let has_metadata = || block_on(poll_once(b.brokers().first()?.ready()));
+    while has_metadata().is_none() {
+        world.sim.step();
+    }
+    // The registration arrives while the removal waits for its commit.
+    a.host.disk(|disk| disk.faults.slowness = 1000);
+    b.host.pause(Duration::from_millis(50));
+    a.remove(2);
+    b.exits(2, "node 2 was removed");
 }
