@@ -1,5 +1,8 @@
 //! The requests of simulated clients, at the versions of Kafka's Java client.
 
+mod shares;
+mod transactions;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,6 +27,11 @@ const OFFSET_FETCH: i16 = 9;
 
 /// The timestamp that asks for the log start.
 const EARLIEST: i64 = -2;
+/// The timestamp that asks for the high watermark.
+const LATEST: i64 = -1;
+
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 
 const WELL_FORMED: &str = "the broker's response is well-formed";
 const ANSWERED: &str = "the response has all that was asked";
@@ -127,9 +135,17 @@ impl Connection {
     }
 
     pub fn log_start(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
+        self.list_offset(partition, EARLIEST)
+    }
+
+    pub fn high_watermark(&self, partition: Partition) -> Call<Result<Offset, ErrorCode>> {
+        self.list_offset(partition, LATEST)
+    }
+
+    fn list_offset(&self, partition: Partition, timestamp: i64) -> Call<Result<Offset, ErrorCode>> {
         let asked = wire::ListOffsetsPartition {
             partition_index: partition.index,
-            timestamp: EARLIEST,
+            timestamp,
             ..Default::default()
         };
         let topic = wire::ListOffsetsTopic {
@@ -185,8 +201,17 @@ impl Connection {
     }
 
     pub fn find_coordinator(&self, group: &str) -> Call<Result<SocketAddr, ErrorCode>> {
+        self.find(GROUP_KEY, group)
+    }
+
+    pub fn find_transaction_coordinator(&self, id: &str) -> Call<Result<SocketAddr, ErrorCode>> {
+        self.find(TRANSACTION_KEY, id)
+    }
+
+    fn find(&self, key_type: i8, key: &str) -> Call<Result<SocketAddr, ErrorCode>> {
         let request = wire::FindCoordinatorRequest {
-            coordinator_keys: vec![group].into(),
+            key_type,
+            coordinator_keys: vec![key].into(),
             ..Default::default()
         };
         self.call(FIND_COORDINATOR, &request, |body| {

@@ -17,6 +17,7 @@ pub use corelog_node::planted;
 pub use corelog_node::{End, Remains};
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{
-    Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce, Refusal, Transactional,
+    Acknowledgement, Acks, Fetch, FetchPart, Fetched, Leader, Metadata, Partition, Produce,
+    Producer, Refusal, ShareFetch, ShareMember, Transactional,
 };
 pub use node::{DIR, SimNode, Stage, on};

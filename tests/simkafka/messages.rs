@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerId, TopicId};
+use corelog_base::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TopicId};
 use corelog_wire::kafka::ErrorCode;
 
 /// Older versions of a request name the topic, and newer ones have its id.
@@ -52,6 +52,14 @@ pub struct Transactional {
     pub has_epochs: bool,
 }
 
+/// The present owner of a transactional id.
+#[derive(Clone, Debug)]
+pub struct Producer {
+    pub within: Transactional,
+    pub id: ProducerId,
+    pub epoch: ProducerEpoch,
+}
+
 pub struct Produce {
     pub acks: Acks,
     pub timeout: Duration,
@@ -80,4 +88,24 @@ pub struct Fetched {
     pub batches: Bytes,
     /// The producer and the first offset of each aborted transaction.
     pub aborted: Vec<(ProducerId, Offset)>,
+}
+
+pub struct ShareMember {
+    pub group: &'static str,
+    pub id: String,
+}
+
+pub struct ShareFetch {
+    pub partition: Partition,
+    pub bytes_max: u64,
+    pub records_max: u64,
+    /// `records_max` also holds within a batch (KIP-1206).
+    pub splits_batches: bool,
+}
+
+/// The numbers are those on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Acknowledgement {
+    Accept = 1,
+    Release = 2,
 }

@@ -1,18 +1,15 @@
 //! What all clients share.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corelog_base::{Monotonic, Offset, ProducerId, Random};
-use corelog_broker::{Isolation, OffsetPart, OffsetQuery, PartitionKey};
+use corelog_base::{Monotonic, Random};
+use corelog_broker::PartitionKey;
 use corelog_cluster::Durability;
-use corelog_coordinator::transactions::Partitions;
-use corelog_coordinator::{Error, Kind, Reply, Request};
 use corelog_history::{Action, History, Key, OperationId, Outcome, Process, Transaction, Value};
 use corelog_rt::{Runtime, Shared};
-use corelog_simkafka::Partition;
+use corelog_simkafka::{ErrorCode, Partition};
 
-use crate::cluster::node::{Handle, Node};
+use crate::cluster::node::Node;
 use crate::cluster::topics::Topic;
 
 #[derive(Clone)]
@@ -35,18 +32,6 @@ pub(in crate::cluster) struct Context {
 
 /// How long a client waits for an answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Clients ask a coordinator again that says so.
-pub(super) fn is_passing(error: Error) -> bool {
-    matches!(
-        error,
-        Error::Loading
-            | Error::NotCoordinator
-            | Error::Unavailable
-            | Error::TimedOut
-            | Error::ConcurrentTransactions
-    )
-}
 
 impl Context {
     pub(in crate::cluster) fn invoke(&self, process: Process, action: Action) -> OperationId {
@@ -92,7 +77,7 @@ impl Context {
     }
 
     /// A client that is refused a connection tries the next node at once.
-    fn serving_node(&self, random: &mut Random) -> Node {
+    pub(super) fn serving_node(&self, random: &mut Random) -> Node {
         let first = random.below(self.nodes.len() as u64) as usize;
         let mut all = self.nodes[first..].iter().chain(&self.nodes[..first]);
         let found = all.find(|node| node.is_serving());
@@ -152,79 +137,19 @@ impl Context {
         );
     }
 
-    /// The high watermark of a partition; None if nobody tells it now.
-    pub(super) async fn end(&self, key: Key, random: &mut Random) -> Option<Offset> {
-        let part = OffsetPart {
-            key: self.key(key),
-            isolation: Isolation::Uncommitted,
-            leader_epoch: None,
-            query: OffsetQuery::Latest,
-        };
-        let node = self.pick(key, random);
-        let ask = |broker: Handle| async move { broker.list_offsets(vec![part]).await };
-        let found = node.call(&self.rt, PATIENCE, ask).await?;
-        Some(found.into_iter().next()?.ok()?.offset)
-    }
-
-    /// The partition of the internal topic that has a group's offsets.
-    pub(super) async fn offsets_partition(
-        &self,
-        group: &str,
-        random: &mut Random,
-    ) -> Result<Partitions, Error> {
-        let group = group.to_owned();
-        let find = |broker: Handle| async move {
-            broker.coordinator_partition(Kind::Groups, &group).await
-        };
-        let node = self.any_node(random);
-        let found = node.call(&self.rt, PATIENCE, find).await;
-        let partition = found.ok_or(Error::TimedOut)??.partition.0;
-        let topic = Kind::Groups.topic().to_owned();
-        Ok(Partitions::from([(topic, BTreeSet::from([partition]))]))
-    }
-
-    /// The topic's name and the partition.
-    pub(super) fn name(&self, key: Key) -> (String, i32) {
-        let name = self.topics[key.0 as usize].name.to_owned();
-        (name, self.key(key).partition.0)
-    }
-
-    /// An id that nobody else has; None if the cluster is healed before anybody has given one.
-    pub(super) async fn producer_id(&self, random: &mut Random) -> Option<ProducerId> {
-        while !self.is_ending() {
-            let node = self.any_node(random);
-            let ask = |broker: Handle| async move { broker.producer_id().await };
-            if let Some(Ok((id, _))) = node.call(&self.rt, PATIENCE, ask).await {
-                return Some(id);
+    /// Whether a client asks a coordinator again after this error.
+    pub(super) fn is_passing(&self, code: ErrorCode) -> bool {
+        match code {
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::NOT_COORDINATOR
+            | ErrorCode::CONCURRENT_TRANSACTIONS => true,
+            // One of several nodes may not have heard of the topic yet.
+            ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                self.nodes.len() > 1
             }
-            self.rest(random).await;
+            _ => false,
         }
-        None
-    }
-
-    /// Asks the coordinator of `of`. Who does not find it is told to ask again.
-    pub(super) async fn coordinate(
-        &self,
-        kind: Kind,
-        of: &str,
-        request: Request,
-        random: &mut Random,
-    ) -> Result<Reply, Error> {
-        let any = self.serving_node(random);
-        let of = of.to_owned();
-        let key = of.clone();
-        let find = |broker: Handle| async move { broker.coordinator(kind, &key).await };
-        let found = any.call(&self.rt, PATIENCE, find).await;
-        let leader = found.ok_or(Error::TimedOut)??.leader;
-        let node = self.nodes.iter().find(|node| Some(node.id) == leader);
-        let ask =
-            |broker: Handle| async move { broker.coordinate(kind, &of, request, PATIENCE).await };
-        // A client remembers its coordinator, and so it may ask a node that was replaced.
-        let is_outdated = self.nodes.len() > 1 && random.chance(100);
-        let node = if is_outdated { Some(&any) } else { node };
-        let node = node.ok_or(Error::NotCoordinator)?;
-        let told = node.call(&self.rt, PATIENCE, ask).await;
-        told.unwrap_or(Err(Error::TimedOut))
     }
 
     pub(super) async fn rest(&self, random: &mut Random) {

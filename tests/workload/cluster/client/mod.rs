@@ -1,11 +1,11 @@
 //! Clients of the brokers, which behave as real ones do.
 //!
-//! Each is a task on the clients' machine. What it does and sees goes into the history. Records are produced, fetched
-//! and deleted over Kafka's protocol, through the product's listener and handlers. Coordinators are asked through the
-//! broker's handle.
+//! Each is a task on the clients' machine. What it does and sees goes into the history. All requests go over
+//! Kafka's protocol, through the product's listener and handlers. Only a partition's leader is read from some node's memory.
 
 mod consumer;
 mod context;
+mod coordinator;
 mod intruder;
 mod lane;
 #[cfg(test)]

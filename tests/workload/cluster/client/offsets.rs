@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{LeaderEpoch, Offset, Random};
-use corelog_coordinator::groups::{
-    Commit, CommitPartition, CommitTopic, Fetch, Membership, Reply, Request, TransactionalCommit,
-};
-use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
+use corelog_base::{Offset, Random};
 use corelog_history::{Key, Process};
+use corelog_simkafka::{Connection, ErrorCode, Producer};
 
-use super::context::{Context, is_passing};
+use super::context::Context;
+use super::coordinator::{Coordinator, Subject};
 
 /// Where nothing was committed.
 const NONE: i64 = -1;
@@ -17,6 +15,7 @@ const NONE: i64 = -1;
 /// A group without members: only one client commits for it.
 pub(super) struct Offsets {
     pub group: String,
+    coordinator: Coordinator,
     next: i64,
     /// Which offsets a partition may have: the last that was acknowledged, and later ones of which
     /// nobody knows.
@@ -26,9 +25,11 @@ pub(super) struct Offsets {
 }
 
 impl Offsets {
-    pub(super) fn new(process: Process) -> Self {
+    pub(super) fn new(cx: &Context, process: Process, random: &mut Random) -> Self {
+        let group = format!("group {}", process.0);
         Self {
-            group: format!("group {}", process.0),
+            coordinator: Coordinator::new(cx, Subject::Group(group.clone()), random),
+            group,
             next: 0,
             possible: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -40,74 +41,36 @@ impl Offsets {
         possible.or_insert_with(|| BTreeSet::from([NONE]))
     }
 
-    async fn ask(
-        &self,
-        cx: &Context,
-        request: Request,
-        random: &mut Random,
-    ) -> Result<Reply, Error> {
-        let asked = Asked::Group(request);
-        let told = cx.coordinate(Kind::Groups, &self.group, asked, random);
-        match told.await? {
-            Answer::Group(reply) => Ok(reply),
-            _ => unreachable!("a coordinator of groups answers about them"),
-        }
-    }
-
-    /// The next offset for a partition, higher than all before.
-    fn commit_to(&mut self, cx: &Context, key: Key) -> (Commit, i64) {
+    /// Higher than all before.
+    fn next_offset(&mut self) -> Offset {
         self.next += 1;
-        let (name, partition) = cx.name(key);
-        let partition = CommitPartition {
-            partition,
-            offset: Offset(self.next),
-            leader_epoch: LeaderEpoch::UNKNOWN,
-            metadata: String::new(),
-        };
-        let commit = Commit {
-            group: self.group.clone(),
-            membership: Membership {
-                generation: -1,
-                ..Membership::default()
-            },
-            retention_ms: None,
-            topics: vec![CommitTopic {
-                name,
-                id: cx.key(key).topic,
-                partitions: vec![partition],
-            }],
-        };
-        (commit, self.next)
+        Offset(self.next)
     }
 
-    pub(super) async fn commit(&mut self, cx: &Context, key: Key, random: &mut Random) {
-        let (commit, offset) = self.commit_to(cx, key);
-        let answer = self.ask(cx, Request::Commit(commit), random).await;
-        match answer.and_then(only) {
-            Ok(()) => *self.possible(key) = BTreeSet::from([offset]),
-            Err(error) => {
-                assert!(is_passing(error), "an offset is not committed: {error}");
-                self.possible(key).insert(offset);
-            }
+    async fn commit(&mut self, cx: &Context, key: Key) {
+        let offset = self.next_offset();
+        let commit = |to: &Connection| to.commit_offset(&self.group, cx.partition(key), offset);
+        if let Some(told) = self.coordinator.ask(commit).await {
+            assert_eq!(told, Ok(()), "an offset is not committed");
+            self.possible(key).clear();
         }
+        self.possible(key).insert(offset.0);
     }
 
-    /// Commits in a transaction that the group's partition has joined.
+    /// Commits in the producer's open transaction.
     ///
     /// # Errors
-    /// What the coordinator says. Clients ask again after some of it.
+    /// The coordinator's final refusal.
     pub(super) async fn commit_within(
         &mut self,
         cx: &Context,
         key: Key,
-        producer: Producer,
-        random: &mut Random,
-    ) -> Result<(), Error> {
-        let (commit, offset) = self.commit_to(cx, key);
-        let commit = TransactionalCommit { producer, commit };
-        let request = Request::TransactionalCommit(commit);
-        self.ask(cx, request, random).await.and_then(only)?;
-        self.pending.insert(key, offset);
+        producer: &Producer,
+    ) -> Result<(), ErrorCode> {
+        let (offset, group, partition) = (self.next_offset(), &self.group, cx.partition(key));
+        let commit = |to: &Connection| to.commit_offset_within(producer, group, partition, offset);
+        self.coordinator.insist(commit).await?;
+        self.pending.insert(key, offset.0);
         Ok(())
     }
 
@@ -142,49 +105,25 @@ impl Offsets {
         *self.possible(key) = BTreeSet::from([found]);
     }
 
-    async fn fetch(&self, cx: &Context, key: Key, random: &mut Random) -> i64 {
+    async fn fetch(&mut self, cx: &Context, key: Key, random: &mut Random) -> i64 {
+        let fetch = |to: &Connection| to.committed_offset(&self.group, cx.partition(key));
         loop {
-            let (name, partition) = cx.name(key);
-            let fetch = Fetch {
-                group: self.group.clone(),
-                membership: None,
-                topics: Some(vec![(name, vec![partition])]),
-                require_stable: true,
-            };
-            let found = match self.ask(cx, Request::Fetch(fetch), random).await {
-                Ok(Reply::Fetched(topics)) => {
-                    let mut all = topics.into_iter().flat_map(|topic| topic.partitions);
-                    all.next().expect("one for each partition").1
-                }
-                Ok(_) => unreachable!("a question for offsets is answered by them"),
-                Err(error) => Err(error),
-            };
-            match found {
-                Ok(found) => return found.map_or(NONE, |found| found.offset.0),
-                Err(error) => {
-                    let is_later = is_passing(error) || error == Error::UnstableOffset;
-                    assert!(is_later, "an offset is not told: {error}");
-                    cx.rest(random).await;
-                }
+            match self.coordinator.insist(fetch).await {
+                Ok(found) => return found.0,
+                Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => cx.rest(random).await,
+                Err(code) => panic!("an offset is not told: {code}"),
             }
         }
     }
 }
 
-fn only(reply: Reply) -> Result<(), Error> {
-    match reply {
-        Reply::Partitions(all) => all.into_iter().collect(),
-        _ => unreachable!("a commit is answered for each partition"),
-    }
-}
-
 /// Commits offsets outside of transactions, and looks at them now and then.
 pub(in crate::cluster) async fn commit(cx: Context, process: Process, mut random: Random) {
-    let mut offsets = Offsets::new(process);
+    let mut offsets = Offsets::new(&cx, process, &mut random);
     while !cx.is_ending() {
         let key = cx.any_key(&mut random);
-        offsets.commit(&cx, key, &mut random).await;
-        if random.chance(100) {
+        offsets.commit(&cx, key).await;
+        if random.chance(30) {
             offsets.check(&cx, &mut random).await;
         } else if random.chance(500) {
             // A coordinator that was replaced a moment ago would lack just this one.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, Random};
 use corelog_rt::timeout;
-use corelog_simkafka::{Answer, Call, Connection};
+use corelog_simkafka::{Answer, Call, Connection, ErrorCode};
 
 use super::context::{Context, PATIENCE};
 use crate::cluster::node::Node;
@@ -58,6 +58,18 @@ impl Sessions {
             self.close(node.id);
         }
         answer
+    }
+
+    /// Asks some node once. None if it doesn't answer, or has an error that passes.
+    pub(super) async fn ask_any<T: 'static>(
+        &mut self,
+        cx: &Context,
+        random: &mut Random,
+        request: impl FnOnce(&Connection) -> Call<Result<T, ErrorCode>>,
+    ) -> Option<T> {
+        let told = self.ask(cx, &cx.serving_node(random), request).await?.told;
+        let check = |code: &ErrorCode| assert!(code.is_retriable(), "a client is told: {code}");
+        told.inspect_err(check).ok()
     }
 }
 

@@ -1,32 +1,26 @@
 //! Members of a share group: each record goes to one of them, and to no other once it is done with.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::ops::RangeInclusive;
 
-use corelog_base::{Offset, Random};
-use corelog_broker::{Error, FetchPart, FetchRequest, Fetched, Isolation};
-use corelog_coordinator::shares::{
-    Acknowledge, Acquire, Acquired, Batch, ConnectionId, Key as Place, Mode, Next, Reply, Request,
-    Verdicts,
-};
-use corelog_coordinator::{Error as Told, Kind, Reply as Answer, Request as Asked};
+use corelog_base::{Monotonic, Random};
 use corelog_history::{Key, Process};
-use corelog_record::batches;
 use corelog_rt::Shared;
+use corelog_simkafka::{Acknowledgement, Connection, ErrorCode, ShareFetch, ShareMember};
 
-use super::context::{Context, PATIENCE, is_passing};
-use crate::cluster::node::Handle;
+use super::context::Context;
+use super::coordinator::{Coordinator, Subject};
+use super::sessions::Sessions;
+use crate::cluster::node::Node;
 
 const GROUP: &str = "sharers";
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
 
 /// What the group's members know together, by partition.
 #[derive(Default)]
 pub(in crate::cluster) struct Deliveries {
     delivered: BTreeMap<Key, BTreeSet<i64>>,
-    /// The broker has confirmed that these are done with.
-    accepted: BTreeMap<Key, BTreeSet<i64>>,
+    /// When the broker has confirmed that each of these is done with.
+    accepted: BTreeMap<(Key, i64), Monotonic>,
 }
 
 impl Deliveries {
@@ -34,22 +28,31 @@ impl Deliveries {
         let delivered = self.delivered.get(&key);
         delivered.is_some_and(|delivered| delivered.contains(&offset))
     }
-}
 
-/// What a look at a partition came to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Look {
-    Found,
-    /// Everything was delivered, and done with or given up.
-    AtEnd,
-    /// Others hold something, or nobody answers.
-    Later,
+    /// The answer to a fetch may be on its way for longer than its locks last. So only what was accepted before the fetch was
+    /// `sent` must not be in it.
+    fn deliver(&mut self, key: Key, acquired: &[RangeInclusive<i64>], sent: Monotonic) {
+        for offset in acquired.iter().cloned().flatten() {
+            let accepted = self.accepted.get(&(key, offset));
+            let is_open = accepted.is_none_or(|at| *at > sent);
+            assert!(is_open, "{key:?}: {offset} is done with, and comes again");
+            self.delivered.entry(key).or_default().insert(offset);
+        }
+    }
+
+    fn accept(&mut self, key: Key, acquired: &[RangeInclusive<i64>], at: Monotonic) {
+        for offset in acquired.iter().cloned().flatten() {
+            let before = self.accepted.insert((key, offset), at);
+            assert_eq!(before, None, "{key:?}: {offset} is accepted twice");
+        }
+    }
 }
 
 struct Sharer {
     cx: Context,
-    member: String,
-    connection: ConnectionId,
+    member: ShareMember,
+    coordinator: Coordinator,
+    sessions: Sessions,
     random: Random,
     deliveries: Shared<Deliveries>,
 }
@@ -59,12 +62,25 @@ pub(in crate::cluster) async fn share(
     cx: Context,
     process: Process,
     deliveries: Shared<Deliveries>,
-    random: Random,
+    mut random: Random,
 ) {
+    let mut sessions = Sessions::default();
+    let configure = |to: &Connection| to.share_from_earliest(GROUP);
+    while sessions
+        .ask_any(&cx, &mut random, configure)
+        .await
+        .is_none()
+    {
+        cx.rest(&mut random).await;
+    }
     let mut sharer = Sharer {
         cx: cx.clone(),
-        member: format!("sharer {}", process.0),
-        connection: ConnectionId(u64::from(process.0)),
+        member: ShareMember {
+            group: GROUP,
+            id: format!("sharer {}", process.0),
+        },
+        coordinator: Coordinator::new(&cx, Subject::Group(GROUP.into()), &mut random),
+        sessions,
         random,
         deliveries,
     };
@@ -75,192 +91,94 @@ pub(in crate::cluster) async fn share(
         .collect();
     while !cx.is_written() {
         let key = keys[sharer.random.below(keys.len() as u64) as usize];
-        sharer.look(key).await;
-        for _ in 0..sharer.random.below(6) {
+        sharer.poll(key).await;
+        for _ in 0..sharer.random.below(8) {
             cx.rest(&mut sharer.random).await;
         }
     }
     for key in keys {
-        while sharer.look(key).await != Look::AtEnd {
+        while sharer.poll(key).await || !sharer.is_through(key).await {
             cx.rest(&mut sharer.random).await;
         }
     }
 }
 
 impl Sharer {
-    fn place(&self, key: Key) -> Place {
-        let found = self.cx.key(key);
-        Place {
-            group: GROUP.into(),
-            topic: found.topic,
-            partition: found.partition.0,
-        }
-    }
-
-    async fn ask(&mut self, key: Key, request: Request) -> Result<Reply, Told> {
-        let of = self.place(key).coordinator_key();
-        let asked = Asked::Share(request);
-        let told = self
-            .cx
-            .coordinate(Kind::ShareState, &of, asked, &mut self.random);
-        match told.await? {
-            Answer::Share(reply) => Ok(reply),
-            _ => unreachable!("a coordinator of share groups answers about them"),
-        }
-    }
-
-    /// As the door looks for records that somebody may have.
-    async fn look(&mut self, key: Key) -> Look {
-        match self.try_look(key).await {
-            Ok(look) => look,
-            Err(error) => {
-                assert!(is_passing(error), "no records are shared: {error}");
-                Look::Later
-            }
-        }
-    }
-
-    async fn try_look(&mut self, key: Key) -> Result<Look, Told> {
-        let place = self.place(key);
-        let mut log_start = Offset(0);
-        loop {
-            let next = Request::Next(Next {
-                key: place.clone(),
-                log_start,
-            });
-            let offset = match self.ask(key, next).await? {
-                Reply::Next(Some(offset)) => offset,
-                Reply::Next(None) => return Ok(Look::Later),
-                _ => {
-                    let begin = Request::Begin {
-                        key: place.clone(),
-                        start: Offset(0),
-                    };
-                    self.ask(key, begin).await?;
-                    continue;
-                }
-            };
-            let fetched = match self.fetch(key, offset).await {
-                Some(Ok(fetched)) => fetched,
-                Some(Err(Error::OffsetOutOfRange { start, .. })) if offset < start => {
-                    log_start = start;
-                    continue;
-                }
-                _ => return Ok(Look::Later),
-            };
-            if fetched.batches.is_empty() {
-                let is_end = offset >= fetched.high_watermark;
-                return self.is_free(key, is_end).await;
-            }
-            let acquire = Request::Acquire(Acquire {
-                key: place.clone(),
-                member: self.member.clone(),
-                connection: self.connection,
-                from: offset,
-                batches: spans(&fetched),
-                records_max: 1 + self.random.below(50) as u32,
-                mode: match self.random.chance(500) {
-                    true => Mode::Batches,
-                    false => Mode::Records,
-                },
-            });
-            return match self.ask(key, acquire).await? {
-                Reply::Acquired(acquired) if !acquired.is_empty() => {
-                    self.take(key, &acquired).await;
-                    Ok(Look::Found)
-                }
-                _ => Ok(Look::Later),
-            };
-        }
-    }
-
-    /// Nothing new is there. The group is through once nobody holds anything of what was.
-    async fn is_free(&mut self, key: Key, is_end: bool) -> Result<Look, Told> {
-        let read = Request::Read(self.place(key));
-        let Reply::Position(position) = self.ask(key, read).await? else {
-            return Ok(Look::Later);
+    /// Fetches once. False if the member gets no records.
+    async fn poll(&mut self, key: Key) -> bool {
+        let (cx, random) = (&self.cx, &mut self.random);
+        let fetch = ShareFetch {
+            partition: cx.partition(key),
+            bytes_max: 1 + random.below(20_000),
+            records_max: 1 + random.below(50),
+            splits_batches: random.chance(500),
         };
-        let place = self.cx.end(key, &mut self.random).await;
-        match is_end && place == Some(position.start) {
-            true => Ok(Look::AtEnd),
-            false => Ok(Look::Later),
-        }
+        let (node, sent) = (cx.pick(key, random), cx.rt.now());
+        let fetch = |to: &Connection| to.share_fetch(&self.member, &fetch);
+        let answer = self.sessions.ask(cx, &node, fetch).await;
+        let acquired = answer.and_then(|answer| unless_refused(cx, answer.told));
+        let Some(acquired) = acquired.filter(|acquired| !acquired.is_empty()) else {
+            return false;
+        };
+        self.deliveries
+            .with(|all| all.deliver(key, &acquired, sent));
+        self.acknowledge(&node, key, &acquired).await;
+        true
     }
 
-    async fn fetch(&mut self, key: Key, offset: Offset) -> Option<Result<Fetched, Error>> {
-        let bytes_max = 1 + self.random.below(20_000);
-        let part = FetchPart {
-            key: self.cx.key(key),
-            offset,
-            leader_epoch: None,
-            bytes_max,
+    /// Accepts what came, gives it back, hangs up, or lets the locks expire.
+    async fn acknowledge(&mut self, node: &Node, key: Key, acquired: &[RangeInclusive<i64>]) {
+        let verdict = match self.random.below(100) {
+            _ if self.cx.is_written() => Acknowledgement::Accept,
+            0..4 => return,
+            4..6 => return self.sessions.close(node.id),
+            6..25 => Acknowledgement::Release,
+            _ => Acknowledgement::Accept,
         };
-        let request = FetchRequest {
-            source: corelog_broker::Source::Leader,
-            isolation: Isolation::Uncommitted,
-            wait_max: Duration::ZERO,
-            bytes_min: 0,
-            bytes_max,
-            parts: vec![part],
-        };
-        let node = self.cx.pick(key, &mut self.random);
-        let ask = |broker: Handle| async move { broker.fetch(request).await };
-        let answers = node.call(&self.cx.rt, PATIENCE, ask).await?;
-        answers.into_iter().next()
-    }
-
-    /// Accepts what came, gives it back, or is never heard of again.
-    async fn take(&mut self, key: Key, acquired: &[Acquired]) {
-        let offsets = acquired.iter().flat_map(|a| a.first.0..=a.last.0);
-        self.deliveries.with(|deliveries| {
-            let accepted = deliveries.accepted.entry(key).or_default();
-            let twice: Vec<i64> = offsets.clone().filter(|o| accepted.contains(o)).collect();
-            assert!(
-                twice.is_empty(),
-                "{key:?}: {twice:?} are done with, and come again"
-            );
-            deliveries.delivered.entry(key).or_default().extend(offsets);
+        let asked = self.sessions.ask(&self.cx, node, |to| {
+            to.share_acknowledge(&self.member, self.cx.partition(key), acquired, verdict)
         });
-        let is_ending = self.cx.is_written();
-        if !is_ending && self.random.chance(50) {
-            return;
+        if let Some(answer) = asked.await
+            && answer.told.is_ok()
+            && verdict == Acknowledgement::Accept
+        {
+            self.deliveries
+                .with(|all| all.accept(key, acquired, answer.at));
         }
-        let verdict = match is_ending || self.random.chance(800) {
-            true => ACCEPT,
-            false => RELEASE,
+    }
+
+    /// Whether every record was delivered, and is done with or given up.
+    async fn is_through(&mut self, key: Key) -> bool {
+        let (cx, partition) = (&self.cx, self.cx.partition(key));
+        let describe = |to: &Connection| to.share_start(GROUP, partition);
+        let start = self.coordinator.insist(describe).await;
+        // Fetches need no assignment, but only a group that somebody has joined can be described.
+        if start == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
+            let join = |to: &Connection| to.join_share_group(&self.member, partition.name);
+            assert_eq!(self.coordinator.insist(join).await, Ok(()));
+            return false;
+        }
+        let Some(start) = unless_refused(cx, start) else {
+            return false;
         };
-        for acquired in acquired {
-            let verdicts = Verdicts {
-                first: acquired.first,
-                last: acquired.last,
-                types: vec![verdict],
-            };
-            let acknowledge = Request::Acknowledge(Acknowledge {
-                key: self.place(key),
-                member: self.member.clone(),
-                batches: vec![verdicts],
-            });
-            let answer = self.ask(key, acknowledge).await;
-            if verdict == ACCEPT && matches!(answer, Ok(Reply::Done)) {
-                let offsets = acquired.first.0..=acquired.last.0;
-                self.deliveries.with(|deliveries| {
-                    deliveries.accepted.entry(key).or_default().extend(offsets);
-                });
-            }
-        }
+        let node = cx.pick(key, &mut self.random);
+        let end = self
+            .sessions
+            .ask(cx, &node, |to| to.high_watermark(partition));
+        end.await.is_some_and(|end| end.told == Ok(start))
     }
 }
 
-/// Where the batches are that were read.
-fn spans(fetched: &Fetched) -> Vec<Batch> {
-    let bytes = fetched.batches.concat();
-    let spans = batches(&bytes).map(|batch| {
-        let (header, _) = batch.expect("whole batches");
-        Batch {
-            first: header.base_offset,
-            last: header.last_offset(),
-            control: header.attributes.is_control(),
-        }
-    });
-    spans.collect()
+/// None if the coordinator or the partition's leader is to be asked again.
+fn unless_refused<T>(cx: &Context, told: Result<T, ErrorCode>) -> Option<T> {
+    match told {
+        Ok(told) => Some(told),
+        Err(
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+            | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::REQUEST_TIMED_OUT,
+        ) => None,
+        Err(code) if cx.is_passing(code) => None,
+        Err(code) => panic!("no records are shared: {code}"),
+    }
 }

@@ -1,31 +1,28 @@
 //! A producer that writes in transactions, of the older protocol or with an epoch for each.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use corelog_base::{ProducerEpoch, Random};
-use corelog_coordinator::transactions::{Add, End, Init, Partitions, Protocol, Reply, Request};
-use corelog_coordinator::{Error, Kind, Producer, Reply as Answer, Request as Asked};
+use corelog_base::{ProducerEpoch, ProducerId, Random};
 use corelog_history::{Action, Key, Outcome, Process, Transaction};
-use corelog_simkafka::Transactional;
+use corelog_simkafka::{Connection, ErrorCode, Producer, Transactional};
 
-use super::context::{Context, is_passing};
+use super::context::Context;
+use super::coordinator::{Coordinator, Subject};
 use super::offsets::Offsets;
 use super::sender::Sender;
 
 /// Until the cluster is healed. What is open then is ended, or left to its time-out.
 pub(in crate::cluster) async fn transact(cx: Context, process: Process, mut random: Random) {
-    let Some(id) = cx.producer_id(&mut random).await else {
-        return;
-    };
-    let protocol = match random.chance(500) {
-        true => Protocol::Classic,
-        false => Protocol::Epochs,
-    };
+    let id = format!("transactor {}", process.0);
     let mut transactor = Transactor {
-        offsets: Offsets::new(process),
-        id: format!("transactor {}", process.0),
-        protocol,
-        sender: Sender::new(cx, process, random, id),
+        offsets: Offsets::new(&cx, process, &mut random),
+        coordinator: Coordinator::new(&cx, Subject::Transactions(id.clone()), &mut random),
+        within: Transactional {
+            id,
+            has_epochs: random.chance(500),
+        },
+        sender: Sender::new(cx, process, random, ProducerId::NONE),
     };
     while let Some(producer) = transactor.init().await {
         transactor.sender.begin(producer.id, producer.epoch.0);
@@ -45,9 +42,8 @@ struct Transactor {
     sender: Sender,
     /// Of a group whose offsets it commits with what it writes.
     offsets: Offsets,
-    /// The transactional id.
-    id: String,
-    protocol: Protocol,
+    coordinator: Coordinator,
+    within: Transactional,
 }
 
 impl Transactor {
@@ -64,18 +60,9 @@ impl Transactor {
 
     fn producer(&self) -> Producer {
         Producer {
+            within: self.within.clone(),
             id: self.sender.id,
             epoch: ProducerEpoch(self.sender.epoch),
-        }
-    }
-
-    async fn ask(&mut self, request: Request) -> Result<Reply, Error> {
-        let (cx, random) = (self.sender.cx.clone(), &mut self.sender.random);
-        let asked = Asked::Transaction(request);
-        let told = cx.coordinate(Kind::Transactions, &self.id, asked, random);
-        match told.await? {
-            Answer::Transaction(reply) => Ok(reply),
-            _ => unreachable!("a coordinator of transactions answers about them"),
         }
     }
 
@@ -84,17 +71,10 @@ impl Transactor {
     async fn init(&mut self) -> Option<Producer> {
         let cx = self.cx();
         while !cx.is_ending() {
-            let fresh = cx.producer_id(&mut self.sender.random).await?;
-            let init = Request::Init(Init {
-                id: self.id.clone(),
-                timeout_ms: 1_000 + self.sender.random.below(9_000) as i32,
-                current: None,
-                fresh,
-            });
-            match self.ask(init).await {
-                Ok(Reply::Producer(producer)) => return Some(producer),
-                Ok(_) => unreachable!("a producer gets its id"),
-                Err(error) => assert!(is_passing(error), "no transactional id: {error}"),
+            let timeout = Duration::from_millis(1_000 + self.sender.random.below(9_000));
+            let init = |to: &Connection| to.init_transactions(&self.within, timeout);
+            if let Some(told) = self.coordinator.ask(init).await {
+                return Some(told.expect("a producer gets its transactional id"));
             }
             cx.rest(&mut self.sender.random).await;
         }
@@ -108,11 +88,7 @@ impl Transactor {
             return false;
         }
         let transaction = cx.next_transaction();
-        let within = Transactional {
-            id: self.id.clone(),
-            has_epochs: self.protocol == Protocol::Epochs,
-        };
-        self.sender.within = Some((transaction, within));
+        self.sender.within = Some((transaction, self.within.clone()));
         let goes_well = self.write().await;
         if self.sender.random.chance(80) {
             // It has crashed, or hangs.
@@ -131,7 +107,7 @@ impl Transactor {
         self.sender.within = None;
         match next {
             // What was given up has left gaps in the sequences.
-            Some(_) if self.protocol == Protocol::Classic => committed,
+            Some(_) if !self.within.has_epochs => committed,
             Some(next) => {
                 self.sender.begin(next.id, next.epoch.0);
                 true
@@ -147,10 +123,10 @@ impl Transactor {
         for _ in 0..1 + self.sender.random.below(6) {
             let key = cx.any_key(&mut self.sender.random);
             let is_new = keys.insert(key);
-            if is_new && self.protocol == Protocol::Classic {
-                let (topic, partition) = cx.name(key);
-                let partitions = Partitions::from([(topic, BTreeSet::from([partition]))]);
-                if !self.add(partitions).await {
+            if is_new && !self.within.has_epochs {
+                let producer = self.producer();
+                let add = |to: &Connection| to.add_partition(&producer, cx.partition(key));
+                if !goes_on(self.coordinator.insist(add).await) {
                     return false;
                 }
             }
@@ -168,54 +144,13 @@ impl Transactor {
         !self.sender.is_doomed
     }
 
-    /// Names partitions to the coordinator, as older clients do before they write to them. False if the
-    /// transaction is over.
-    async fn add(&mut self, partitions: Partitions) -> bool {
-        let cx = self.cx();
-        loop {
-            let add = Request::Add(Add {
-                id: self.id.clone(),
-                producer: self.producer(),
-                protocol: self.protocol,
-                partitions: partitions.clone(),
-            });
-            match self.ask(add).await {
-                Ok(_) => return true,
-                Err(error) if is_passing(error) => cx.rest(&mut self.sender.random).await,
-                Err(error) => {
-                    assert_eq!(error, Error::ProducerFenced, "its time was over");
-                    return false;
-                }
-            }
-        }
-    }
-
     /// Commits an offset of the group in the transaction. False if that is over.
     async fn commit_offset(&mut self) -> bool {
         let (cx, producer) = (self.cx(), self.producer());
-        let random = &mut self.sender.random;
-        let key = cx.any_key(random);
-        let partitions = loop {
-            match cx.offsets_partition(&self.offsets.group, random).await {
-                Ok(partitions) => break partitions,
-                Err(_) => cx.rest(random).await,
-            }
-        };
-        if !self.add(partitions).await {
-            return false;
-        }
-        let random = &mut self.sender.random;
-        loop {
-            let committed = self.offsets.commit_within(&cx, key, producer, random);
-            match committed.await {
-                Ok(()) => return true,
-                Err(error) if is_passing(error) => cx.rest(random).await,
-                Err(error) => {
-                    assert_eq!(error, Error::ProducerFenced, "its time was over");
-                    return false;
-                }
-            }
-        }
+        let key = cx.any_key(&mut self.sender.random);
+        let add = |to: &Connection| to.add_offsets(&producer, &self.offsets.group);
+        let is_added = self.within.has_epochs || goes_on(self.coordinator.insist(add).await);
+        is_added && goes_on(self.offsets.commit_within(&cx, key, &producer).await)
     }
 
     /// What to go on with; None if the coordinator has ended the transaction by time.
@@ -226,32 +161,25 @@ impl Transactor {
             committed,
         };
         let operation = cx.invoke(self.sender.process, end);
-        loop {
-            let end = Request::End(End {
-                id: self.id.clone(),
-                producer: self.producer(),
-                protocol: self.protocol,
-                committed,
-                fresh: None,
-            });
-            match self.ask(end).await {
-                Ok(Reply::Producer(next)) => {
-                    cx.complete(operation, Outcome::Done);
-                    return Some(next);
-                }
-                Ok(_) => unreachable!("an end is answered by a producer"),
-                Err(error) if is_passing(error) => cx.rest(&mut self.sender.random).await,
-                // Had an earlier attempt gone through, this one would have been told so.
-                Err(error) => {
-                    let is_over = matches!(
-                        error,
-                        Error::ProducerFenced | Error::InvalidTransactionState
-                    );
-                    assert!(is_over, "a transaction does not end: {error}");
-                    cx.complete(operation, Outcome::Failed);
-                    return None;
-                }
-            }
-        }
+        let producer = self.producer();
+        let end = |to: &Connection| to.end_transaction(&producer, committed);
+        let told = self.coordinator.insist(end).await;
+        let outcome = match told {
+            Ok(_) => Outcome::Done,
+            // Had an earlier attempt gone through, this one would have been told so.
+            Err(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_TXN_STATE) => Outcome::Failed,
+            Err(code) => panic!("a transaction does not end: {code}"),
+        };
+        cx.complete(operation, outcome);
+        told.ok()
+    }
+}
+
+/// False if the coordinator has ended the transaction by time.
+fn goes_on(told: Result<(), ErrorCode>) -> bool {
+    match told {
+        Ok(()) => true,
+        Err(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH) => false,
+        Err(code) => panic!("a transaction that keeps the rules is told: {code}"),
     }
 }

@@ -1,0 +1,158 @@
+//! The requests of share groups (KIP-932). Each fetch opens a new session, in which one acknowledgement may follow.
+
+use std::ops::RangeInclusive;
+
+use corelog_base::Offset;
+use corelog_wire::kafka::{self as wire, ErrorCode};
+
+use super::{ANSWERED, WELL_FORMED, checked};
+use crate::{Acknowledgement, Call, Connection, Partition, ShareFetch, ShareMember};
+
+const ALTER_CONFIGS: i16 = 1;
+const HEARTBEAT: i16 = 1;
+const FETCH: i16 = 2;
+const ACKNOWLEDGE: i16 = 2;
+const DESCRIBE_OFFSETS: i16 = 1;
+
+const GROUP_RESOURCE: i8 = 32;
+
+impl Connection {
+    /// Lets the group start at the first record of each partition that it has not read.
+    pub fn share_from_earliest(&self, group: &str) -> Call<Result<(), ErrorCode>> {
+        let config = wire::IncrementalAlterableConfig {
+            name: "share.auto.offset.reset",
+            value: Some("earliest"),
+            ..Default::default()
+        };
+        let resource = wire::IncrementalAlterConfigsResource {
+            resource_type: GROUP_RESOURCE,
+            resource_name: group,
+            configs: vec![config].into(),
+        };
+        let request = wire::IncrementalAlterConfigsRequest {
+            resources: vec![resource].into(),
+            validate_only: false,
+        };
+        self.call(ALTER_CONFIGS, &request, |body| {
+            let response = wire::IncrementalAlterConfigsResponse::decode(ALTER_CONFIGS, body);
+            let told = response.expect(WELL_FORMED).responses.first();
+            checked(told.expect(ANSWERED).error_code, ())
+        })
+    }
+
+    /// The member's first heartbeat.
+    pub fn join_share_group(
+        &self,
+        member: &ShareMember,
+        topic: &str,
+    ) -> Call<Result<(), ErrorCode>> {
+        let request = wire::ShareGroupHeartbeatRequest {
+            group_id: member.group,
+            member_id: &member.id,
+            subscribed_topic_names: Some(vec![topic].into()),
+            ..Default::default()
+        };
+        self.call(HEARTBEAT, &request, |body| {
+            let told = wire::ShareGroupHeartbeatResponse::decode(HEARTBEAT, body);
+            checked(told.expect(WELL_FORMED).error_code, ())
+        })
+    }
+
+    /// Gives the offsets that the member has acquired. It doesn't wait for records.
+    pub fn share_fetch(
+        &self,
+        member: &ShareMember,
+        fetch: &ShareFetch,
+    ) -> Call<Result<Vec<RangeInclusive<i64>>, ErrorCode>> {
+        let asked = wire::ShareFetchPartition {
+            partition_index: fetch.partition.index,
+            ..Default::default()
+        };
+        let topic = wire::ShareFetchTopic {
+            topic_id: fetch.partition.topic,
+            partitions: vec![asked].into(),
+        };
+        let request = wire::ShareFetchRequest {
+            group_id: Some(member.group),
+            member_id: Some(&member.id),
+            max_bytes: fetch.bytes_max as i32,
+            max_records: fetch.records_max as i32,
+            share_acquire_mode: i8::from(fetch.splits_batches),
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+        self.call(FETCH, &request, |body| {
+            let response = wire::ShareFetchResponse::decode(FETCH, body).expect(WELL_FORMED);
+            checked(response.error_code, ())?;
+            let topic = response.responses.first();
+            let told = topic.and_then(|t| t.partitions.first()).unwrap_or_default();
+            let acquired = told.acquired_records.iter();
+            let acquired = acquired.map(|one| one.first_offset..=one.last_offset);
+            checked(told.error_code, acquired.collect())
+        })
+    }
+
+    pub fn share_acknowledge(
+        &self,
+        member: &ShareMember,
+        partition: Partition,
+        acquired: &[RangeInclusive<i64>],
+        acknowledgement: Acknowledgement,
+    ) -> Call<Result<(), ErrorCode>> {
+        let batches = acquired.iter().map(|offsets| wire::AcknowledgementBatch {
+            first_offset: *offsets.start(),
+            last_offset: *offsets.end(),
+            acknowledge_types: vec![acknowledgement as i8].into(),
+        });
+        let asked = wire::ShareAcknowledgePartition {
+            partition_index: partition.index,
+            acknowledgement_batches: batches.collect(),
+        };
+        let topic = wire::ShareAcknowledgeTopic {
+            topic_id: partition.topic,
+            partitions: vec![asked].into(),
+        };
+        let request = wire::ShareAcknowledgeRequest {
+            group_id: Some(member.group),
+            member_id: Some(&member.id),
+            share_session_epoch: 1,
+            is_renew_ack: false,
+            topics: vec![topic].into(),
+        };
+        self.call(ACKNOWLEDGE, &request, |body| {
+            let response = wire::ShareAcknowledgeResponse::decode(ACKNOWLEDGE, body);
+            let response = response.expect(WELL_FORMED);
+            checked(response.error_code, ())?;
+            let topic = response.responses.first();
+            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(told.error_code, ())
+        })
+    }
+
+    /// The first offset that the group is not done with, or -1. Goes to the group's coordinator.
+    pub fn share_start(
+        &self,
+        group: &str,
+        partition: Partition,
+    ) -> Call<Result<Offset, ErrorCode>> {
+        let topic = wire::DescribeShareGroupOffsetsRequestTopic {
+            topic_name: partition.name,
+            partitions: vec![partition.index].into(),
+        };
+        let group = wire::DescribeShareGroupOffsetsRequestGroup {
+            group_id: group,
+            topics: Some(vec![topic].into()),
+        };
+        let request = wire::DescribeShareGroupOffsetsRequest {
+            groups: vec![group].into(),
+        };
+        self.call(DESCRIBE_OFFSETS, &request, |body| {
+            let response = wire::DescribeShareGroupOffsetsResponse::decode(DESCRIBE_OFFSETS, body);
+            let group = response.expect(WELL_FORMED).groups.first().expect(ANSWERED);
+            checked(group.error_code, ())?;
+            let topic = group.topics.first();
+            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(told.error_code, Offset(told.start_offset))
+        })
+    }
+}

@@ -1,0 +1,139 @@
+//! The requests of transactional producers, in the older protocol or with an epoch per transaction (KIP-890).
+
+use std::time::Duration;
+
+use corelog_base::{Offset, ProducerEpoch, ProducerId};
+use corelog_wire::kafka::{self as wire, ErrorCode};
+
+use super::{ANSWERED, INIT_PRODUCER_ID, WELL_FORMED, checked, milliseconds};
+use crate::{Call, Connection, Partition, Producer, Transactional};
+
+const ADD_PARTITIONS: i16 = 3;
+const ADD_OFFSETS: i16 = 4;
+
+impl Connection {
+    /// Takes a transactional id over. `timeout` is that of its transactions.
+    pub fn init_transactions(
+        &self,
+        within: &Transactional,
+        timeout: Duration,
+    ) -> Call<Result<Producer, ErrorCode>> {
+        let request = wire::InitProducerIdRequest {
+            transactional_id: Some(&within.id),
+            transaction_timeout_ms: milliseconds(timeout),
+            ..Default::default()
+        };
+        let within = within.clone();
+        self.call(INIT_PRODUCER_ID, &request, |body| {
+            let told = wire::InitProducerIdResponse::decode(INIT_PRODUCER_ID, body);
+            let told = told.expect(WELL_FORMED);
+            let (id, epoch) = (
+                ProducerId(told.producer_id),
+                ProducerEpoch(told.producer_epoch),
+            );
+            checked(told.error_code, Producer { within, id, epoch })
+        })
+    }
+
+    /// In the older protocol, before the transaction's first batch for the partition.
+    pub fn add_partition(
+        &self,
+        producer: &Producer,
+        partition: Partition,
+    ) -> Call<Result<(), ErrorCode>> {
+        let topic = wire::AddPartitionsToTxnTopic {
+            name: partition.name,
+            partitions: vec![partition.index].into(),
+        };
+        let request = wire::AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: &producer.within.id,
+            v3_and_below_producer_id: producer.id.0,
+            v3_and_below_producer_epoch: producer.epoch.0,
+            v3_and_below_topics: vec![topic].into(),
+            ..Default::default()
+        };
+        self.call(ADD_PARTITIONS, &request, |body| {
+            let response = wire::AddPartitionsToTxnResponse::decode(ADD_PARTITIONS, body);
+            let topics = response.expect(WELL_FORMED).results_by_topic_v3_and_below;
+            let told = topics.first().and_then(|t| t.results_by_partition.first());
+            checked(told.expect(ANSWERED).partition_error_code, ())
+        })
+    }
+
+    /// In the older protocol, before [`Connection::commit_offset_within`].
+    pub fn add_offsets(&self, producer: &Producer, group: &str) -> Call<Result<(), ErrorCode>> {
+        let request = wire::AddOffsetsToTxnRequest {
+            transactional_id: &producer.within.id,
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0,
+            group_id: group,
+        };
+        self.call(ADD_OFFSETS, &request, |body| {
+            let told = wire::AddOffsetsToTxnResponse::decode(ADD_OFFSETS, body);
+            checked(told.expect(WELL_FORMED).error_code, ())
+        })
+    }
+
+    /// Goes to the coordinator of the group, which has no members.
+    pub fn commit_offset_within(
+        &self,
+        producer: &Producer,
+        group: &str,
+        partition: Partition,
+        offset: Offset,
+    ) -> Call<Result<(), ErrorCode>> {
+        let asked = wire::TxnOffsetCommitRequestPartition {
+            partition_index: partition.index,
+            committed_offset: offset.0,
+            ..Default::default()
+        };
+        let topic = wire::TxnOffsetCommitRequestTopic {
+            name: partition.name,
+            topic_id: partition.topic,
+            partitions: vec![asked].into(),
+        };
+        let request = wire::TxnOffsetCommitRequest {
+            transactional_id: &producer.within.id,
+            group_id: group,
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0,
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+        let version = version(producer);
+        self.call(version, &request, move |body| {
+            let response = wire::TxnOffsetCommitResponse::decode(version, body);
+            let topic = response.expect(WELL_FORMED).topics.first();
+            let told = topic.and_then(|t| t.partitions.first()).expect(ANSWERED);
+            checked(told.error_code, ())
+        })
+    }
+
+    /// Gives the producer of the next transaction.
+    pub fn end_transaction(
+        &self,
+        producer: &Producer,
+        committed: bool,
+    ) -> Call<Result<Producer, ErrorCode>> {
+        let request = wire::EndTxnRequest {
+            transactional_id: &producer.within.id,
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0,
+            committed,
+        };
+        let (version, mut next) = (version(producer), producer.clone());
+        self.call(version, &request, move |body| {
+            let told = wire::EndTxnResponse::decode(version, body).expect(WELL_FORMED);
+            if next.within.has_epochs {
+                next.id = ProducerId(told.producer_id);
+                next.epoch = ProducerEpoch(told.producer_epoch);
+            }
+            checked(told.error_code, next)
+        })
+    }
+}
+
+/// The version of EndTxn and TxnOffsetCommit tells the broker which protocol a producer uses.
+fn version(producer: &Producer) -> i16 {
+    if producer.within.has_epochs { 5 } else { 4 }
+}
