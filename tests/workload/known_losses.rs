@@ -26,17 +26,17 @@ const KNOWN: &[Known] = &[
     Known {
         fault: RESTORED,
         verdict: &["destroyed:"],
-        story: &["from a cluster of 1"],
+        story: &[" add ", "from a cluster of 1"],
     },
     Known {
         fault: RESTORED,
         verdict: &["expelled:"],
-        story: &["from a cluster of 1"],
+        story: &[" add ", "from a cluster of 1"],
     },
     Known {
         fault: RESTORED,
         verdict: &["stuck: after all commands"],
-        story: &["from a cluster of 1"],
+        story: &[" add ", "from a cluster of 1"],
     },
     Known {
         fault: SECOND_CLUSTER,
@@ -69,10 +69,16 @@ const KNOWN: &[Known] = &[
         story: &[],
     },
     Known {
+        fault: NO_WAIT,
+        verdict: &["exits:", "member.json: No space left"],
+        story: &[],
+    },
+    Known {
         fault: MEDIAN,
         verdict: &[
             "destroyed:",
             "records of aged",
+            "settle/removal.rs",
             "half of the clocks are days ahead",
         ],
         story: &[],

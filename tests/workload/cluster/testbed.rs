@@ -59,12 +59,17 @@ impl Testbed {
         let sim = self.rt.sim();
         let ended = catch_unwind(AssertUnwindSafe(|| sim.block_on(&self.rt.host(), workload)));
         let ended = ended.map_err(|panic| self.fail(text(panic)));
+        // After a panic, a task may be in a state in which it can't be dropped.
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| sim.shut_down()))
+            && ended.is_ok()
+        {
+            self.fail(text(panic));
+        }
         let lines = |of: &Shared<Vec<String>>| of.with(|lines| lines.join("\n"));
         let (verdicts, story) = (lines(&self.verdicts), lines(&self.story));
-        // After a panic, a task may be in a state in which it can't be dropped.
-        let dropped = catch_unwind(AssertUnwindSafe(|| sim.shut_down()));
+
         match ended {
-            Ok(report) if verdicts.is_empty() && dropped.is_ok() => report,
+            Ok(report) if verdicts.is_empty() => report,
             _ => resume_unwind(Box::new(format!("{verdicts}\n\n{story}"))),
         }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
 use corelog_rt::Shared;
 use corelog_sim::Sim;
-use corelog_simkafka::planted::register_level;
 
 use super::ledger::{Claim, Ledger};
 use super::scene::{Notes, PATIENCE, Scene};
@@ -161,8 +160,10 @@ async fn live(scene: Scene, founders: usize) -> Ending {
 /// Starts the founders, and makes the topics. A cluster that `is_old` was formed by an earlier release, and upgraded.
 async fn form(scene: &Scene, founders: usize, is_old: bool) {
     let founders = &scene.nodes[..founders];
-    let start = async |level| {
-        register_level(level);
+    let start = async |level: u16| {
+        #[cfg(debug_assertions)]
+        corelog_simkafka::planted::register_level(level);
+        scene.tell(format!("the program knows level {level}"));
         founders.iter().for_each(|node| scene.start(node));
         let is_formed = scene.wait_until(10 * PATIENCE, || founders.iter().all(Node::is_serving));
         assert!(is_formed.await, "the cluster does not form");

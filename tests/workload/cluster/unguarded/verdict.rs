@@ -31,14 +31,20 @@ type Unserved = (Topic, String);
 pub(super) async fn judge(scene: &Scene) -> Ending {
     make_room(scene).await;
     nemesis::heal(scene);
-    // Some harm shows only at the next start.
-    if scene.chance(400) {
-        for node in scene.nodes_that(Node::is_serving) {
-            operator::stop(scene, &node).await;
-            scene.start(&node);
-        }
-    }
     go_on_without_the_dead(scene).await;
+    let ending = heal(scene).await;
+    if ending != Ending::Healed || scene.chance(500) {
+        return ending;
+    }
+    // Some harm shows only at the next start.
+    for node in scene.nodes_that(Node::is_serving) {
+        operator::stop(scene, &node).await;
+        scene.start(&node);
+    }
+    heal(scene).await
+}
+
+async fn heal(scene: &Scene) -> Ending {
     let (mut ending, mut topics) = (Ending::Healed, Topic::ALL.to_vec());
     for round in 1..=ROUNDS_MAX {
         let is_last = round == ROUNDS_MAX;
@@ -168,7 +174,7 @@ async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserve
     loop {
         start_members(scene);
         scene
-            .sleep_ms(1000 + scene.rt.now().since(begin).as_millis() as u64 / 4)
+            .sleep_ms(1000 + scene.rt.now().since(begin).as_millis().min(12_000) as u64 / 4)
             .await;
         let mut unserved = Vec::new();
         for topic in left {
