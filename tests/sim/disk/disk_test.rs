@@ -168,14 +168,17 @@ fn names_are_durable_after_a_flush_of_their_folder() {
 }
 
 #[test]
-fn a_full_disk_writes_nothing() {
+fn a_full_disk_writes_only_what_fits() {
     let (mut disk, file) = fresh();
     disk.faults.capacity_bytes = Some(2 * PAGE_BYTES as u64);
     disk.write(file, data(0, 1, 2)).unwrap();
     disk.write(file, data(0, 2, 2)).unwrap();
     let error = disk.write(file, data(1, 3, 2)).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
-    assert_eq!(disk.read(file, 0, 3 * PAGE_BYTES), vec![2; 2 * PAGE_BYTES]);
+    assert_eq!(
+        disk.read(file, 0, 3 * PAGE_BYTES),
+        [[2; PAGE_BYTES], [3; PAGE_BYTES]].concat()
+    );
     let error = disk.open(Path::new("/d/g"), OpenMode::CreateNew);
     assert_eq!(error.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     disk.remove_file(Path::new("/d/f")).unwrap();
