@@ -20,6 +20,15 @@ const UNFINALIZED: &str =
     "unfinalized: a node that joins an upgraded single node deletes by its own file";
 const FULL: &str = "full: deleting and stopping need room on the disk";
 const NO_WAIT: &str = "no wait: a start exits for a failure that may pass";
+const STAMPED: &str = "stamped: a leader whose clock is behind makes new records look old";
+const STALE_MEMBERS: &str =
+    "stale members: a start believes a member.json that could not be written";
+const STALE_ID: &str = "stale id: a coordinator stores an offset under the id of a deleted topic";
+const LARGE_BATCH: &str =
+    "large batch: a flipped bit near a segment's end counts as a corrupt journal";
+const UNNAMED: &str =
+    "unnamed: a partition that was made while a node's journal was gone is read only";
+const ABORTS: &str = "aborts: a node panics when restored nodes contradict its metadata";
 const MEDIAN: &str = "median: retention goes by the clocks that answer, which may be no majority";
 
 const KNOWN: &[Known] = &[
@@ -72,6 +81,55 @@ const KNOWN: &[Known] = &[
         fault: NO_WAIT,
         verdict: &["exits:", "member.json: No space left"],
         story: &[],
+    },
+    Known {
+        fault: NO_WAIT,
+        verdict: &["exits:", "make /data: No space left"],
+        story: &[],
+    },
+    Known {
+        fault: STAMPED,
+        verdict: &["destroyed:", "records of aged"],
+        story: &["h behind", "LogAppendTime"],
+    },
+    Known {
+        fault: STALE_MEMBERS,
+        verdict: &[
+            "unserved:",
+            "node 0 is Starting",
+            "waits for the cluster's metadata",
+        ],
+        story: &["FullDisk(0, 0) of 0"],
+    },
+    Known {
+        fault: STALE_ID,
+        verdict: &["__consumer_offsets for renewed"],
+        story: &["Delete("],
+    },
+    Known {
+        fault: LARGE_BATCH,
+        verdict: &["read only:"],
+        story: &["gets a corrupt batch"],
+    },
+    Known {
+        fault: UNNAMED,
+        verdict: &["renewed: it takes no record", "corrupt_only_replica"],
+        story: &["File(\"/data/journal"],
+    },
+    Known {
+        fault: ABORTS,
+        verdict: &["had metadata that the others do not have"],
+        story: &["restore "],
+    },
+    Known {
+        fault: FULL,
+        verdict: &["exits:", "close log: the log is fenced"],
+        story: &["SmallDisk"],
+    },
+    Known {
+        fault: NOT_REPAIRED,
+        verdict: &["without the dead node", "(no answer)"],
+        story: &["loses: Disk"],
     },
     Known {
         fault: MEDIAN,

@@ -1,10 +1,8 @@
 //! Many seeds of a workload, on the machine's cores.
 
 use std::any::Any;
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 /// A seed that broke a promise.
@@ -29,21 +27,21 @@ pub(crate) fn text(panic: Box<dyn Any + Send>) -> String {
 /// seeds. A panic is a failure of its seed, and prints it.
 pub fn seeds<T: Send>(
     name: &str,
-    range: Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     failures_max: usize,
     run: impl Fn(u64) -> T + Sync,
 ) -> (Vec<(u64, T)>, Vec<Failure>) {
-    let next = AtomicU64::new(range.start);
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().ok()?.next();
     let done = Mutex::new((Vec::new(), Vec::<Failure>::new()));
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
+        while let Some(seed) = next() {
             let is_new = |failure: &&Failure| failure.known_causes().is_none();
             let failed = done
                 .lock()
                 .map_or(0, |done| done.1.iter().filter(is_new).count());
-            if seed >= range.end || failed >= failures_max {
+            if failed >= failures_max {
                 return;
             }
             let outcome = catch_unwind(AssertUnwindSafe(|| run(seed)));

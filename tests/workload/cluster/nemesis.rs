@@ -160,6 +160,7 @@ pub(super) fn cure(bed: &Testbed, node: &Node, fault: Fault) {
             node.setup.with(|setup| setup.cures += 1);
             node.host.disk(|disk| disk.faults.capacity_bytes = None);
         }
+        Fault::Clock { .. } => skew_clock(bed, node, 0),
         Fault::Weather => bed.links(|links| links.weather = Weather::default()),
         Fault::NameServer => bed.rt.sim().names(|names| names.outage = None),
         Fault::SlowNetwork(..)
@@ -281,6 +282,10 @@ fn set_clock(bed: &Testbed, node: &Node, days_max: i64) {
         -week,
         -week,
     ]);
+    skew_clock(bed, node, skew_ms);
+}
+
+fn skew_clock(bed: &Testbed, node: &Node, skew_ms: i64) {
     let side = if skew_ms < 0 { "behind" } else { "ahead" };
     bed.tell(format!(
         "the clock of {} is {} h {side}",

@@ -41,6 +41,8 @@ pub(super) struct Setup {
     pub file: String,
     pub cores: u16,
     pub skew_ms: i64,
+    /// Its logs settle as late as by default.
+    pub settles_late: bool,
     /// How often its disk was replaced.
     pub disk: u64,
     /// A timer starts the node only if this is what it was when the timer was set.
@@ -239,6 +241,10 @@ impl Node {
         let random = &mut Random::new(driver.random());
         let log = match self.guarded {
             Some(nodes) => settings::log(random, nodes),
+            None if self.setup.with(|setup| setup.settles_late) => corelog_log::Options {
+                settle_bytes: corelog_log::Options::default().settle_bytes,
+                ..settings::eager_log(random)
+            },
             None => settings::eager_log(random),
         };
         let flags = format!("{place} --cores {cores} {file}");

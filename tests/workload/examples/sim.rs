@@ -32,6 +32,8 @@ const MEASURED: [&str; 9] = [
     "hang", "cut", "restart", "kill", "stop", "split", "repair", "chase", "yielding",
 ];
 
+/// Seeds among which one must have the steps that `--with` names.
+const SEARCHED_MAX: usize = 20_000;
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
 struct Arguments {
@@ -39,6 +41,8 @@ struct Arguments {
     seeds: u64,
     first: u64,
     failures_max: usize,
+    /// Only seeds of `unguarded` run whose plan has all of these words.
+    with: Vec<String>,
 }
 
 /// What all seeds went through so far; said every ten seconds.
@@ -94,6 +98,7 @@ fn arguments() -> Option<Arguments> {
         seeds: 200,
         first: 0,
         failures_max: 10,
+        with: Vec::new(),
     };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
@@ -103,11 +108,13 @@ fn arguments() -> Option<Arguments> {
             "--seeds" => found.seeds = value.parse().ok()?,
             "--seed" => found.first = value.parse().ok()?,
             "--failures" => found.failures_max = value.parse().ok()?,
+            "--with" => found.with.push(value),
             _ => return None,
         }
     }
     let name = found.workload.as_str();
-    (CHECKED.contains(&name) || MEASURED.contains(&name)).then_some(found)
+    let is_known = CHECKED.contains(&name) || MEASURED.contains(&name);
+    (is_known && (found.with.is_empty() || name == "unguarded")).then_some(found)
 }
 
 /// `name` is one of [`MEASURED`].
@@ -184,11 +191,33 @@ fn main() -> ExitCode {
     let Some(arguments) = arguments() else {
         let names = [&CHECKED[..], &MEASURED].concat().join("|");
         eprintln!("usage: sim [--workload {names}] [--seeds N] [--seed FIRST] [--failures MAX]");
+        eprintln!(
+            "`unguarded` also takes --with WORDS, to run only seeds that draw such a step: --with Clock --with Restore"
+        );
         return ExitCode::from(2);
     };
     let name = arguments.workload.as_str();
     let begin = Instant::now();
-    let range = arguments.first..arguments.first + arguments.seeds;
+    let has_steps = |seed: &u64| {
+        arguments
+            .with
+            .iter()
+            .all(|words| cluster::unguarded_plan(*seed).contains(words))
+    };
+    if !(arguments.first..)
+        .take(SEARCHED_MAX)
+        .any(|seed| has_steps(&seed))
+    {
+        eprintln!(
+            "no seed has {:?}. A plan looks like this: {}",
+            arguments.with,
+            cluster::unguarded_plan(0)
+        );
+        return ExitCode::from(2);
+    }
+    let range = (arguments.first..)
+        .filter(has_steps)
+        .take(arguments.seeds as usize);
     let totals = Mutex::new(Totals::new());
     let add = |faults| {
         if let Ok(mut totals) = totals.lock() {

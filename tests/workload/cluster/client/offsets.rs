@@ -123,7 +123,7 @@ pub(in crate::cluster) async fn commit(cx: Context, process: Process, mut random
     while !cx.is_ending() {
         let key = cx.any_key(&mut random);
         offsets.commit(&cx, key).await;
-        if random.chance(30) {
+        if random.chance(100) {
             offsets.check(&cx, &mut random).await;
         } else if random.chance(500) {
             // A coordinator that was replaced a moment ago would lack just this one.

@@ -92,7 +92,7 @@ pub(in crate::cluster) async fn share(
     while !cx.is_written() {
         let key = keys[sharer.random.below(keys.len() as u64) as usize];
         sharer.poll(key).await;
-        for _ in 0..sharer.random.below(8) {
+        for _ in 0..sharer.random.below(6) {
             cx.rest(&mut sharer.random).await;
         }
     }
@@ -130,9 +130,9 @@ impl Sharer {
     async fn acknowledge(&mut self, node: &Node, key: Key, acquired: &[RangeInclusive<i64>]) {
         let verdict = match self.random.below(100) {
             _ if self.cx.is_written() => Acknowledgement::Accept,
-            0..4 => return,
-            4..6 => return self.sessions.close(node.id),
-            6..25 => Acknowledgement::Release,
+            0..5 => return,
+            5..7 => return self.sessions.close(node.id),
+            7..26 => Acknowledgement::Release,
             _ => Acknowledgement::Accept,
         };
         let asked = self.sessions.ask(&self.cx, node, |to| {

@@ -146,6 +146,7 @@ pub(super) fn give_up(scene: &Scene, topic: Topic, lost: &Nodes, away: &Nodes) {
         let partition = ledger.of(topic);
         partition.given_up.extend(away);
         partition.quorum.may_wait = true;
+        partition.quorum.may_refuse_writes = true;
     });
     weaken(scene, &[topic], &disks);
 }

@@ -7,7 +7,7 @@ use corelog_base::{NodeId, Offset};
 use corelog_rt::timeout;
 use corelog_simkafka::Connection;
 
-use super::ledger::Record;
+use super::ledger::{Claim, Record};
 use super::marks::{RecordId, mark};
 use super::scene::{PATIENCE, Scene};
 use super::topics::Topic;
@@ -47,6 +47,21 @@ pub(super) async fn commit(scene: &Scene, of: Topic) -> bool {
         Some(())
     };
     timeout(&scene.rt, PATIENCE, committing).await == Ok(Some(()))
+}
+
+/// A coordinator that answers has the offsets of this topic. The end of a run can't tell that of a topic that is deleted.
+pub(super) async fn check(scene: &Scene, of: Topic) {
+    let mut owed = scene
+        .ledger
+        .with(|ledger| ledger.owed(Topic::Offsets, Claim::Served));
+    scene
+        .ledger
+        .with(|ledger| owed.retain(|id| ledger.records[*id as usize].about == of));
+    if let Ok(found) = read(scene, &owed).await
+        && let Err(why) = scene.ledger.with(|ledger| ledger.check_read(&owed, &found))
+    {
+        scene.fail(format!("forgotten: the coordinator {why}"));
+    }
 }
 
 /// Those of these commits that the coordinator has, by their offsets.

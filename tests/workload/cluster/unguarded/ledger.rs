@@ -94,22 +94,29 @@ pub(super) struct Quorum {
     pub unflushed: Nodes,
     /// At some moment no majority of a configuration was intact.
     pub may_wait: bool,
+    /// The same, but for flipped bits in records. Those cost their offsets, and writes go on.
+    pub may_refuse_writes: bool,
 }
 
 impl Quorum {
     /// Whether each record is intact on a majority of each configuration.
     fn holds(&self, lost: &Nodes) -> bool {
-        let none = Nodes::new();
-        self.rotten.values().chain([&none]).all(|rotten| {
-            let is_intact = |node: &&NodeId| {
-                [lost, &self.corrupt, &self.unflushed, rotten]
-                    .iter()
-                    .all(|all| !all.contains(node))
-            };
-            self.configurations
+        self.has_majority(lost)
+            && self
+                .rotten
+                .values()
+                .all(|rotten| self.has_majority(&(lost | rotten)))
+    }
+
+    fn has_majority(&self, lost: &Nodes) -> bool {
+        let is_intact = |node: &&NodeId| {
+            [lost, &self.corrupt, &self.unflushed]
                 .iter()
-                .all(|voters| 2 * voters.iter().filter(is_intact).count() > voters.len())
-        })
+                .all(|all| !all.contains(node))
+        };
+        self.configurations
+            .iter()
+            .all(|voters| 2 * voters.iter().filter(is_intact).count() > voters.len())
     }
 
     pub(super) fn is_damaged(&self) -> bool {
@@ -279,8 +286,10 @@ impl Ledger {
 
     pub(super) fn judge_quorums(&mut self) {
         let wounded = self.wounded.clone();
-        self.quorums()
-            .for_each(|quorum| quorum.may_wait |= !quorum.holds(&wounded));
+        for quorum in self.quorums() {
+            quorum.may_wait |= !quorum.holds(&wounded);
+            quorum.may_refuse_writes |= !quorum.has_majority(&wounded);
+        }
         self.has_lost_transactions |= self.metadata.may_wait
             || self.of(Topic::Kept).quorum.may_wait
             || self.of(Topic::Transactions).quorum.may_wait;
@@ -366,7 +375,7 @@ impl Ledger {
         for quorum in self.quorums() {
             quorum.configurations.clear();
             quorum.unflushed.clear();
-            quorum.may_wait = false;
+            (quorum.may_wait, quorum.may_refuse_writes) = (false, false);
         }
         for partition in &mut self.partitions {
             partition.given_up.clear();
@@ -385,6 +394,23 @@ impl Ledger {
             if *permit != Permit::Never {
                 *permit = Permit::Open;
             }
+        }
+    }
+
+    /// Says which of the records that were `owed` before a read are owed still, and missing in it.
+    pub(super) fn check_read(
+        &self,
+        owed: &[RecordId],
+        read: &BTreeMap<Offset, RecordId>,
+    ) -> Result<(), String> {
+        let is_missing = |id: &RecordId| {
+            let offset = self.records[*id as usize].offset;
+            let is_there = offset.and_then(|offset| read.get(&offset)) == Some(id);
+            !is_there && self.claim(*id) >= Claim::UntilMoved
+        };
+        match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
+            [] => Ok(()),
+            missing => Err(format!("lacks {}", self.describe(missing))),
         }
     }
 

@@ -31,4 +31,4 @@ mod topics;
 mod transactions;
 mod verdict;
 
-pub use run::{Ending, Survived, unguarded};
+pub use run::{Ending, Survived, unguarded, unguarded_plan};

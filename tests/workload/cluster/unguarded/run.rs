@@ -71,16 +71,27 @@ pub fn unguarded(seed: u64) -> Survived {
     })
 }
 
+/// The machines and the kinds of steps that a seed draws, in words. Nothing runs.
+pub fn unguarded_plan(seed: u64) -> String {
+    let sim = Sim::new(seed, corelog_sim::Options::default());
+    let (scene, founders) = set_up(&sim, seed);
+    let plan = Steps::draw(&scene, founders).plan();
+    sim.shut_down();
+    plan
+}
+
 /// Gives the number of founders, too.
 fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
     let mut random = sim.fork_random();
     let founders = [1, 1, 1, 1, 2, 2, 3, 3, 3, 3, 3, 5][random.below(12) as usize];
     let count = founders.max([3, 3, 4, 5][random.below(4) as usize]);
 
+    let settles_late = random.chance(300);
     let machine = |_| {
         let cores = 1 + u16::from(random.chance(200));
         let node = Node::unguarded(sim.add_host(), File::Keeps.flags());
-        node.setup.with(|setup| setup.cores = cores);
+        node.setup
+            .with(|setup| (setup.cores, setup.settles_late) = (cores, settles_late));
         let threads = vec![sim.now(); 4 * random.below(3) as usize];
         node.host
             .disk(|disk| (disk.threads, disk.is_thin) = (threads, random.chance(300)));
@@ -111,11 +122,8 @@ fn set_up(sim: &Sim, seed: u64) -> (Scene, usize) {
 
 async fn live(scene: Scene, founders: usize) -> Ending {
     let mut steps = Steps::draw(&scene, founders);
-    let (count, kinds) = (scene.nodes.len(), &steps.kinds);
-    scene.tell(format!(
-        "{founders} of {count} machines form the cluster; {kinds:?}"
-    ));
-
+    scene.tell(steps.plan());
+    let kinds = &steps.kinds;
     form(&scene, founders, kinds.contains(&Kind::Finalize)).await;
     scene.rt.spawn(scene.clone().watch());
     if kinds.contains(&Kind::LoseFile) && scene.chance(120) {
@@ -125,6 +133,12 @@ async fn live(scene: Scene, founders: usize) -> Ending {
     if steps.kinds.contains(&Kind::LoseDisk) && scene.chance(250) {
         scene.tell("records and metadata are large");
         scene.notes.with(|notes| notes.is_heavy = true);
+    }
+    // Retention takes a log from its start, so the stamps of the first records matter most.
+    if kinds.contains(&Kind::Clock) && scene.chance(500) {
+        steps.take(Kind::Clock).await;
+        scene.wait_until(4 * PATIENCE, || scene.is_well()).await;
+        scene.sleep_ms(scene.below(8000)).await;
     }
     let is_ending = Shared::new(false);
     for topic in Topic::ALL {

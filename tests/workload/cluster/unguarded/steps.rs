@@ -117,6 +117,11 @@ impl Steps {
         }
     }
 
+    pub(super) fn plan(&self) -> String {
+        let (founders, count, kinds) = (self.founders, self.scene.nodes.len(), &self.kinds);
+        format!("{founders} of {count} machines form the cluster; {kinds:?}")
+    }
+
     /// The founders may be backed up, and a small cluster mostly grows, at once or after a few steps.
     pub(super) async fn begin(&mut self) {
         let scene = &self.scene.clone();
@@ -195,10 +200,15 @@ impl Steps {
     }
 
     pub(super) async fn take_one(&mut self) {
+        let kind = self.next();
+        self.take(kind).await;
+    }
+
+    pub(super) async fn take(&mut self, kind: Kind) {
         let scene = &self.scene.clone();
         let (topic, machine) = (scene.one_of(Topic::ALL), &self.victim());
         let members = scene.members();
-        match self.next() {
+        match kind {
             Kind::Restart => restart(scene, machine).await,
             Kind::RestartAll => restart_all(scene).await,
             Kind::Passing(fault) => scene.for_a_while(machine, fault),
@@ -242,8 +252,12 @@ impl Steps {
             Kind::EditFile => edit_file(scene, machine).await,
             Kind::Trim => retention::trim(scene, topic).await,
             Kind::Renew => {
-                retention::renew(scene).await;
-                groups::commit(scene, Topic::Renewed).await;
+                for _ in 0..=scene.below(3) {
+                    retention::renew(scene).await;
+                    groups::commit(scene, Topic::Renewed).await;
+                    scene.sleep_ms(scene.below(1500)).await;
+                    groups::check(scene, Topic::Renewed).await;
+                }
             }
             Kind::Finalize => retention::consider_finalizing(scene).await,
             Kind::MayStop => stop_if_allowed(scene, machine).await,

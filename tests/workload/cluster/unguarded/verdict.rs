@@ -32,6 +32,7 @@ pub(super) async fn judge(scene: &Scene) -> Ending {
     make_room(scene).await;
     nemesis::heal(scene);
     go_on_without_the_dead(scene).await;
+    set_clocks_right(scene).await;
     let ending = heal(scene).await;
     if ending != Ending::Healed || scene.chance(500) {
         return ending;
@@ -94,10 +95,12 @@ async fn heal(scene: &Scene) -> Ending {
             );
             // No replica may have all records, and only salvage gets the rest.
             if round > 2
+                && may_wait(scene, topic)
                 && scene
                     .ledger
                     .with(|ledger| ledger.of(topic).quorum.is_damaged())
             {
+                check_writes(scene, topic).await;
                 topics.retain(|other| *other != topic);
                 ending = Ending::Corrupt;
             }
@@ -148,6 +151,37 @@ async fn make_room(scene: &Scene) {
     }
 }
 
+/// Mostly the operator corrects wrong clocks, and may restart those nodes. Then retention gets a few rounds.
+async fn set_clocks_right(scene: &Scene) {
+    let wrong = scene.nodes_that(|node| node.setup.with(|setup| setup.skew_ms != 0));
+    if wrong.is_empty() || scene.chance(250) {
+        return;
+    }
+    for node in &wrong {
+        nemesis::cure(scene, node, nemesis::Fault::Clock { days_max: 0 });
+        if scene.chance(700) {
+            operator::stop(scene, node).await;
+            scene.start(node);
+        }
+    }
+    scene.sleep_ms(FAULT_MS_MAX).await;
+}
+
+/// A corrupt batch in a segment costs its own offsets. A partition with one replica goes on taking records.
+async fn check_writes(scene: &Scene, topic: Topic) {
+    let must = scene.ledger.with(|ledger| {
+        let is_led = !ledger.metadata.may_wait;
+        let partition = ledger.of(topic);
+        is_led && !partition.quorum.may_refuse_writes && partition.assignment.members.len() == 1
+    });
+    if must && !topic.is_internal() && !client::send(scene, topic).await {
+        scene.fail(format!(
+            "read only: {} takes no record after a flipped bit in a segment",
+            topic.name()
+        ));
+    }
+}
+
 /// A machine that is dead stays so at first. Each partition that has a quorum without it must be served and repaired.
 async fn go_on_without_the_dead(scene: &Scene) {
     let Some(dead) = scene.ledger.with(|ledger| ledger.dead) else {
@@ -173,8 +207,11 @@ async fn wait_for(scene: &Scene, topics: &[Topic], is_last: bool) -> Vec<Unserve
     let (begin, mut left) = (scene.rt.now(), topics.to_vec());
     loop {
         start_members(scene);
+        let waited = scene.rt.now().since(begin);
+        let pause = Duration::from_secs(1) + (waited / 4).min(Duration::from_secs(3));
         scene
-            .sleep_ms(1000 + scene.rt.now().since(begin).as_millis().min(12_000) as u64 / 4)
+            .rt
+            .sleep(pause.min(HEALED_WITHIN.saturating_sub(waited)))
             .await;
         let mut unserved = Vec::new();
         for topic in left {
@@ -282,10 +319,11 @@ async fn read_replica(
     owed: &[RecordId],
 ) -> Result<(), String> {
     let read = |isolation| client::read(scene, scene.node(node), topic, isolation);
+    // First, because it fails for an aborted record, whatever else the replica lacks.
+    let committed = read(Isolation::Committed).await;
     has_all(scene, owed, &read(Isolation::Uncommitted).await?)?;
     let visible = scene.ledger.with(|ledger| ledger.committed(owed));
-    has_all(scene, &visible, &read(Isolation::Committed).await?)
-        .map_err(|why| format!("{why} for read_committed"))
+    has_all(scene, &visible, &committed?).map_err(|why| format!("{why} for read_committed"))
 }
 
 fn has_all(
@@ -293,15 +331,5 @@ fn has_all(
     owed: &[RecordId],
     read: &BTreeMap<Offset, RecordId>,
 ) -> Result<(), String> {
-    scene.ledger.with(|ledger| {
-        let is_missing = |id: &RecordId| {
-            let offset = ledger.records[*id as usize].offset;
-            let is_there = offset.and_then(|offset| read.get(&offset)) == Some(id);
-            !is_there && ledger.claim(*id) >= Claim::UntilMoved
-        };
-        match &Vec::from_iter(owed.iter().copied().filter(is_missing))[..] {
-            [] => Ok(()),
-            missing => Err(format!("lacks {}", ledger.describe(missing))),
-        }
-    })
+    scene.ledger.with(|ledger| ledger.check_read(owed, read))
 }
