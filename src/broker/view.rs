@@ -88,17 +88,21 @@ impl View<'_> {
         match key {
             Some(key) => label(self.image, key),
             None if group == GroupId::METADATA => "metadata".to_owned(),
-            None => self.label_from_image(group),
+            None => self
+                .key_in_image(group)
+                .map_or_else(|| "deleted".to_owned(), |key| label(self.image, key)),
         }
     }
 
     /// Slow, and rare: the replica has left this core.
-    fn label_from_image(&self, group: GroupId) -> String {
-        let found = self.image.topics().find_map(|topic| {
-            let at = topic.partitions().iter().position(|p| p.group == group)?;
-            Some(format!("{}-{at}", topic.name))
-        });
-        found.unwrap_or_else(|| "deleted".to_owned())
+    pub(crate) fn key_in_image(&self, group: GroupId) -> Option<PartitionKey> {
+        self.image.topics().find_map(|topic| {
+            let partition = topic.partitions().iter().find(|p| p.group == group)?.index;
+            Some(PartitionKey {
+                topic: topic.id,
+                partition,
+            })
+        })
     }
 
     pub(crate) fn cluster_health(&self) -> ClusterHealth {

@@ -37,6 +37,8 @@ pub struct Restored {
     /// members have never changed.
     pub members: Option<(LogIndex, Bytes)>,
     pub forgot: StateLoss,
+    /// A restored copy may have continued this log alone. It is never matched with a leader's by index and term.
+    pub is_forked: bool,
 }
 
 /// What a replica may have lost of what it has told the others.

@@ -59,6 +59,14 @@ impl Configuration {
         !self.before.is_empty()
     }
 
+    /// Whether the replica on this node commits without any other.
+    pub fn is_only_voter(&self, node: NodeId) -> bool {
+        self.voters
+            .iter()
+            .chain(&self.before)
+            .all(|voter| voter.node == node)
+    }
+
     /// Whether the replicas for which this is true are a majority of the voters, and of those before.
     pub fn has_quorum(&self, is_one: impl Fn(&Member) -> bool) -> bool {
         let agree = |voters: &[Member]| {
@@ -88,7 +96,7 @@ impl Configuration {
 
     /// Whether each quorum has one of the replicas for which this is true, by their ids. Then these replicas together
     /// hold every committed entry.
-    fn meets_every_quorum(&self, is_one: impl Fn(u64) -> bool) -> bool {
+    pub(crate) fn meets_every_quorum(&self, is_one: impl Fn(u64) -> bool) -> bool {
         let meets = |voters: &[Member]| {
             2 * voters.iter().filter(|voter| is_one(voter.id)).count() >= voters.len()
         };

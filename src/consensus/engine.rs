@@ -121,7 +121,8 @@ impl Engine {
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
             ..Config::default()
         };
-        let forgot = restored.forgot;
+        let mut lost_state = LostState::new(restored.forgot, life);
+        lost_state.is_forked = restored.is_forked && restored.forgot == StateLoss::Votes;
         let store = Store::new(conf, restored)?;
         let durable = Durable::new(store.last().0, store.hard_state());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -137,7 +138,7 @@ impl Engine {
             durable,
             life,
             begun: 0,
-            lost_state: LostState::new(forgot, life),
+            lost_state,
             contradiction: Contradiction::default(),
             election: Election::default(),
             elected_for: ElectionReason::Start,
@@ -264,6 +265,7 @@ impl Engine {
         if self.contradiction.refuses(from) {
             return;
         }
+        self.leave_fork(&message.raft, out);
         self.lost_state.restrain(&mut message);
         self.note_answer(&message.raft);
         match self.validate(&message.raft) {

@@ -27,6 +27,11 @@
 //! then do the rules above go on. The leader's number of the heartbeat comes back in the answer.
 //! Until then the replica acknowledges nothing, so it is no part of the leader's quorum: a leader that hears no others
 //! steps down, and the group is offline for all to see.
+//!
+//! A voter that doesn't answer may be a candidate that holds the lost vote, and may get the other votes at any later time.
+//! So the leader appends the members once more, the *fence*. Once voters that meet every quorum hold it, that candidate's log is too
+//! short to be elected, and the leader goes on without its answer.
+//!
 //! Nobody waits for voters because of a learner: nothing rests on what it acknowledges, and it gets a
 //! vote only once it has recovered. It may be there to replace a voter that never answers again.
 //!
@@ -44,9 +49,14 @@ use crate::message::PeerMessage;
 use crate::piggyback::{FromLeader, FromMember, Loss, STATE_LOST};
 use crate::snapshot::Discard;
 
+/// How long a leader waits for all voters before it appends a fence. Rounds count nanoseconds.
+const FENCE_AFTER_NS: u64 = 500_000_000;
+
 #[derive(Default)]
 pub(crate) struct LostState {
     pub(crate) forgot: StateLoss,
+    /// See [`crate::Restored::is_forked`].
+    pub(crate) is_forked: bool,
     /// The number of this life; 0 while nothing is missing.
     life: u64,
     /// The term of the leader that gives the memory back, and the index up to which it does.
@@ -139,6 +149,8 @@ pub(crate) struct PeerLoss {
     life: u64,
     /// It may have lost votes: the last heartbeat that was sent before this was known.
     doubted: Option<u64>,
+    /// The index of an entry that was appended after that.
+    fence: Option<u64>,
     /// The last heartbeat that it has answered.
     answered: u64,
 }
@@ -178,6 +190,18 @@ impl Engine {
         self.life = self.life.wrapping_add(1);
         self.lost_state = LostState::new(forgot, self.life);
         out.push(Out::StateLost { group, forgot, why });
+    }
+
+    /// A forked log stays in place for an operator as long as the group has no leader. Then it is rebuilt.
+    pub(crate) fn leave_fork(&mut self, message: &Message, out: &mut Vec<Out>) {
+        let is_of_leader = matches!(
+            message.get_msg_type(),
+            MessageType::MsgAppend | MessageType::MsgHeartbeat
+        );
+        if self.lost_state.is_forked && is_of_leader && message.term >= self.node.raft.term {
+            let why = "it may have gone on alone, from a restored copy".to_owned();
+            self.note_lost_state(StateLoss::Everything, why, out);
+        }
     }
 
     /// Whether entries may have been lost that a majority had acknowledged, to this newly elected leader.
@@ -227,6 +251,7 @@ impl Engine {
         let is_new = std::mem::replace(&mut peer.lost_state.life, life) != life;
         if is_new {
             peer.lost_state.doubted = lost_votes.then_some(round);
+            peer.lost_state.fence = None;
         }
         // Entries are for one that has a log, and that may take them.
         let is_doubted = peer.lost_state.doubted.is_some();
@@ -261,27 +286,65 @@ impl Engine {
     /// Members that may have lost votes are sent entries, once nobody can be in a later term by
     /// one of those votes.
     pub(crate) fn trust(&mut self) {
-        let voters = self.members.others().filter(|peer| peer.is_voter);
-        let sound = voters.filter(|peer| peer.lost_state.doubted.is_none());
-        let answered = sound
-            .map(|peer| peer.lost_state.answered)
-            .min()
-            .unwrap_or(u64::MAX);
-        let may = |peer: &&mut Peer| {
-            let known = peer.lost_state;
-            let is_in_no_later_term = |round| !peer.is_voter || round < answered;
-            known.may_recover() && known.doubted.is_some_and(is_in_no_later_term)
-        };
-        let trusted = self.members.all.iter_mut().filter(may).map(|peer| {
-            peer.lost_state.doubted = None;
-            peer.member.id
-        });
-        for id in trusted.collect::<Vec<u64>>() {
-            if let Some(progress) = self.node.raft.mut_prs().get_mut(id) {
-                progress.resume();
-                self.node.raft.send_append(id);
+        for at in 0..self.members.all.len() {
+            let peer = &self.members.all[at];
+            let (id, known) = (peer.member.id, peer.lost_state);
+            let Some(round) = known.doubted.filter(|_| known.may_recover()) else {
+                continue;
+            };
+            let has_answered = |peer: &Peer| peer.lost_state.answered > round;
+            let is_awaited = |peer: &Peer| {
+                peer.is_voter && peer.lost_state.doubted.is_none() && !has_answered(peer)
+            };
+            let holds_fence = |peer: &Peer| {
+                let progress = self.node.raft.prs().get(peer.member.id);
+                progress
+                    .zip(known.fence)
+                    .is_some_and(|(progress, fence)| progress.matched >= fence)
+            };
+            if !peer.is_voter
+                || !self.members.others().any(is_awaited)
+                || self.is_in_every_quorum(holds_fence)
+            {
+                self.members.all[at].lost_state.doubted = None;
+                if let Some(progress) = self.node.raft.mut_prs().get_mut(id) {
+                    progress.resume();
+                    self.node.raft.send_append(id);
+                }
+            } else if known.fence.is_none()
+                && self.members.round.saturating_sub(round) >= FENCE_AFTER_NS
+                && self.is_in_every_quorum(|peer| {
+                    peer.member.id == self.node.raft.id || has_answered(peer)
+                })
+            {
+                self.members.all[at].lost_state.fence = self.append_fence();
             }
         }
+    }
+
+    /// Whether each quorum has a voter that has lost nothing, and for which this is true.
+    fn is_in_every_quorum(&self, is_true: impl Fn(&Peer) -> bool) -> bool {
+        let is_one = |id| {
+            self.members
+                .get(id)
+                .is_some_and(|peer| peer.lost_state.is_intact() && is_true(peer))
+        };
+        self.members.configuration().meets_every_quorum(is_one)
+    }
+
+    /// Gives its index. None while this leader hands over, or the members change.
+    fn append_fence(&mut self) -> Option<u64> {
+        let (raft, members) = (&self.node.raft, self.members.configuration().clone());
+        if !self.leads()
+            || raft.lead_transferee.is_some()
+            || raft.has_pending_conf()
+            || members.is_joint()
+        {
+            return None;
+        }
+        let before = raft.raft_log.last_index();
+        self.propose_members(&members);
+        Some(self.node.raft.raft_log.last_index()).filter(|last| *last > before)
     }
 
     /// The number that goes with this leader's heartbeats.

@@ -191,7 +191,7 @@ impl Engine {
         }
     }
 
-    fn propose_members(&mut self, next: &Configuration) {
+    pub(crate) fn propose_members(&mut self, next: &Configuration) {
         let mut entry = RaftEntry {
             data: next.encode(),
             ..RaftEntry::default()

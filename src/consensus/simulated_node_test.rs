@@ -94,6 +94,7 @@ impl Disk {
             terms,
             members: self.members.clone(),
             forgot: self.forgot,
+            is_forked: false,
         }
     }
 }

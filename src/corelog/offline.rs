@@ -186,7 +186,11 @@ fn remains_text(remains: &Remains) -> String {
     let mut text = format!(
         "node {node} of cluster {}; the others are {}\n",
         remains.cluster,
-        others.join(", ")
+        if others.is_empty() {
+            "not known to this copy".into()
+        } else {
+            others.join(", ")
+        }
     );
     for left in &remains.partitions {
         let others: Vec<String> = left.others.iter().map(ToString::to_string).collect();
@@ -219,6 +223,9 @@ fn remains_text(remains: &Remains) -> String {
 }
 
 fn ids(remains: &Remains) -> Vec<String> {
+    if remains.others.is_empty() {
+        return vec!["IDS_OF_THE_OTHER_NODES".into()];
+    }
     let others = remains.others.iter();
     others.map(|(id, _)| id.to_string()).collect()
 }

@@ -161,8 +161,11 @@ impl Age {
         let Some(claim) = claim else {
             return;
         };
+        let is_current = self
+            .heard_of(hello)
+            .is_none_or(|heard| heard.counter <= claim.counter);
         self.hear(hello, claim.counter);
-        if !self.is_proven {
+        if !self.is_proven && is_current {
             // The cluster may have shrunk while this node was away.
             self.quorum.voters = self.quorum.voters.min(usize::from(claim.voters));
         }

@@ -98,15 +98,19 @@ impl AgeKeeper {
     pub async fn run(&self) -> bool {
         let rt = &self.peers.rt;
         let mut due = rt.now() + RISE_EVERY;
+        let mut had_peers = self.age(|age| age.has_peers());
         while !self.peers.nodes.with(|nodes| nodes.closed) {
             if self.age(|age| age.is_overtaken()) {
                 // Without the file, the same peer says it again.
                 let _ = timeout(rt, LAST_WRITE_MAX, self.write(0)).await;
                 return true;
             }
-            let is_due = rt.now() >= due;
+            let hears_any = self.peers.nodes.with(|nodes| nodes.directories.hears_any());
+            // A single node doesn't count. So its first peer must hear a value that no backup has.
+            let is_due = rt.now() >= due || hears_any && !had_peers;
+            had_peers |= hears_any;
             // A snapshot that is resumed without a network must not count past what its peers have heard.
-            let rises = is_due && self.peers.nodes.with(|nodes| nodes.directories.hears_any());
+            let rises = is_due && hears_any;
             let unsaved = self.age(|age| age.unsaved());
             if rises || unsaved == Unsaved::Now || (is_due && unsaved == Unsaved::Later) {
                 self.write(u64::from(rises)).await;

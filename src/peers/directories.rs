@@ -22,6 +22,8 @@ struct State {
     callers: Option<Box<Callers>>,
     /// None until it is read from the disk.
     age: Option<Age>,
+    /// Of the last members that are known to include this node.
+    members_epoch: Option<u32>,
 }
 
 /// Hears the name of a node that wants to become a member, again and again until it is one. Gives why it is none
@@ -70,6 +72,20 @@ impl Directories {
         });
     }
 
+    /// The metadata has this node among the members of this epoch.
+    pub fn set_members_epoch(&self, epoch: u32) {
+        self.with(|state| state.members_epoch = Some(epoch));
+    }
+
+    /// Whether the members that a peer lists have come after this node's. Otherwise the peer may run on a restored copy
+    /// from before this node joined. Earlier versions can't tell, and are believed.
+    pub fn is_succeeded_by(&self, says: &Introduction) -> bool {
+        let own = self.with(|state| state.members_epoch);
+        // A node keeps a replica during the first steps of the change that removes it.
+        says.members_epoch
+            .is_none_or(|epoch| own.is_some_and(|own| epoch >= own.max(1)))
+    }
+
     /// The members that the answers name.
     pub fn members(&self) -> Vec<MemberInfo> {
         self.with(|state| {
@@ -95,6 +111,7 @@ impl Directories {
     pub(crate) fn about(&self) -> Option<Introduction> {
         self.with(|state| {
             let mut about = state.about.clone()?;
+            about.members_epoch = state.members_epoch;
             if about.founded.is_some() {
                 let heard = state.nodes.iter().filter(|(_, d)| d.connections > 0);
                 about.hears = Some(heard.map(|(node, _)| node.0).collect());
@@ -146,7 +163,9 @@ impl Directories {
                 .and_then(|about| about.founded.as_ref());
             founded.is_some_and(|founded| {
                 let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
-                !is_listed && member.replica < founded.next_replica
+                !is_listed
+                    && member.replica < founded.next_replica
+                    && state.members_epoch != Some(0)
             })
         })
     }

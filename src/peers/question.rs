@@ -79,6 +79,10 @@ pub struct Introduction {
     /// questions.
     #[serde(default)]
     pub refuses: Option<String>,
+    /// Rises with each committed change of the members, and is 0 before the first one. None from versions before 0.3.0, and
+    /// until the node has opened its logs.
+    #[serde(default)]
+    pub members_epoch: Option<u32>,
 }
 
 /// A cluster, as one of its nodes knows it.
@@ -136,6 +140,7 @@ impl ClusterView {
 /// #     founded: None,
 /// #     hears: None,
 /// #     refuses: None,
+/// #     members_epoch: None,
 /// # };
 /// let secret = Secret::new("the same on all nodes");
 /// let question = Question::new([3; 16], secret.clone());

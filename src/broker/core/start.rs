@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use corelog_base::{GroupId, LogIndex, NodeId, Offset};
+use corelog_base::{GroupId, LogIndex, NodeId, Offset, PartitionIndex, TopicId};
 use corelog_cluster::{Image, Local};
+use corelog_consensus::Configuration;
 use corelog_log::{CorruptRange, Entries, EntriesPlan, Log, Options, RestoredGroup, Share};
 use corelog_rt::mesh::MeshEnd;
 use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
@@ -17,7 +18,9 @@ use super::pending::Pending;
 use super::transport::Peers;
 use super::{effects, inbox, loops};
 use crate::message::{METADATA_CORE, Message};
-use crate::metadata::{Boot, Deleted, Lost, ProducerIds, Replay, apply_entry};
+use crate::metadata::{
+    Boot, Deleted, Lost, ProducerIds, Replay, apply_entry, configuration_in_log,
+};
 use crate::shard::lifecycle::start_controller;
 use crate::shard::{CheckpointSource, Shard};
 use crate::site::Site;
@@ -147,8 +150,85 @@ impl Opened {
         self.here.shard.with(|shard| shard.boot_mut().lose_state());
     }
 
+    /// On core 0: the last members that the metadata's log names. None if they have never changed, or the log can't say.
+    pub fn members_in_log(&self) -> Option<Configuration> {
+        let found = self
+            .metadata
+            .as_deref()
+            .filter(|found| found.corruption.is_empty())?;
+        configuration_in_log(found, found.last().index)
+    }
+
+    /// On core 0: whether this directory decides on the metadata without any other.
+    pub fn is_own_quorum(&self) -> bool {
+        let is_founded_alone = self.here.view(|view| {
+            view.boot
+                .metadata_voters
+                .iter()
+                .all(|voter| voter.node == view.node)
+        });
+        self.metadata
+            .as_deref()
+            .is_some_and(|found| self.is_only_voter(found).unwrap_or(is_founded_alone))
+    }
+
+    /// None if the log names no members.
+    fn is_only_voter(&self, found: &RestoredGroup) -> Option<bool> {
+        Some(configuration_in_log(found, found.hard_state.commit)?.is_only_voter(self.here.node))
+    }
+
+    /// The directory is a restored copy: marks the logs that it may have continued alone before it knew that. All cores
+    /// must have done so before any starts, because the metadata that shows it is replaced then.
+    ///
+    /// # Errors
+    /// A mark could not be written. It can be tried again.
+    pub async fn mark_forks(&self, is_own_quorum: bool) -> Result<(), corelog_log::Error> {
+        for (_, topic, partition) in
+            self.logs_that(|_, found| self.is_only_voter(found).unwrap_or(is_own_quorum))
+        {
+            self.here.log.mark_forked(topic, partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the start which logs are forked, and whether the metadata's log knows of other nodes.
+    async fn read_history(&self) -> Result<(), corelog_log::Error> {
+        let mut forked = BTreeSet::new();
+        for (group, topic, partition) in self.logs_that(Boot::has_lost_state) {
+            forked.extend(
+                self.here
+                    .log
+                    .is_forked(topic, partition)
+                    .await?
+                    .then_some(group),
+            );
+        }
+        let names_others = self
+            .members_in_log()
+            .is_some_and(|said| said.members().len() > 1);
+        self.here.shard.with(|shard| {
+            let boot = shard.boot_mut();
+            boot.has_peers_by_log = names_others || forked.contains(&GroupId::METADATA);
+            boot.forked = forked;
+        });
+        Ok(())
+    }
+
+    fn logs_that(
+        &self,
+        matches: impl Fn(&Boot, &RestoredGroup) -> bool,
+    ) -> Vec<(GroupId, TopicId, PartitionIndex)> {
+        self.here.view(|view| {
+            let all = view.boot.stashed().chain(self.metadata.as_deref());
+            all.filter(|found| matches(view.boot, found))
+                .map(|found| (found.group, found.topic, found.partition))
+                .collect()
+        })
+    }
+
     /// See [`Opened::start`].
     pub(crate) async fn serve(self) -> Result<Rc<Core>, String> {
+        self.read_history().await.map_err(|e| e.to_string())?;
         let Opened {
             here,
             mesh,
@@ -166,6 +246,9 @@ impl Opened {
                 // The other nodes have it.
                 Some(found) if has_peers && !found.corruption.is_empty() => {
                     Replay::nothing_of(found)
+                }
+                Some(found) if here.view(|view| view.boot.forked.contains(&found.group)) => {
+                    Replay::nothing_of(&all_corrupt(found))
                 }
                 _ => match (replay(&here, found).await, found) {
                     (Err(Unread::Corrupt(why)), Some(found)) if has_peers => {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{EntryKind, GroupId, Member, Monotonic, NodeId, TimestampMs, TopicId};
+use corelog_base::{EntryKind, GroupId, LogIndex, Member, Monotonic, NodeId, TimestampMs, TopicId};
 use corelog_cluster::{Durability, Image};
 use corelog_consensus::Configuration;
 use corelog_log::{Checkpoint, RestoredGroup};
@@ -46,6 +46,10 @@ pub(crate) struct Boot {
     lost: Lost,
     /// What the scan found for this core, until the metadata says what it is.
     stashed: BTreeMap<GroupId, Stashed>,
+    /// The logs that have lost their state and are marked as forked, until they are started or set aside.
+    pub(crate) forked: BTreeSet<GroupId>,
+    /// The metadata's log shows that there are other nodes.
+    pub(crate) has_peers_by_log: bool,
     /// Topics that acknowledged before a flush at some time of the metadata that this start has read.
     unflushed: BTreeSet<TopicId>,
     /// Set once the metadata is known up to an entry of its present leader, and its replicas are started: the first
@@ -67,6 +71,8 @@ impl Boot {
             metadata_learners,
             lost,
             stashed: BTreeMap::new(),
+            forked: BTreeSet::new(),
+            has_peers_by_log: false,
             unflushed: BTreeSet::new(),
             complete_at: None,
             starting: BTreeMap::new(),
@@ -82,6 +88,15 @@ impl Boot {
         };
         self.stashed.extend(restored.into_iter().map(stashed));
         self.stashed.remove(&GroupId::METADATA);
+    }
+
+    pub(crate) fn stashed(&self) -> impl Iterator<Item = &RestoredGroup> {
+        self.stashed.values().map(|stashed| &stashed.found)
+    }
+
+    /// Whether a log has lost its state, at this start or at an earlier one.
+    pub(crate) fn has_lost_state(&self, found: &RestoredGroup) -> bool {
+        self.lost.all_before || found.has_lost_state
     }
 
     pub(crate) fn take_stashed(&mut self, id: GroupId) -> Option<RestoredGroup> {
@@ -108,7 +123,7 @@ impl Boot {
 
     /// Other nodes have the metadata too.
     pub(crate) fn has_peers(&self) -> bool {
-        self.metadata_voters.len() + self.metadata_learners.len() > 1
+        self.has_peers_by_log || self.metadata_voters.len() + self.metadata_learners.len() > 1
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -178,8 +193,14 @@ impl Boot {
     /// has never heard of is kept and reported.
     pub(crate) fn complete(&mut self, image: &Image) -> Vec<RemoveJob> {
         self.complete_at.get_or_insert(image.next_replica());
-        let unknown = self.stashed.split_off(&image.next_group());
-        let deleted = std::mem::replace(&mut self.stashed, unknown);
+        // The cluster will give out the ids again that a fork has used.
+        let goes = |(group, _): &(GroupId, Stashed)| {
+            *group < image.next_group() || self.forked.contains(group)
+        };
+        let (deleted, unknown): (BTreeMap<_, _>, _) = std::mem::take(&mut self.stashed)
+            .into_iter()
+            .partition(goes);
+        self.stashed = unknown;
         for Stashed { found, .. } in self.stashed.values() {
             tracing::warn!(
                 topic_id = %found.topic,
@@ -229,6 +250,20 @@ impl Boot {
         });
         done
     }
+}
+
+/// The last members that a log names up to an index. None if they have never changed.
+pub(crate) fn configuration_in_log(found: &RestoredGroup, upto: LogIndex) -> Option<Configuration> {
+    let changes = found
+        .entries
+        .iter()
+        .filter(|entry| entry.kind == EntryKind::Members && entry.index <= upto);
+    let known = found.members.iter().map(|(index, data)| (*index, data));
+    let (_, last) = changes
+        .map(|entry| (entry.index, &entry.data))
+        .chain(known)
+        .max_by_key(|(index, _)| *index)?;
+    Configuration::read(last)
 }
 
 /// How many members a group has by its log, if that says it. Of changes that may not have been committed, any may

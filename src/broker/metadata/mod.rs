@@ -15,7 +15,7 @@ pub(crate) mod retry;
 mod start_case;
 mod step_log;
 
-pub(crate) use boot::{Boot, Lost, replica_count_in_log, voters_elsewhere};
+pub(crate) use boot::{Boot, Lost, configuration_in_log, replica_count_in_log, voters_elsewhere};
 pub(crate) use controller::{Controller, not_controller};
 pub(crate) use deleted::Deleted;
 #[cfg(test)]

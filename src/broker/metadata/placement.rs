@@ -9,6 +9,7 @@ use corelog_consensus::{
 };
 use corelog_log::{CompactionConfig, GroupConfig, JournalId, Position, RestoredGroup};
 
+use super::Boot;
 use super::{Deleted, replica_count_in_log, voters_elsewhere};
 use crate::api::PartitionKey;
 use crate::effects::Effects;
@@ -58,10 +59,11 @@ impl Placed {
         })
     }
 
-    /// Whether this log is of another replica: the partition has left this node and come back.
+    /// Whether this log is of another replica: the partition has left this node and come back, or a fork has used its id.
     pub(crate) fn is_other(&self, found: &RestoredGroup) -> bool {
         let is_it = |id: u64| found.replica == id;
-        found.replica != 0 && !is_it(self.me.id) && !self.survives.is_some_and(is_it)
+        (found.topic, found.partition) != (self.key.topic, self.key.partition)
+            || found.replica != 0 && !is_it(self.me.id) && !self.survives.is_some_and(is_it)
     }
 
     /// Whether this replica is to go on alone, as another member.
@@ -229,6 +231,7 @@ pub(crate) fn join(
     spec: Spec,
     wish: Option<TargetConfiguration>,
     (found, forgot): (Option<&RestoredGroup>, StateLoss),
+    boot: &mut Boot,
     fx: &mut Effects,
 ) {
     let (group, me) = (spec.group, spec.me);
@@ -243,6 +246,7 @@ pub(crate) fn join(
     });
     let restored = RestoredMember {
         forgot,
+        is_forked: boot.forked.remove(&group),
         ..restored.unwrap_or_default()
     };
     let is_preferred = spec.voters.first().is_some_and(|first| first.id == me);

@@ -26,6 +26,10 @@ pub(crate) fn reconfigure(
     let (group, me) = (placed.group, placed.me);
     replica.assigned.me = me.id;
     site.log.set_replica(group, me.id);
+    let (log, key) = (site.log.clone(), placed.key);
+    // A mark that stays only keeps this log for longer, once it is set aside.
+    site.rt
+        .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
     let known = Term(u64::try_from(known.0).unwrap_or(0));
     let term = term_by_clock(site.rt.wall()).max(known);
     Some(In::Force { group, me, term })

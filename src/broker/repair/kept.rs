@@ -35,7 +35,10 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
     let PartitionKey { topic, partition } = key;
     let (log, mut told) = (core.log(), String::new());
     loop {
-        let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none());
+        // The cluster has never heard of a topic that a fork has made.
+        let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none())
+            && (core.is_deleted(topic)
+                || matches!(log.is_forked(topic, partition).await, Ok(false)));
         // Asking first needs no room, which matters on a full disk that is being drained.
         let confirmed = match log.end(group) {
             Some(end) if !is_deleted && is_confirmed(core, key, end).await => Some(end),

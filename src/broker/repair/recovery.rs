@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use corelog_base::{
     Entry, EntryKind, GroupId, HardState, LogIndex, Member, NodeId, Offset, PartitionIndex,
-    ProducerId, Term, TimestampMs,
+    ProducerId, Term, TimestampMs, TopicId,
 };
 use corelog_cluster::{ClusterId, Image, Partition, Record, core_of};
 use corelog_consensus::Configuration;
@@ -51,6 +51,8 @@ pub struct Remains {
     is_incomplete: bool,
     /// Of entries that are in no segment yet.
     pub unsettled_bytes: u64,
+    /// The metadata is a restored copy that was its own quorum. It may not know the other nodes.
+    pub is_forked: bool,
 }
 
 impl Remains {
@@ -70,6 +72,10 @@ impl Remains {
             let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
             let metadata = groups.iter().find(|g| g.group == GroupId::METADATA);
             let image = image(&log, metadata).await?;
+            let is_forked = log
+                .is_forked(TopicId::METADATA, PartitionIndex(0))
+                .await
+                .map_err(|error| error.to_string())?;
             let entries = groups.iter().flat_map(|found| &found.entries);
             let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
             let without_data = |mut found: RestoredGroup| {
@@ -84,8 +90,14 @@ impl Remains {
                 groups: groups.into_iter().map(without_data).collect(),
                 is_incomplete,
                 unsettled_bytes,
+                is_forked,
             })
         })
+    }
+
+    /// All members by the metadata's log.
+    pub fn members(&self) -> Vec<corelog_cluster::MetadataReplica> {
+        self.image.metadata_replicas()
     }
 
     /// By topic and partition.
@@ -168,6 +180,10 @@ impl Remains {
                     let config = GroupConfig::default();
                     log.create_group(partition.group, topic.id, partition.index, config)?;
                 }
+                alone
+                    .log(partition.group)
+                    .unmark_forked(topic.id, partition.index)
+                    .await?;
                 if alone.take(partition)? {
                     sound.push(partition.group);
                 }
@@ -175,8 +191,12 @@ impl Remains {
         }
         alone.settle(&sound).await?;
         // Last: until it is there, a second try finds what the first one has found.
+        let log = alone.log(GroupId::METADATA);
+        log.set_lost_state(GroupId::METADATA, false);
         alone.append(GroupId::METADATA, me, Some(&metadata))?;
-        alone.settle(&[GroupId::METADATA]).await
+        alone.settle(&[GroupId::METADATA]).await?;
+        log.unmark_forked(TopicId::METADATA, PartitionIndex(0))
+            .await
     }
 }
 

@@ -40,13 +40,12 @@ pub(crate) fn start_controller(shard: &mut Shard, replay: &Replay, fx: &mut Effe
     publish(shard, first, fx);
     let found = replay.restored.as_ref();
     let (spec, wish) = metadata_spec(shard);
-    let copies = spec.voters.len() + spec.learners.len();
-    let forgot = match copies {
+    let forgot = match shard.boot.has_peers() {
         // A cluster of one has nobody to wait for: it has refused the start, or somebody has recovered it.
-        1 => StateLoss::Nothing,
-        _ => shard
+        false => StateLoss::Nothing,
+        true => shard
             .boot
-            .case((spec.me, TopicId::METADATA), found, copies)
+            .case((spec.me, TopicId::METADATA), found, 2)
             .forgot(),
     };
     if found.is_none() {
@@ -389,7 +388,18 @@ pub(super) fn start_replica(
 /// The files of a partition are gone. It may have come back meanwhile, as a new replica.
 pub(super) fn removed(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
     shard.conditions.note(group, Event::Removed);
-    start_partition(shard, key, &mut BTreeSet::new(), fx);
+    // A fork may have had another partition under this id.
+    let true_key = shard
+        .boot
+        .forked
+        .remove(&group)
+        .then(|| shard.view().key_in_image(group));
+    start_partition(
+        shard,
+        true_key.flatten().unwrap_or(key),
+        &mut BTreeSet::new(),
+        fx,
+    );
     shard.started(group, fx);
 }
 

@@ -363,7 +363,7 @@ impl Shard {
         self.conditions
             .note(spec.group, condition::Event::Started(known.1));
         self.repairs.forget_scrub(spec.group);
-        join(spec, wish, known, fx);
+        join(spec, wish, known, &mut self.boot, fx);
     }
 
     pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {

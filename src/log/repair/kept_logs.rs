@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use corelog_base::{EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
 use corelog_rt::Runtime;
 
+use super::forked;
 use super::unmapped::end_of_batches;
 use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
 use crate::disk::layout::{FORMER, KEPT, folder, former, named, newest, segment_path};
@@ -86,7 +87,8 @@ impl Log {
     /// As [`Log::remove_group`], but the group's records stay on the disk, in kept logs. Killed meanwhile, the next
     /// start finds the group, whole or corrupt, and it can be done again.
     ///
-    /// The present log is deleted instead, if its [end](Log::end) is `confirmed`. That says nothing of the former one.
+    /// The present log is deleted instead, if its [end](Log::end) is `confirmed` and it is not forked.
+    /// That says nothing of the former one.
     ///
     /// # Errors
     /// `Io` or `DiskFull`: the group stays. `Fenced`.
@@ -119,7 +121,10 @@ impl Log {
             return Err(Error::new(Kind::Fenced, "set log aside").group(group));
         }
         set_aside(&self.rt, &former(folder), folder).await?;
-        if confirmed.is_some() && confirmed == self.end(group) {
+        if confirmed.is_some()
+            && !forked::is_marked(&self.rt, folder).await?
+            && confirmed == self.end(group)
+        {
             return Ok(());
         }
         // It writes to the segment by its name.
@@ -146,6 +151,9 @@ impl Log {
         let (LogIndex(index), Term(term)) = (last.index, last.term);
         let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
         make_folder(&self.rt, &kept).await?;
+        if forked::is_marked(&self.rt, folder).await? {
+            forked::mark(&self.rt, &kept).await?;
+        }
         let path = segment_path(&kept, base, 0);
         let written = self.rt.write_small(&path, bytes).await;
         written.map_err(|e| Error::io("keep records of the journal", &path, e))
@@ -162,11 +170,17 @@ impl Log {
         Ok(all)
     }
 
-    /// Where a kept log ends. None if its last segment is too corrupt to say.
+    /// Where a kept log ends. None if its last segment is too corrupt to say, or if it is forked and has records.
     ///
     /// # Errors
     /// `Io`.
     pub async fn kept_end(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
+        let is_forked = forked::is_marked(&self.rt, &kept.path).await?;
+        let end = self.last_kept_record(kept).await?;
+        Ok(end.filter(|end| !is_forked || *end == LogEnd::default()))
+    }
+
+    async fn last_kept_record(&self, kept: &KeptLog) -> Result<Option<LogEnd>, Error> {
         let files = newest(&list(&self.rt, &kept.path).await?);
         let (Some((first, _)), Some((base, generation))) =
             (files.first_key_value(), files.last_key_value())

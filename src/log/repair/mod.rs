@@ -5,6 +5,7 @@
 
 pub(crate) mod blocks;
 mod file_check;
+mod forked;
 mod former_log;
 mod journal_scrubber;
 pub(crate) mod kept_logs;

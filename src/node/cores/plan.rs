@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use corelog_base::Member;
+use corelog_broker::Opened;
 use corelog_cluster::{ClusterId, Local, Node};
 use corelog_front::kafka::Listener;
 use corelog_front::native::Address;
@@ -78,10 +79,24 @@ impl Plan {
         Some(format!("{name}, listening on {listen}"))
     }
 
-    pub(super) fn quorum(&self) -> Quorum {
-        Quorum {
-            voters: self.voters.len(),
-            is_voter: self.voters.iter().any(|voter| voter.node == self.node.id),
-        }
+    /// With whom a start compares its age, and the epoch of those members. The metadata's log counts above `member.json`,
+    /// unless it ends before this node has joined.
+    pub(super) fn quorum(&self, opened: &Opened) -> (Quorum, u32) {
+        let me = self
+            .voters
+            .iter()
+            .chain(&self.learners)
+            .find(|member| member.node == self.node.id);
+        let logged = opened
+            .members_in_log()
+            .filter(|said| me.is_some_and(|me| said.members().contains(me)));
+        let (voters, epoch) = logged
+            .as_ref()
+            .map_or((&self.voters, 0), |said| (&said.voters, said.epoch));
+        let quorum = Quorum {
+            voters: voters.len(),
+            is_voter: voters.iter().any(|voter| voter.node == self.node.id),
+        };
+        (quorum, epoch)
     }
 }

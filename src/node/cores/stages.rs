@@ -59,6 +59,8 @@ pub(crate) enum Order {
     },
     /// For core 0: finds out whether the data directory is a restored copy.
     Compare,
+    /// It is one.
+    LoseState,
     Start,
     Serve,
     /// Other nodes take over what this one leads, while all its listeners are open: clients hear from this node who
@@ -237,16 +239,11 @@ async fn execute(
             let opened = opened.map_err(|e| format!("open the log: {e}"))?;
             Ok((Stage::Opened(opened, transport, scanned), Report::Opened))
         }
-        (Order::Compare, stage) => {
-            if let Stage::Opened(_, Some(transport), _) = &stage {
-                compare(rt, transport, &plan.dir, plan.quorum(), &plan.staleness).await?;
-            }
+        (order @ (Order::Compare | Order::LoseState), stage) => {
+            check_age(rt, plan, &stage, &order).await?;
             Ok((stage, Report::Compared))
         }
         (Order::Start, Stage::Opened(opened, transport, scanned)) => {
-            if plan.staleness.is_set() {
-                opened.lose_state();
-            }
             let broker = opened.start().await?;
             on_start(&broker, &[]);
             await_metadata(rt, plan, &broker, transport.as_ref(), scanned).await?;
@@ -268,6 +265,22 @@ async fn execute(
         }
         _ => Err("a core got an order that does not fit its stage".into()),
     }
+}
+
+async fn check_age(rt: &Runtime, plan: &Plan, stage: &Stage, order: &Order) -> Result<(), String> {
+    match (order, stage, &plan.transport_plan) {
+        (Order::LoseState, Stage::Opened(opened, ..), _) => {
+            opened.lose_state();
+            plan.staleness.mark_forks(rt, opened).await;
+        }
+        (_, Stage::Opened(opened, Some(transport), _), Some(peers)) => {
+            let (quorum, epoch) = plan.quorum(opened);
+            peers.directories.set_members_epoch(epoch);
+            compare(rt, (opened, transport), &plan.dir, quorum, &plan.staleness).await?;
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Until the broker can serve.
@@ -379,7 +392,12 @@ async fn register(broker: &Broker, plan: &Plan) -> Result<(), String> {
         cluster: plan.cluster,
         node: plan.node.clone(),
     };
-    let is_alone = plan.voters.iter().all(|voter| voter.node == plan.node.id);
+    let is_alone = broker.image(|image| {
+        plan.voters
+            .iter()
+            .chain(image.voters())
+            .all(|voter| voter.node == plan.node.id)
+    });
     let done = loop {
         match broker.admin(request.clone(), REGISTER_WAIT_MAX).await {
             Err(error @ (Error::TimedOut | Error::NotController { .. })) if !is_alone => {

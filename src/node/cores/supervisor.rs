@@ -120,6 +120,9 @@ impl<'a> Supervisor<'a> {
         self.plan.recovered.store(true, Ordering::Relaxed);
         self.order(0, Order::Compare)?;
         self.gather(1).await?;
+        if self.plan.staleness.is_set() {
+            self.all(|| Order::LoseState).await?;
+        }
         self.all(|| Order::Start).await?;
         if !placement.finished {
             placement.finished = true;

@@ -14,6 +14,7 @@ fn introduced(node: i32, name: &str, incarnation: u64, is_learner: bool) -> Memb
 
 fn member_list(members: Vec<MemberInfo>) -> MemberList {
     MemberList {
+        epoch: 1,
         members,
         next_replica: 20,
         level: LEVEL,

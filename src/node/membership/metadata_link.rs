@@ -31,6 +31,7 @@ impl MemberList {
         Self {
             members: image.metadata_replicas().into_iter().map(member).collect(),
             next_replica: image.next_replica(),
+            epoch: image.members_epoch(),
             level: image.level(),
         }
     }

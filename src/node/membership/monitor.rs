@@ -84,6 +84,7 @@ pub(crate) async fn monitor(
         credentials,
         identity,
         member,
+        is_unsaved: false,
         member_list: MemberList::default(),
         sightings: Sightings::default(),
         told,
@@ -115,6 +116,8 @@ struct Monitor<'a> {
     credentials: &'a Credentials,
     identity: Identity,
     member: Member,
+    /// `member.json` is behind `member`, because a write has failed.
+    is_unsaved: bool,
     /// What the metadata has said last.
     member_list: MemberList,
     sightings: Sightings,
@@ -159,6 +162,9 @@ impl Monitor<'_> {
             }
             if self.rt.now() >= next_look {
                 self.store_stage().await;
+                if self.is_unsaved {
+                    self.save().await;
+                }
                 if self.sightings.expire(self.rt.now()) {
                     self.tell();
                     self.poll_all();
@@ -254,7 +260,8 @@ impl Monitor<'_> {
                 self.call(heard.says.name);
                 None
             }
-            Event::Removed => Some(self.removed()),
+            Event::Removed if self.directories.is_succeeded_by(&heard.says) => Some(self.removed()),
+            Event::Removed => None,
             Event::WentOn(cluster) => {
                 if self.seceded_to.insert(heard.node) {
                     let (node, name) = (heard.node.0, heard.says.name);
@@ -292,7 +299,12 @@ impl Monitor<'_> {
             return None;
         }
         match standing(self.identity, &self.member, says) {
-            Some(Event::Removed) => return Some(self.removed()),
+            Some(Event::Removed) => {
+                return self
+                    .directories
+                    .is_succeeded_by(says)
+                    .then(|| self.removed());
+            }
             Some(_) => return Some(self.replaced()),
             None => self.meet(says),
         }
@@ -340,6 +352,7 @@ impl Monitor<'_> {
             return is_removed(self.identity, &self.member, members, *next_replica)
                 .then(|| self.removed());
         }
+        self.directories.set_members_epoch(member_list.epoch);
         let next = self
             .member
             .clone()
@@ -357,15 +370,22 @@ impl Monitor<'_> {
 
             // Before the write, which may hang.
             self.directories.admit(&member_list.members);
-            if let Err(why) = next.save(self.rt, self.dir).await {
-                tracing::warn!("the next start may look for nodes that have gone: {why}");
-            }
             self.member = next;
+            self.save().await;
         }
         self.member_list = member_list;
         self.poll_all();
         self.tell();
         None
+    }
+
+    /// It is repeated at each look until it succeeds.
+    async fn save(&mut self) {
+        let saved = self.member.save(self.rt, self.dir).await;
+        if let (Err(why), false) = (&saved, self.is_unsaved) {
+            tracing::warn!("the list of members is written later: {why}");
+        }
+        self.is_unsaved = saved.is_err();
     }
 
     /// The cluster as the metadata has it, but with this node's present name.
@@ -431,7 +451,9 @@ impl Poll {
                 last = rt.now();
                 continue;
             };
-            if standing(self.me.0, &self.me.1, &says) == Some(Event::Removed) {
+            if standing(self.me.0, &self.me.1, &says) == Some(Event::Removed)
+                && self.directories.is_succeeded_by(&says)
+            {
                 return self.removed.notify_one();
             }
             let silent = rt.now().since(last);

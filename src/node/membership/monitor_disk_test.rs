@@ -28,6 +28,7 @@ fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
         is_new: false,
     };
     MemberList {
+        epoch: 1,
         members: nodes.iter().map(member).collect(),
         next_replica,
         level: Member::new().level,
@@ -87,6 +88,7 @@ impl Node {
             member_list: MemberList::default(),
             sightings: Sightings::default(),
             removed: Arc::default(),
+            is_unsaved: false,
             told: mpsc::channel(1).0,
             calls: Vec::new(),
             looks: BTreeMap::new(),

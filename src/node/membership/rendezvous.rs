@@ -256,6 +256,7 @@ mod tests {
                 founded: Some(founded(cluster)),
                 hears: None,
                 refuses: None,
+                members_epoch: None,
             };
             (member.name.clone(), Ok(about))
         };

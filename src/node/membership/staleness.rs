@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use corelog_broker::Opened;
 use corelog_peers::{AgeKeeper, Quorum};
 use corelog_rt::Runtime;
 use tokio::sync::Notify;
@@ -12,10 +14,14 @@ use crate::end::End;
 use crate::host::machine::Machine;
 use crate::membership::transport::Transport;
 
+const MARK_AGAIN: Duration = Duration::from_secs(5);
+
 /// All threads of the node share it.
 #[derive(Default)]
 pub(crate) struct Staleness {
     at_start: AtomicBool,
+    /// The directory decides on the metadata alone, so it may have served before it knew.
+    is_own_quorum: AtomicBool,
     later: Notify,
 }
 
@@ -27,6 +33,17 @@ impl Staleness {
 
     pub(crate) fn set(&self) {
         self.at_start.store(true, Ordering::Relaxed);
+    }
+
+    /// Marks the logs that this directory may have continued alone. A full disk is waited out.
+    pub(crate) async fn mark_forks(&self, rt: &Runtime, opened: &Opened) {
+        while let Err(why) = opened
+            .mark_forks(self.is_own_quorum.load(Ordering::Relaxed))
+            .await
+        {
+            tracing::warn!("the start waits: {why}");
+            rt.sleep(MARK_AGAIN).await;
+        }
     }
 
     /// Waits until the directory is found outdated while its replicas run. Nothing that they remember can be trusted
@@ -49,11 +66,14 @@ impl Staleness {
 /// As [`AgeKeeper::prove`].
 pub(crate) async fn compare(
     rt: &Runtime,
-    transport: &Transport,
+    (opened, transport): (&Opened, &Transport),
     dir: &Path,
     quorum: Quorum,
     staleness: &Arc<Staleness>,
 ) -> Result<(), String> {
+    staleness
+        .is_own_quorum
+        .store(opened.is_own_quorum(), Ordering::Relaxed);
     let keeper: AgeKeeper = transport.prove_age(dir, quorum).await?;
     if keeper.was_outdated() {
         tracing::warn!(

@@ -61,24 +61,20 @@ async fn list_or_recover(
     let me = member.me().ok_or("this node is no member any more")?;
     let me = me.clone();
     let others = member.all().filter(|peer| peer.replica != me.replica);
-    let others: Vec<Peer> = others.cloned().collect();
-    if others.is_empty() {
-        let node = identity.node;
-        return Err(format!(
-            "node {node} is the only member of its cluster: start it"
-        ));
-    }
-
+    let mut others: Vec<Peer> = others.cloned().collect();
+    let looked = match others.is_empty() {
+        true => Some(look_beyond_the_list(rt, dir, (identity.node, &member), &mut others).await?),
+        false => None,
+    };
     let is_copy = lost.is_some() && is_running(rt, &me, credentials).await;
-    if let Some(lost) = lost.filter(|_| !is_copy) {
+    if let Some(lost) = lost.filter(|_| !is_copy && !others.is_empty()) {
         judge(lost, &member, &others)?;
         are_gone(rt, identity, &member, &others, credentials).await?;
     }
-    let placement = Placement::load(rt, dir)
-        .await
-        .map_err(|e| format!("read the placement: {e}"))?;
-    let placement = placement.ok_or("this node has never served")?;
-    let found = Found::look(rt, identity.node, options(dir), &placement.journals).await?;
+    let (found, placement) = match looked {
+        Some(looked) => looked,
+        None => look(rt, dir, identity.node).await?,
+    };
     let partitions = found.list();
     let mut alone = None;
     if lost.is_some() {
@@ -116,6 +112,44 @@ async fn list_or_recover(
         alone,
         partitions,
     })
+}
+
+async fn look(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(Found, Placement), String> {
+    let placement = Placement::load(rt, dir)
+        .await
+        .map_err(|e| format!("read the placement: {e}"))?;
+    let placement = placement.ok_or("this node has never served")?;
+    Ok((
+        Found::look(rt, node, options(dir), &placement.journals).await?,
+        placement,
+    ))
+}
+
+/// `member.json` names no other node. The metadata's log may name `others`. Or the directory is a copy from before they came.
+async fn look_beyond_the_list(
+    rt: &Runtime,
+    dir: &Path,
+    (node, member): (NodeId, &Member),
+    others: &mut Vec<Peer>,
+) -> Result<(Found, Placement), String> {
+    let alone = format!("node {node} is the only member of its cluster: start it");
+    let (found, placement) = look(rt, dir, node)
+        .await
+        .map_err(|why| format!("{alone}. If it doesn't start: {why}"))?;
+    let logged = found
+        .members()
+        .into_iter()
+        .filter(|one| one.replica.node != node);
+    others.extend(logged.map(|one| Peer {
+        replica: one.replica,
+        name: one.name,
+        incarnation: one.incarnation,
+        address: None,
+    }));
+    match others.is_empty() && !found.is_forked && member.recovers.is_none() {
+        true => Err(alone),
+        false => Ok((found, placement)),
+    }
 }
 
 /// Nobody gives up anything by mistake: each other member is named. If only some are lost, either the others can do
@@ -362,6 +396,7 @@ mod tests {
             founded: cluster,
             hears: None,
             refuses: None,
+            members_epoch: None,
         };
         let seceded_to =
             |cluster, incarnation| seceded_to(identity, &mine, &says(cluster, incarnation));

@@ -1,5 +1,9 @@
 //! Members that are started from an older data directory.
 
+use std::time::Duration;
+
+use corelog_simkafka::Command;
+
 use crate::world::{Node, World};
 
 const OUTDATED: &str = "the data directory is older than what the other nodes have heard";
@@ -84,4 +88,145 @@ fn a_cluster_that_is_restored_as_a_whole_goes_on() {
     nodes.iter().for_each(Node::is_ready);
     nodes[0].is_healthy();
     assert_eq!(nodes[0].consume("orders", 0), 100);
+}
+
+/// A single node was copied, has grown to three, and runs on that copy again. The others can't reach it yet.
+fn forked(world: &World) -> [Node; 3] {
+    let ([first, b, c], _) = world.nodes();
+    first.start_alone();
+    first.create("orders", 1, 1);
+    first.produce("orders", 0, 20);
+    first.stop();
+    let old = first.backup();
+    first.start_alone();
+    first.produce("orders", 0, 200);
+    for node in [&b, &c] {
+        node.join(&first.name());
+        node.is_ready();
+    }
+    b.command(|| Command::SetReplicas(vec!["orders".into()], 3));
+    b.create("later", 1, 3);
+    b.produce("later", 0, 7);
+    world.sim.run_for(Duration::from_secs(10));
+    b.is_healthy();
+    first.put_data(&old);
+    for node in [&b, &c] {
+        node.host.pause(Duration::from_secs(5));
+    }
+    first.start_alone();
+    // At the same index and in the same term as the 200 records, and under the same ids as `later`.
+    first.produce("orders", 0, 5);
+    first.create("audit", 12, 1);
+    first.produce("audit", 0, 5);
+    [first, b, c]
+}
+
+#[test]
+fn a_single_node_that_is_restored_after_it_has_grown_is_rebuilt_and_keeps_its_logs() {
+    let world = World::new();
+    let [first, b, c] = forked(&world);
+    first.says(OUTDATED);
+    first.kill();
+    first.start_alone();
+    first.is_ready();
+    b.is_healthy();
+    world.sim.run_for(Duration::from_secs(40));
+    c.stop();
+    assert_eq!(first.consume("orders", 0), 220);
+    first.produce("later", 0, 1);
+    assert_eq!(first.consume("later", 0), 8);
+    let is_kept = |path: &str| {
+        path.contains(".kept/") && path.ends_with(".log") && !path.contains("-000000000001/")
+    };
+    let files = first.host.disk(|disk| disk.files()).into_iter();
+    let kept: u64 = files
+        .filter(|(path, _)| is_kept(&path.to_string_lossy()))
+        .map(|(_, bytes)| bytes)
+        .sum();
+    assert!(kept >= 30_000, "{kept} bytes of 30 records are kept");
+    let health = b.run(async |client| client.health().await);
+    assert!(
+        health.warnings.iter().any(|found| found.kind == "kept_log"),
+        "{health:?}"
+    );
+}
+
+#[test]
+fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
+    let world = World::new();
+    let [first, b, c] = forked(&world);
+    first.says("it starts again");
+    b.kill();
+    c.kill();
+    for _ in 0..2 {
+        first.kill();
+        first.start_alone();
+        world.sim.run_for(Duration::from_secs(20));
+        assert!(first.unready().is_some());
+    }
+    first.kill();
+    first
+        .wait_for(first.recover(Some(vec![2, 3])))
+        .unwrap()
+        .unwrap();
+    first.start_alone();
+    first.is_ready();
+    assert_eq!(first.consume("orders", 0), 25);
+}
+
+#[test]
+fn a_restored_node_of_five_is_repaired_while_another_one_is_dead() {
+    let world = World::new();
+    let ([a, b, _c, restored, dead], join) = world.cluster();
+    a.create("orders", 1, 5);
+    let old = restored.backup();
+    a.produce("orders", 0, 100);
+    world.sim.run_for(Duration::from_secs(12));
+    dead.kill();
+    restored.put_data(&old);
+    restored.join(&join);
+    restored.says(OUTDATED);
+    restored.is_ready();
+    b.kill();
+    restored.produce("orders", 0, 1);
+    assert_eq!(restored.consume("orders", 0), 101);
+}
+
+#[test]
+fn a_start_takes_the_members_from_the_log_if_their_list_could_not_be_written() {
+    let world = World::new();
+    let ([first, b, c], _) = world.nodes();
+    let voters = || {
+        first.stored("member.json").unwrap()["voters"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    let restart_with_room = |listed: usize, members: usize| {
+        world.sim.run_for(Duration::from_secs(5));
+        first.kill();
+        assert_eq!(voters(), listed);
+        first.host.disk(|disk| disk.faults.capacity_bytes = None);
+        first.start_alone();
+        first.is_ready();
+        first.until(|| (voters() == members).then_some(()));
+    };
+    let fill = || {
+        world.sim.run_for(Duration::from_secs(3));
+        first.host.disk(|disk| disk.faults.capacity_bytes = Some(1));
+    };
+    first.start_alone();
+    first.is_ready();
+    fill();
+    for node in [&b, &c] {
+        node.join(&first.name());
+        node.is_ready();
+    }
+    restart_with_room(1, 3);
+    fill();
+    for node in [&c, &b] {
+        first.remove(node.id());
+        node.until(|| (!node.is_running()).then_some(()));
+    }
+    restart_with_room(3, 1);
 }

@@ -283,6 +283,12 @@ impl Node {
     }
 
     #[track_caller]
+    pub(crate) fn command(&self, command: impl Fn() -> corelog_simkafka::Command) {
+        let terminal = corelog_simkafka::Terminal::new(&self.rt, self.address());
+        self.until(|| self.wait_for(terminal.run(command()))?.ok());
+    }
+
+    #[track_caller]
     pub(crate) fn remove(&self, id: i32) {
         self.run(async move |client| client.set_node(NodeId(id), NodeWish::Removed).await);
     }

@@ -1,5 +1,6 @@
-//! Backups, and the one excuse that they have in `docs/reliability.md`: a restored one "is not noticed if no peer that
+//! Backups, and the two excuses that they have in `docs/reliability.md`: a restored one "is not noticed if no peer that
 //! can be reached has heard a later value of its counter".
+//! And a restored single node "serves until a peer dials it, so offsets may be given twice".
 
 use std::path::Path;
 use std::time::Duration;
@@ -92,6 +93,9 @@ impl Backup {
             node.host.disk(|disk| disk.restore(&self.snapshot));
             scene.ledger.with(|ledger| ledger.wound(node.id));
         });
+        scene
+            .ledger
+            .with(|ledger| ledger.forks.extend((self.voters == 1).then_some(node.id)));
         let counter = Age::of(node).counter;
         let witness = |peer: &Node| {
             let mut heard = Age::of(peer).heard.into_iter();
@@ -113,6 +117,14 @@ impl Backup {
 impl Unnoticed {
     /// Excuses what has to be excused now. False once the node has noticed, or never will.
     pub(super) fn follow(&mut self, scene: &Scene) -> bool {
+        let goes_on = self.excuse(scene);
+        scene
+            .ledger
+            .with(|ledger| ledger.forks.retain(|node| goes_on || *node != self.node));
+        goes_on
+    }
+
+    fn excuse(&mut self, scene: &Scene) -> bool {
         let node = scene.node(self.node);
         if node.directory() != self.directory || Age::of(node).counter > self.counter + JUMP_MIN {
             return false;

@@ -170,6 +170,8 @@ pub(super) struct Ledger {
     pub members: Nodes,
     /// They have lost their state since all was well.
     pub wounded: Nodes,
+    /// Restored single nodes that no peer has dialled yet. What they acknowledge only has to stay on their disks.
+    pub forks: Nodes,
     /// A machine that nobody can start. Its disk is intact.
     pub dead: Option<NodeId>,
     /// Health has asked to finalize an upgrade, and the operator has not done it.
@@ -227,7 +229,11 @@ impl Ledger {
             .count()
             > replicas.len();
         if record.claim == Claim::Unanswered && !partition.given_up.contains(&by) && !is_in_vain {
-            record.claim = Claim::Served;
+            record.claim = if self.forks.contains(&by) {
+                Claim::Kept
+            } else {
+                Claim::Served
+            };
         }
     }
 
@@ -336,6 +342,7 @@ impl Ledger {
     /// The operator asks to delete [`Topic::Renewed`].
     pub(super) fn delete(&mut self) {
         (self.is_deleted, self.was_deleted) = (true, true);
+        self.is_deletion_open |= !self.forks.is_empty();
         self.release(|record| record.about == Topic::Renewed);
     }
 

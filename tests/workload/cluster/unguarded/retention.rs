@@ -44,7 +44,9 @@ pub(super) async fn lower(scene: &Scene) {
 
 /// From its answer on, [`Topic::Altered`] keeps all new records.
 pub(super) async fn lift(scene: &Scene) -> bool {
-    let is_done = alter(scene, "-1", "delete").await.is_ok();
+    // A fork may answer, and its metadata is given up.
+    let has_fork = scene.ledger.with(|ledger| !ledger.forks.is_empty());
+    let is_done = alter(scene, "-1", "delete").await.is_ok() && !has_fork;
     if is_done {
         scene.ledger.with(|ledger| {
             let altered = ledger.of(Topic::Altered);

@@ -96,9 +96,12 @@ impl Scene {
         self.later(time, move |bed| nemesis::cure(bed, &node, fault));
     }
 
-    /// A panic is a bug, but for the one by which a node leaves its cluster after a failed flush of the metadata.
+    /// A panic is a bug, but for two by which a node ends on purpose: a flush of the metadata has failed, or a quorum that
+    /// was restored unnoticed has other metadata than it has applied.
     pub(super) fn abort(&self, node: &Node, words: &str) -> bool {
-        let is_meant = words.contains("replica of the metadata failed") && is_failed_flush(words);
+        let is_meant = words.contains("replica of the metadata failed") && is_failed_flush(words)
+            || words.contains("had metadata that the others do not have")
+                && self.ledger.with(|ledger| ledger.metadata.may_wait);
         if is_meant {
             self.tell(format!("node {} aborts: {words}", node.id));
             node.kill();
@@ -146,7 +149,16 @@ impl Scene {
             topic: id,
             partition: PartitionIndex(0),
         };
-        self.ledger.with(|ledger| ledger.add(topic, key));
+        self.ledger.with(|ledger| {
+            ledger.add(topic, key);
+            // A start that misses a journal can't know that a partition was made only afterwards.
+            let unstarted = ledger
+                .metadata
+                .corrupt
+                .iter()
+                .filter(|node| !self.node(**node).is_serving());
+            ledger.of(topic).quorum.corrupt = unstarted.copied().collect();
+        });
         self.look();
     }
 
