@@ -23,6 +23,7 @@ use corelog_base::{NodeId, crc32c};
 
 use crate::head::{HEAD_BYTES, field};
 use crate::hello::Hello;
+use crate::question::History;
 use crate::refusal::Refusal;
 
 /// An outdated directory goes on so far above what a peer has heard that no other peer has heard more. Otherwise the
@@ -185,6 +186,25 @@ impl Age {
             self.stored.is_outdated = true;
             self.is_overtaken |= self.is_proven;
         }
+    }
+
+    pub(crate) fn history(&self, members_epoch: u32) -> History {
+        // Its base has jumped, and its metadata is still the old one.
+        let base = if self.is_overtaken { 0 } else { self.base };
+        History {
+            members_epoch,
+            base,
+            process: self.process,
+        }
+    }
+
+    /// Whether a greeting of this node would show that directory outdated.
+    pub(crate) fn outdates(&self, incarnation: u64, history: History) -> bool {
+        self.stored.heard.values().any(|(known, heard)| {
+            *known == incarnation
+                && heard.process != history.process
+                && heard.counter > history.base
+        })
     }
 
     /// A peer tells its counter.

@@ -80,10 +80,20 @@ impl Directories {
     /// Whether the members that a peer lists have come after this node's. Otherwise the peer may run on a restored copy
     /// from before this node joined. Earlier versions can't tell, and are believed.
     pub fn is_succeeded_by(&self, says: &Introduction) -> bool {
-        let own = self.with(|state| state.members_epoch);
-        // A node keeps a replica during the first steps of the change that removes it.
-        says.members_epoch
-            .is_none_or(|epoch| own.is_some_and(|own| epoch >= own.max(1)))
+        let Some(history) = says.history else {
+            return true;
+        };
+        self.with(|state| {
+            // A node keeps a replica during the first steps of the change that removes it.
+            let is_later = state
+                .members_epoch
+                .is_some_and(|own| history.members_epoch >= own.max(1));
+            is_later
+                && state
+                    .age
+                    .as_ref()
+                    .is_some_and(|age| !age.outdates(says.incarnation, history))
+        })
     }
 
     /// The members that the answers name.
@@ -111,7 +121,11 @@ impl Directories {
     pub(crate) fn about(&self) -> Option<Introduction> {
         self.with(|state| {
             let mut about = state.about.clone()?;
-            about.members_epoch = state.members_epoch;
+            about.history = state
+                .age
+                .as_ref()
+                .zip(state.members_epoch)
+                .map(|(age, epoch)| age.history(epoch));
             if about.founded.is_some() {
                 let heard = state.nodes.iter().filter(|(_, d)| d.connections > 0);
                 about.hears = Some(heard.map(|(node, _)| node.0).collect());

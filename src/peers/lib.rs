@@ -53,7 +53,7 @@ pub use options::{CONNECTION_BYTES, Options, TLS_CONNECTION_BYTES};
 pub use outgoing::REDIAL_MAX;
 pub use peers::Peers;
 pub use place::{Me, Place};
-pub use question::{ClusterView, Introduction, MemberInfo, Question, answer, caller};
+pub use question::{ClusterView, History, Introduction, MemberInfo, Question, answer, caller};
 pub use receiver::{Dropped, Frame, Held, Lane, Reach, Receiver, Sent};
 pub use refusal::Refusal;
 pub use relay::{Relays, connections_between};

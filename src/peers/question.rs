@@ -79,10 +79,19 @@ pub struct Introduction {
     /// questions.
     #[serde(default)]
     pub refuses: Option<String>,
-    /// Rises with each committed change of the members, and is 0 before the first one. None from versions before 0.3.0, and
-    /// until the node has opened its logs.
+    /// None from versions before 0.3.0, and until the node has opened its logs.
     #[serde(default)]
-    pub members_epoch: Option<u32>,
+    pub history: Option<History>,
+}
+
+/// Tells a node's list of members from that of a restored copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct History {
+    /// Rises with each committed change of the members, and is 0 before the first one.
+    pub(crate) members_epoch: u32,
+    /// The counter of its directory with which its process has started.
+    pub(crate) base: u64,
+    pub(crate) process: [u8; 3],
 }
 
 /// A cluster, as one of its nodes knows it.
@@ -140,7 +149,7 @@ impl ClusterView {
 /// #     founded: None,
 /// #     hears: None,
 /// #     refuses: None,
-/// #     members_epoch: None,
+/// #     history: None,
 /// # };
 /// let secret = Secret::new("the same on all nodes");
 /// let question = Question::new([3; 16], secret.clone());

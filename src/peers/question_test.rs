@@ -24,7 +24,7 @@ fn about() -> Introduction {
         }),
         hears: Some(vec![1]),
         refuses: None,
-        members_epoch: None,
+        history: None,
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) struct MemberList {
     pub(crate) members: Vec<MemberInfo>,
     /// Every replica's id below was given out.
     pub(crate) next_replica: u64,
-    /// See [`corelog_peers::Introduction::members_epoch`].
+    /// Rises with each change of the members.
     pub(crate) epoch: u32,
     /// Of the records in the metadata.
     pub(crate) level: u16,

@@ -143,7 +143,7 @@ mod tests {
             founded: None,
             hears: None,
             refuses: None,
-            members_epoch: None,
+            history: None,
         };
         let (_told, about) = watch::channel(about);
         let (told, member_list) = watch::channel(MemberList::default());

@@ -134,7 +134,7 @@ mod tests {
             founded: Some(me.founded([7; 16])),
             hears: Some(hears.to_vec()),
             refuses: None,
-            members_epoch: None,
+            history: None,
         };
         let check = |answers: &[Introduction]| judge(identity, me.incarnation, answers);
         assert_eq!(check(&[]), Verdict::Alone);

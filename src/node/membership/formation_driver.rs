@@ -44,7 +44,7 @@ pub(crate) fn introduce(
         founded: None,
         hears: None,
         refuses: None,
-        members_epoch: None,
+        history: None,
     }
 }
 

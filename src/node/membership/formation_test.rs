@@ -31,7 +31,7 @@ fn about(name: &str, join: &[&str], incarnation: u64) -> Introduction {
         founded: None,
         hears: None,
         refuses: None,
-        members_epoch: None,
+        history: None,
     }
 }
 

@@ -324,7 +324,7 @@ fn about(at: usize, incarnation: u64, count: usize) -> Introduction {
         founded: None,
         hears: None,
         refuses: None,
-        members_epoch: None,
+        history: None,
     }
 }
 

@@ -256,7 +256,7 @@ mod tests {
                 founded: Some(founded(cluster)),
                 hears: None,
                 refuses: None,
-                members_epoch: None,
+                history: None,
             };
             (member.name.clone(), Ok(about))
         };

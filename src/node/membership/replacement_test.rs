@@ -16,7 +16,7 @@ fn about(name: &str, incarnation: u64) -> Introduction {
         founded: None,
         hears: None,
         refuses: None,
-        members_epoch: None,
+        history: None,
     }
 }
 

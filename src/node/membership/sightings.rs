@@ -147,7 +147,7 @@ mod tests {
             founded: Some(cluster(&[(row.0, "before:1", row.2)], 0)),
             hears: None,
             refuses: None,
-            members_epoch: None,
+            history: None,
         }
     }
 

@@ -396,7 +396,7 @@ mod tests {
             founded: cluster,
             hears: None,
             refuses: None,
-            members_epoch: None,
+            history: None,
         };
         let seceded_to =
             |cluster, incarnation| seceded_to(identity, &mine, &says(cluster, incarnation));

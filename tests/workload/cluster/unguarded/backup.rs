@@ -127,7 +127,9 @@ impl Unnoticed {
     fn excuse(&mut self, scene: &Scene) -> bool {
         let node = scene.node(self.node);
         if node.directory() != self.directory || Age::of(node).counter > self.counter + JUMP_MIN {
-            return false;
+            // A fork serves until it has written that down.
+            return node.is_serving()
+                && scene.ledger.with(|ledger| ledger.forks.contains(&node.id));
         }
         self.witnesses.retain(|(peer, later)| {
             Age::of(scene.node(*peer))
