@@ -21,6 +21,8 @@ pub(crate) enum Job {
     Fetch(FetchJob),
     Offsets(OffsetsJob),
     Remove(RemoveJob),
+    /// Waits until a forked log has left the folder of a new replica.
+    AwaitFolder(RemoveJob),
     CatchUp(CatchUpJob),
     Load(LoadJob),
     Mark(MarkJob),

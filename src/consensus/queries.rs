@@ -75,7 +75,15 @@ impl Consensus {
         let engine = self.groups.get(&group);
         let engine = engine.filter(|engine| engine.lost_state.forgot != StateLoss::Everything)?;
         let (index, term) = engine.node.store().last();
-        Some((term, index))
+        // The terms of a fork say nothing, and any other log is the better one to go on with.
+        Some((
+            if engine.lost_state.is_forked {
+                Term(0)
+            } else {
+                term
+            },
+            index,
+        ))
     }
 
     /// The groups in which this replica refuses a leader: see [`crate::Out::Contradicted`].

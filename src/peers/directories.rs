@@ -24,6 +24,8 @@ struct State {
     age: Option<Age>,
     /// Of the last members that are known to include this node.
     members_epoch: Option<u32>,
+    /// The first `next_replica` that was told with that epoch. A restored copy gives out the ids of later members again.
+    removed_below: Option<u64>,
 }
 
 /// Hears the name of a node that wants to become a member, again and again until it is one. Gives why it is none
@@ -53,6 +55,9 @@ impl Directories {
             if let Some(age) = &mut state.age {
                 age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
             }
+            if founded.next_replica > 0 && state.members_epoch.is_some() {
+                state.removed_below.get_or_insert(founded.next_replica);
+            }
             if let Some(about) = &mut state.about {
                 about.founded = Some(founded);
             }
@@ -74,7 +79,11 @@ impl Directories {
 
     /// The metadata has this node among the members of this epoch.
     pub fn set_members_epoch(&self, epoch: u32) {
-        self.with(|state| state.members_epoch = Some(epoch));
+        self.with(|state| {
+            if state.members_epoch.replace(epoch) != Some(epoch) {
+                state.removed_below = None;
+            }
+        });
     }
 
     /// Whether the members that a peer lists have come after this node's. Otherwise the peer may run on a restored copy
@@ -178,7 +187,7 @@ impl Directories {
             founded.is_some_and(|founded| {
                 let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
                 !is_listed
-                    && member.replica < founded.next_replica
+                    && member.replica < state.removed_below.unwrap_or(founded.next_replica)
                     && state.members_epoch != Some(0)
             })
         })

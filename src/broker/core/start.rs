@@ -104,6 +104,7 @@ impl Opened {
         let lost = Lost {
             names: setup.scan_incomplete,
             all_before: setup.is_replaced,
+            is_restored: false,
             power: setup.lost_power,
         };
         let members = (setup.metadata_voters, setup.metadata_learners);

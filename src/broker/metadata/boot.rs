@@ -35,6 +35,8 @@ pub(crate) struct Lost {
     pub(crate) names: bool,
     /// It took the place of one that was lost (see `Setup`), or is a restored backup.
     pub(crate) all_before: bool,
+    /// It is a restored backup, so any core may have forked logs.
+    pub(crate) is_restored: bool,
     /// Records that were not flushed: see `Setup`.
     pub(crate) power: bool,
 }
@@ -119,6 +121,20 @@ impl Boot {
     /// The directory is not the one that made this node's last promises.
     pub(crate) fn lose_state(&mut self) {
         self.lost.all_before = true;
+        self.lost.is_restored = true;
+    }
+
+    /// Whether forked logs may still lie in the folders of other replicas.
+    pub(crate) fn may_have_stray_forks(&self) -> bool {
+        self.lost.is_restored && !self.is_complete()
+    }
+
+    /// The forked logs that no replica has taken.
+    pub(crate) fn stray_forks(&self) -> impl Iterator<Item = GroupId> {
+        self.forked
+            .iter()
+            .copied()
+            .filter(|group| self.stashed.contains_key(group))
     }
 
     /// Other nodes have the metadata too.

@@ -69,6 +69,20 @@ pub(crate) async fn remove(core: &impl Driver, job: RemoveJob) {
     core.repair(|cx| cx.news.push(News::Removed(group, key)));
 }
 
+/// A fork may have made the same partition as another group, on any core. That log is set aside first.
+pub(crate) async fn await_folder(core: &impl Driver, RemoveJob { group, key }: RemoveJob) {
+    while !matches!(
+        core.log().is_forked(key.topic, key.partition).await,
+        Ok(false)
+    ) {
+        if core.is_stopping() {
+            return;
+        }
+        core.rt().sleep(AGAIN).await;
+    }
+    core.repair(|cx| cx.news.push(News::Removed(group, key)));
+}
+
 /// The group of a partition, and the nodes that may speak for it. While its replicas change, nobody may: the only one
 /// that is left after a recovery may be corrupt without knowing.
 fn speakers(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<NodeId>)> {

@@ -17,7 +17,7 @@ use crate::Error;
 use crate::api::PartitionKey;
 use crate::coordinators::label;
 use crate::effects::Effects;
-use crate::job::Job;
+use crate::job::{Job, RemoveJob};
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
     Case, Controller, Placed, Published, Replay, config, create_metadata_log, open_replica, placed,
@@ -195,6 +195,8 @@ fn start_replicas(shard: &mut Shard, starting: &mut BTreeSet<GroupId>, fx: &mut 
     for topic in topics {
         start_topic(shard, topic, starting, fx);
     }
+    // The next start would not know that they have lost their state.
+    starting.extend(shard.boot.stray_forks());
 }
 
 fn take_change(
@@ -303,6 +305,10 @@ fn start_placed(
         starting.extend(is_lost.then_some(group));
         return;
     }
+    if found.is_none() && shard.boot.may_have_stray_forks() {
+        starting.insert(group);
+        return await_folder(shard, group, placed.key, fx);
+    }
     let copies = placed.replica_count(found.as_ref());
     let case = shard
         .boot
@@ -389,18 +395,18 @@ pub(super) fn start_replica(
 pub(super) fn removed(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
     shard.conditions.note(group, Event::Removed);
     // A fork may have had another partition under this id.
-    let true_key = shard
-        .boot
-        .forked
-        .remove(&group)
-        .then(|| shard.view().key_in_image(group));
-    start_partition(
-        shard,
-        true_key.flatten().unwrap_or(key),
-        &mut BTreeSet::new(),
-        fx,
-    );
+    if shard.boot.forked.remove(&group)
+        && let Some(key) = shard.view().key_in_image(group)
+    {
+        return await_folder(shard, group, key, fx);
+    }
+    start_partition(shard, key, &mut BTreeSet::new(), fx);
     shard.started(group, fx);
+}
+
+fn await_folder(shard: &mut Shard, group: GroupId, key: PartitionKey, fx: &mut Effects) {
+    shard.conditions.note(group, Event::Left);
+    fx.jobs.push(Job::AwaitFolder(RemoveJob { group, key }));
 }
 
 fn configure(shard: &mut Shard, topic: TopicId) {

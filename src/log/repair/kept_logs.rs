@@ -141,6 +141,8 @@ impl Log {
         folder: &Path,
         from: Offset,
     ) -> Result<(), Error> {
+        let is_forked = forked::is_marked(&self.rt, folder).await?;
+        let from = if is_forked { Offset(0) } else { from };
         let found = self.with(|c| {
             let state = c.groups.get(&group)?;
             Some((state.last(), state.unsettled(from)?))
@@ -151,7 +153,7 @@ impl Log {
         let (LogIndex(index), Term(term)) = (last.index, last.term);
         let kept = named(folder, &format!(".{index}-{term}{KEPT}"));
         make_folder(&self.rt, &kept).await?;
-        if forked::is_marked(&self.rt, folder).await? {
+        if is_forked {
             forked::mark(&self.rt, &kept).await?;
         }
         let path = segment_path(&kept, base, 0);

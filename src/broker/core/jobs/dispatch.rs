@@ -31,6 +31,7 @@ pub(crate) fn spawn(here: &Rc<Core>, job: Job) {
         match job {
             Job::Fetch(job) => reads::fetch(&task, job).await,
             Job::Offsets(job) => reads::offsets(&task, job).await,
+            Job::AwaitFolder(job) => kept::await_folder(&task, job).await,
             Job::Remove(job) => kept::remove(&task, job).await,
             Job::Scrub(group) => scrub::run(&task, group).await,
             Job::Confirm(job) => scrub::confirm(&task, job).await,
