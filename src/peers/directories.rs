@@ -22,6 +22,10 @@ struct State {
     callers: Option<Box<Callers>>,
     /// None until it is read from the disk.
     age: Option<Age>,
+    /// Of the last members that are known to include this node.
+    members_epoch: Option<u32>,
+    /// The first `next_replica` that was told with that epoch. A restored copy gives out the ids of later members again.
+    removed_below: Option<u64>,
 }
 
 /// Hears the name of a node that wants to become a member, again and again until it is one. Gives why it is none
@@ -51,6 +55,9 @@ impl Directories {
             if let Some(age) = &mut state.age {
                 age.set_voters(founded.members.iter().filter(|m| !m.is_learner).count());
             }
+            if founded.next_replica > 0 && state.members_epoch.is_some() {
+                state.removed_below.get_or_insert(founded.next_replica);
+            }
             if let Some(about) = &mut state.about {
                 about.founded = Some(founded);
             }
@@ -68,6 +75,34 @@ impl Directories {
                     .belongs_to(member);
             }
         });
+    }
+
+    /// The metadata has this node among the members of this epoch.
+    pub fn set_members_epoch(&self, epoch: u32) {
+        self.with(|state| {
+            if state.members_epoch.replace(epoch) != Some(epoch) {
+                state.removed_below = None;
+            }
+        });
+    }
+
+    /// Whether the members that a peer lists have come after this node's. Otherwise the peer may run on a restored copy
+    /// from before this node joined. Earlier versions can't tell, and are believed.
+    pub fn is_succeeded_by(&self, says: &Introduction) -> bool {
+        let Some(history) = says.history else {
+            return true;
+        };
+        self.with(|state| {
+            // A node keeps a replica during the first steps of the change that removes it.
+            let is_later = state
+                .members_epoch
+                .is_some_and(|own| history.members_epoch >= own.max(1));
+            is_later
+                && state
+                    .age
+                    .as_ref()
+                    .is_some_and(|age| !age.outdates(says.incarnation, history))
+        })
     }
 
     /// The members that the answers name.
@@ -95,6 +130,11 @@ impl Directories {
     pub(crate) fn about(&self) -> Option<Introduction> {
         self.with(|state| {
             let mut about = state.about.clone()?;
+            about.history = state
+                .age
+                .as_ref()
+                .zip(state.members_epoch)
+                .map(|(age, epoch)| age.history(epoch));
             if about.founded.is_some() {
                 let heard = state.nodes.iter().filter(|(_, d)| d.connections > 0);
                 about.hears = Some(heard.map(|(node, _)| node.0).collect());
@@ -146,7 +186,9 @@ impl Directories {
                 .and_then(|about| about.founded.as_ref());
             founded.is_some_and(|founded| {
                 let is_listed = founded.members.iter().any(|one| one.node == member.node.0);
-                !is_listed && member.replica < founded.next_replica
+                !is_listed
+                    && member.replica < state.removed_below.unwrap_or(founded.next_replica)
+                    && state.members_epoch != Some(0)
             })
         })
     }

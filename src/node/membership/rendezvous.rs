@@ -256,6 +256,7 @@ mod tests {
                 founded: Some(founded(cluster)),
                 hears: None,
                 refuses: None,
+                history: None,
             };
             (member.name.clone(), Ok(about))
         };
