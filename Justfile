@@ -77,6 +77,10 @@ glommio-matrix: _release
 faults *ARGUMENTS: _release
     BINARY={{release}} cargo run -p corelog-faults -- {{ARGUMENTS}}
 
+# Three secured nodes under mixed load and faults for an hour, with a plot in target/soak: just soak --minutes 1440
+soak *ARGUMENTS: _release
+    BINARY={{release}} tests/soak/run {{ARGUMENTS}}
+
 # A cluster whose nodes go from an earlier version to this one and back: just versions --rounds 100
 versions *ARGUMENTS: _release
     BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
