@@ -26,5 +26,5 @@ pub use error::{Error, Kind};
 pub use finding::{Finding, Verdict};
 pub use host::Host;
 pub use layout::Cores;
-pub use probes::{Broker, Survey, survey};
+pub use probes::{Broker, Survey, dropped_flushes, survey};
 pub use table::{Selection, Setting};

@@ -63,6 +63,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "tune",
             "tls",
             "tls-stream",
             "auth",

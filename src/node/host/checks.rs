@@ -2,10 +2,12 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_rt::{HeldPort, Runtime, probe_direct_io, raise_descriptor_limit};
+use corelog_tune::{Host, dropped_flushes};
 
 use crate::config::Settings;
 use crate::config::settings::CoreChoice;
@@ -51,6 +53,11 @@ pub(crate) fn check_host(settings: &Settings) -> Result<u64, String> {
             dir.display(),
             bytes >> 10
         );
+    }
+    if let (Ok(host), Ok(dir)) = (Host::at(Path::new("/")), std::path::absolute(dir)) {
+        for why in dropped_flushes(&host, &dir) {
+            tracing::warn!("{why}");
+        }
     }
     Ok(descriptors)
 }

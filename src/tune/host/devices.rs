@@ -46,7 +46,12 @@ impl Disks {
             ))
         };
         let top = host.resolve(format!("/sys/dev/block/{}", mount.device));
-        let mut waiting: Vec<String> = top.or_else(by_source).into_iter().collect();
+        Self::starting_at(host, top.or_else(by_source))
+    }
+
+    /// The device with this folder, and all below it.
+    pub(crate) fn starting_at(host: &Host, top: Option<String>) -> Self {
+        let mut waiting: Vec<String> = top.into_iter().collect();
         let mut disks = Self::default();
         while let Some(mut folder) = waiting.pop() {
             if host.has(&format!("{folder}/partition")) {

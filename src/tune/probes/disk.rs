@@ -2,7 +2,7 @@
 
 use super::machine::Machine;
 use crate::finding::Finding;
-use crate::host::Device;
+use crate::host::{Device, Disks, Host, Mount};
 
 /// A disk that rotates gains by sorted and merged requests, so its queue stays as it is.
 pub(super) fn queue(machine: &Machine, row: Finding, disk: &Device) -> Finding {
@@ -24,30 +24,32 @@ pub(super) fn kind(machine: &Machine, row: Finding, disk: &Device) -> Finding {
     }
 }
 
-/// `queue/write_cache` is only the kernel's belief, and root can change it. The disk's own answer shows in
-/// `cache_type` (SCSI, virtio), and in `fua`, which drivers set only together with a volatile cache.
+/// The kernel drops a flush at the first layer that says "write through". So each layer is judged by all below it.
 ///
 /// This is never a change for `apply`: its `undo` would declare a volatile cache write-through.
-pub(super) fn write_cache(machine: &Machine, row: Finding, disk: &Device) -> Finding {
-    let read = |file: &str| machine.host.line(&format!("{}/{file}", disk.folder));
-    let Some(now) = read("queue/write_cache") else {
+pub(super) fn write_cache(host: &Host, row: Finding, disk: &Device) -> Finding {
+    let Some(now) = host.line(&format!("{}/queue/write_cache", disk.folder)) else {
         return row;
     };
-    let scsi = machine
-        .host
-        .names(&format!("{}/device/scsi_disk", disk.folder));
+    let stack = Disks::starting_at(host, Some(disk.folder.clone()));
+    match stack.all().any(|layer| is_volatile(host, layer)) {
+        true => row.good_or_manual(&now),
+        false => row.good(now),
+    }
+}
+
+/// `queue/write_cache` is only the kernel's belief, and root can change it. The disk's own answer shows in
+/// `cache_type` (SCSI, virtio), and in `fua`, which drivers set only together with a volatile cache.
+fn is_volatile(host: &Host, disk: &Device) -> bool {
+    let read = |file: &str| host.line(&format!("{}/{file}", disk.folder));
+    let scsi = host.names(&format!("{}/device/scsi_disk", disk.folder));
     let scsi = scsi
         .iter()
         .map(|id| format!("device/scsi_disk/{id}/cache_type"));
     let mut told = scsi
-        .chain(["cache_type".to_owned()])
+        .chain(["cache_type", "queue/write_cache"].map(String::from))
         .filter_map(|f| read(&f));
-    let is_volatile = read("queue/fua").as_deref() == Some("1")
-        || told.any(|cache| cache.starts_with("write back"));
-    match is_volatile {
-        true => row.good_or_manual(&now),
-        false => row.good(now),
-    }
+    read("queue/fua").as_deref() == Some("1") || told.any(|cache| cache.starts_with("write back"))
 }
 
 pub(super) fn file_system(machine: &Machine, row: Finding) -> Finding {
@@ -68,8 +70,8 @@ pub(super) fn access_times(machine: &Machine, row: Finding) -> Finding {
     }
 }
 
-pub(super) fn barriers(machine: &Machine, row: Finding) -> Finding {
-    match &machine.mount {
+pub(super) fn barriers(mount: Option<&Mount>, row: Finding) -> Finding {
+    match mount {
         Some(mount) if mount.has_option("nobarrier") || mount.has_option("barrier=0") => {
             row.good_or_manual("off")
         }

@@ -9,4 +9,4 @@ mod survey;
 mod system;
 
 pub use machine::Broker;
-pub use survey::{Survey, survey};
+pub use survey::{Survey, dropped_flushes, survey};

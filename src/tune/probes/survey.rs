@@ -1,9 +1,11 @@
 //! Runs the probes of the table.
 
+use std::path::Path;
+
 use super::machine::{Broker, Machine};
 use super::{disk, interrupts, limits, processor, system};
 use crate::finding::Finding;
-use crate::host::{Device, Host};
+use crate::host::{Device, Disks, Host, Mount};
 use crate::table::{Probe, Selection, Setting};
 
 /// A host, compared with the table.
@@ -33,6 +35,38 @@ pub fn survey(host: &Host, broker: &Broker, selection: &Selection) -> Survey {
         cpus: machine.layout.broker.iter().copied().collect(),
         disks: machine.disks.physical.into_iter().map(|d| d.name).collect(),
     }
+}
+
+/// One sentence, with the remedy, for each setting that keeps flushes of the folder `data` from its disks. `data` is an
+/// absolute path. It reads only the mounts and these disks, so that each start can afford it.
+pub fn dropped_flushes(host: &Host, data: &Path) -> Vec<String> {
+    let Some(mount) = Mount::of(host, data) else {
+        return Vec::new();
+    };
+    let (disks, mut findings) = (Disks::below(host, &mount), Vec::new());
+    for setting in Setting::all() {
+        let row = |subject: &str| Finding::about(setting, subject);
+        match setting.probe {
+            Probe::WriteCache => {
+                findings.extend(
+                    disks
+                        .all()
+                        .map(|d| disk::write_cache(host, row(&d.name), d)),
+                );
+            }
+            Probe::Barriers => {
+                findings.push(disk::barriers(Some(&mount), row(&data.to_string_lossy())))
+            }
+            _ => {}
+        }
+    }
+    let sentence = |found: &Finding| {
+        let (name, now, how) = (&found.name, found.now.as_ref()?, found.verdict.by_hand()?);
+        Some(format!(
+            "flushes don't reach the disk ({name}: {now}), so {how}"
+        ))
+    };
+    findings.iter().filter_map(sentence).collect()
 }
 
 fn probe(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
@@ -65,11 +99,13 @@ fn probe(machine: &Machine, setting: &'static Setting) -> Vec<Finding> {
         Probe::PacketSteering => of_each(&mut cards.iter(), interrupts::packet_steering),
         Probe::Irqbalance => of_host(interrupts::irqbalance),
         Probe::Queue => of_each(&mut disks.physical.iter(), disk::queue),
-        Probe::WriteCache => of_each(&mut disks.all(), disk::write_cache),
+        Probe::WriteCache => of_each(&mut disks.all(), |machine, row, disk| {
+            disk::write_cache(machine.host, row, disk)
+        }),
         Probe::DiskKind => of_each(&mut disks.physical.iter(), disk::kind),
         Probe::FileSystem => of_host(disk::file_system),
         Probe::AccessTimes => of_host(disk::access_times),
-        Probe::Barriers => of_host(disk::barriers),
+        Probe::Barriers => of_host(|machine, row| disk::barriers(machine.mount.as_ref(), row)),
         Probe::Trim => of_host(disk::trim),
     }
 }

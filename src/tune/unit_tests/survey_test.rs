@@ -3,7 +3,7 @@
 use std::env::temp_dir;
 
 use super::made_up::{NVME0, Tree};
-use crate::{Broker, Cores, Finding, Host, Selection, Survey, survey};
+use crate::{Broker, Cores, Finding, Host, Selection, Survey, dropped_flushes, survey};
 
 fn look(tree: &Tree, data: &str, cores: Cores) -> Survey {
     let broker = Broker {
@@ -253,6 +253,36 @@ fn a_volatile_cache_that_is_called_write_through_is_told() {
     check(
         &cloud,
         &["manual | write cache of vda | write through | write back"],
+    );
+}
+
+#[test]
+fn a_layer_that_drops_flushes_above_a_volatile_cache_is_told_also_at_a_start() {
+    let server = Tree::server(&temp_dir());
+    let warnings = || dropped_flushes(&Host::at(server.root()).unwrap(), "/srv/corelog".as_ref());
+    let set = |name: &str, cache: &str| {
+        server.put(&format!("/sys/block/{name}/queue/write_cache"), cache);
+        server.put(&format!("/sys/block/{name}/queue/fua"), "0");
+    };
+    assert_eq!(warnings(), [""; 0]);
+    for name in ["dm-0", "md0", "nvme0n1", "nvme1n1"] {
+        set(name, "write through");
+    }
+    assert_eq!(warnings(), [""; 0], "no cache is volatile");
+    set("nvme1n1", "write back");
+    check(
+        &server,
+        &[
+            "manual | write cache of dm-0 | write through | write back",
+            "manual | write cache of md0 | write through | write back",
+            "ok | write cache of nvme0n1 | write through | -",
+        ],
+    );
+    let told = warnings();
+    assert_eq!(told.len(), 2);
+    assert!(
+        told[0].contains("dm-0") && told[0].contains("reboot"),
+        "{told:?}"
     );
 }
 
