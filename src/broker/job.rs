@@ -8,7 +8,7 @@ use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, Ti
 use corelog_consensus::{LogSnapshot, StateLoss};
 use corelog_coordinator::shares::DeadLetters;
 use corelog_coordinator::transactions::Mark;
-use corelog_log::{LogEnd, Position, ReadPlan, SegmentFile};
+use corelog_log::{CorruptBatch, LogEnd, Position, ReadPlan, RestoredGroup, SegmentFile};
 use corelog_partition::Aside;
 
 use crate::api::{Fetched, Isolation, OffsetFound, PartitionKey, Produced, Source};
@@ -34,6 +34,7 @@ pub(crate) enum Job {
     Ids(IdsJob),
     /// Corrupt records of a partition that other nodes have too.
     RepairBlocks(GroupId),
+    RepairBatches(Box<RepairBatchesJob>),
     /// All segments of a replica are read and verified.
     Scrub(GroupId),
     Confirm(ConfirmJob),
@@ -275,4 +276,13 @@ pub(crate) struct DeadLettersJob {
     pub(crate) group: GroupId,
     pub(crate) instance: u64,
     pub(crate) letters: DeadLetters,
+}
+
+/// Large batches that a start has found corrupt, in a log that lacks nothing else.
+pub(crate) struct RepairBatchesJob {
+    pub(crate) found: RestoredGroup,
+    /// Ascending, at least one.
+    pub(crate) corrupt: Vec<CorruptBatch>,
+    pub(crate) others: Vec<NodeId>,
+    pub(crate) is_only_voter: bool,
 }

@@ -251,6 +251,9 @@ fn salvaged_line(saved: &Salvaged) -> String {
     for lost in &saved.lost {
         line += &format!(", lost {}..{}", lost.start, lost.end);
     }
+    if saved.may_lack_end {
+        line += ", later offsets may be lost with the journal";
+    }
     line
 }
 
@@ -263,6 +266,7 @@ fn salvaged_json(saved: &Salvaged) -> serde_json::Value {
         "bytes": saved.bytes,
         "offsets": [saved.offsets.start.0, saved.offsets.end.0],
         "lost": lost.collect::<Vec<_>>(),
+        "may_lack_end": saved.may_lack_end,
         "files": saved.files,
     })
 }

@@ -27,6 +27,7 @@ mod hole;
 mod mend;
 mod missing;
 mod offline;
+mod placed;
 mod pressure;
 mod scrub;
 mod start;

@@ -23,9 +23,9 @@ const PLACES_MAX: usize = 1_024;
 /// How long another node may take for a piece.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// After a try that failed.
-const RETRY: Duration = Duration::from_secs(1);
+pub(super) const RETRY: Duration = Duration::from_secs(1);
 /// So many tries fail until another replica leads, or this one is rebuilt.
-const TRIES_MAX: u32 = 3;
+pub(super) const TRIES_MAX: u32 = 3;
 
 /// Something stays corrupt.
 struct Unrepaired {
@@ -171,12 +171,17 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
         why: "no other replica can be reached".to_owned(),
         is_final: false,
     };
+    let part = SegmentPart::Records {
+        from: hole.offsets.start,
+        skip: hole.skip,
+        bytes: hole.bytes,
+    };
     let (nodes, mut differ) = (core.repair(|cx| others(&cx.view, group)), 0);
     for node in nodes.iter().copied() {
         if core.is_stopping() {
             return Err(unrepaired);
         }
-        let bytes = match ask(core, node, group, &hole).await {
+        let bytes = match ask(core, node, group, part).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
             Err(refused) => {
@@ -211,17 +216,12 @@ fn others(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
 }
 
 /// None if that node does not answer.
-async fn ask(
+pub(super) async fn ask(
     core: &impl Driver,
     node: NodeId,
     group: GroupId,
-    hole: &Hole,
+    part: SegmentPart,
 ) -> Result<Option<Bytes>, String> {
-    let part = SegmentPart::Records {
-        from: hole.offsets.start,
-        skip: hole.skip,
-        bytes: hole.bytes,
-    };
     match core.fetch_part(node, group, part, ANSWER_MAX).await {
         Some(Answer::Segment(Ok(SegmentPiece::Data(bytes)))) => Ok(Some(bytes)),
         Some(Answer::Segment(Err(error))) => Err(error.to_string()),

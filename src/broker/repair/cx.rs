@@ -39,6 +39,8 @@ pub(crate) enum News {
     Abandoned(Box<RestoredGroup>),
     /// The snapshot is installed: the replica starts with this log.
     Installed(Box<RestoredGroup>, StateLoss),
+    /// The log that was corrupt at the start takes entries again: the replica starts with it, and with all of its state.
+    Repaired(Box<RestoredGroup>),
     /// The files of a replica that has left are out of the way, so its partition may come back.
     Removed(GroupId, PartitionKey),
 }

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `blocks` | fetches corrupt blocks from other replicas |
+//! | `batches` | the same for large batches that a start finds corrupt before they are settled |
 //! | `snapshot` | rebuilds a replica from its leader |
 //! | `segments` | fetches and serves the compacted segments that belong to a snapshot |
 //! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
@@ -13,6 +14,7 @@
 //! A step reads the shard through a `View`, changes only [`Repairs`], findings and the log, and leaves effects and
 //! [`News`]. A task that waits reaches its core through a [`Driver`]. Nothing here starts or stops a replica.
 
+pub(crate) mod batches;
 pub(crate) mod blocks;
 mod cx;
 pub(crate) mod force;

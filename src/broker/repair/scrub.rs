@@ -77,6 +77,8 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
     let (rt, log) = (core.rt(), core.log());
     let stats = log.stats(group);
     let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |log| (log.start, log.end));
+    // Memory has these batches, so the log repairs them by itself.
+    drop(log.scrub_placed(group).await);
     let mut is_sound = true;
     while from < end && !core.is_stopping() {
         let upto = log.segment_end(group, from).min(end);

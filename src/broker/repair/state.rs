@@ -1,6 +1,6 @@
 //! The state that repair owns on one core.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ const SCRUB_VALID_FOR: Duration = Duration::from_secs(600);
 pub(crate) struct Repairs {
     /// Corrupt offsets that are being fetched from other replicas. A group is here for as long as its task runs.
     pub(super) corrupt: BTreeMap<GroupId, Vec<Range<Offset>>>,
+    /// Groups whose snapshots wait, because their corrupt batches are being fetched.
+    pub(super) fetching_batches: BTreeSet<GroupId>,
     pub(super) scrubs: BTreeMap<GroupId, Scrub>,
 }
 

@@ -2,7 +2,8 @@
 //! and the journal tell of them.
 
 use corelog_base::{
-    Entry, EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerId, Term, TimestampMs,
+    Entry, EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
+    TimestampMs,
 };
 use corelog_log::{Checkpoint, Position, RestoredGroup};
 use corelog_partition::{Aborted, Epochs, Partition, Producers};
@@ -170,6 +171,46 @@ impl Restored {
             data: self.partition.producers().checkpoint(),
         }
     }
+}
+
+/// The producers' state behind the last of some batches that are given up, each with its end and its bytes. Nobody knows
+/// who wrote them, so each producer that has written nothing since may go on with a later sequence.
+///
+/// None if one of them may be the marker of an open transaction. The producer's next marker would end that transaction
+/// too, and might commit what was aborted.
+pub(crate) fn checkpoint_without(
+    found: &RestoredGroup,
+    lost: &[(Position, u64)],
+    now: TimestampMs,
+) -> Option<Checkpoint> {
+    let marker = EndMarker {
+        committed: false,
+        coordinator_epoch: 0,
+    };
+    let marker_bytes = marker.batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
+    if let Some(checkpoint) = &found.checkpoint {
+        Producers::restore(&checkpoint.data, now).ok()?;
+    }
+    let settled = RestoredGroup {
+        entries: Vec::new(),
+        ..found.clone()
+    };
+    let mut known = Restored::of(&settled, Kept::ByOthers, now);
+    for (end, bytes) in lost {
+        let after = known.checkpointed;
+        if end.index <= after {
+            continue;
+        }
+        for (header, marker) in batches(found, |index| after < index && index < end.index) {
+            known.partition.remember(&header, marker, now);
+        }
+        if *bytes == marker_bytes && known.partition.producers().first_unstable().is_some() {
+            return None;
+        }
+        known.partition.lose_end(end.next_offset);
+        known.checkpointed = end.index;
+    }
+    Some(known.checkpoint())
 }
 
 /// A partition that is only read: whatever was flushed counts as committed. `known` is what

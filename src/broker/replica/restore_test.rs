@@ -8,7 +8,7 @@ use corelog_log::{Checkpoint, CorruptRange, JournalId, Position, RestoredGroup};
 use corelog_partition::{Admission, Origin, Partition, Refusal, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, EndMarker, ProducerState};
 
-use super::restore::{Kept, Restored, read_only};
+use super::restore::{Kept, Restored, checkpoint_without, read_only};
 use crate::metadata::{Boot, Deleted, Lost};
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -354,4 +354,50 @@ fn a_topic_that_was_deleted_and_made_again_takes_its_producers_back() {
     };
     assert!(admit("again").is_ok());
     assert_eq!(admit("new"), Err(Refusal::Gap));
+}
+
+/// The partition that goes on without one entry of these, which is a corrupt batch.
+fn without(all: &[Entry], at: usize) -> Option<Partition> {
+    let mut found = found(all, 0, all.len(), 0);
+    let lost = found.entries.remove(at);
+    let end = Position {
+        index: lost.index,
+        term: lost.term,
+        next_offset: lost.next_offset,
+    };
+    found.checkpoint = Some(checkpoint_without(
+        &found,
+        &[(end, lost.data.len() as u64)],
+        NOW,
+    )?);
+    found.settled = end;
+    found.entries.drain(..at);
+    let mut partition = Restored::of(&found, Kept::Here, NOW).partition;
+    commit(&mut partition, &found.entries);
+    Some(partition)
+}
+
+#[test]
+fn producers_go_on_behind_a_batch_that_is_given_up_unless_it_may_be_a_marker() {
+    let all = entries(&[
+        Plain(1, 0),
+        InTransaction(2, 0),
+        Abort(2),
+        InTransaction(3, 0),
+        Plain(1, 1),
+        Plain(4, 0),
+        Plain(1, 2),
+    ]);
+    assert!(without(&all, 2).is_none());
+    let mut partition = without(&all[..6], 4).unwrap();
+    assert_eq!(aborted(&partition), [(2, 1)]);
+    assert_eq!(partition.last_stable(), Offset(3));
+    let base = Offset(6);
+    partition.lead(LeaderEpoch(2), base);
+    partition.opened();
+    let is_new = |at: usize| {
+        let header = BatchHeader::parse(&all[at].data).unwrap();
+        partition.admit(&header, Origin::Client(Verified::No)) == Ok(Admission::Append { base })
+    };
+    assert_eq!([0, 4, 5, 6].map(is_new), [false, true, false, true]);
 }

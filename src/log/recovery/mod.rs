@@ -3,6 +3,7 @@
 //! It drops a torn tail, and names everything else that is missing as corrupt. Corruption of one group never stops the
 //! start of the others.
 
+mod corrupt_batches;
 mod corrupt_frames;
 mod journal_opening;
 pub(crate) mod journal_scan;
@@ -11,6 +12,7 @@ mod losses;
 mod map_rebuild;
 mod references;
 mod replay;
+pub(crate) mod retired_journals;
 pub(crate) mod scan;
 mod segment_scan;
 pub(crate) mod startup;

@@ -17,7 +17,7 @@ use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::layout::{folder, segment_path};
 use crate::journal::frame::{EntryHead, Payload};
-use crate::journal::reference::Reference;
+use crate::journal::reference::{Place, Reference, Stored};
 
 /// At least so much is read at once, because small entries lie side by side.
 const READ_BYTES_MIN: u64 = 64 << 10;
@@ -56,6 +56,15 @@ pub(crate) async fn resolve(
             let reference = Reference::decode(bytes);
             entry.data = Data::Lost;
             if let Some(reference) = reference {
+                let place = Place {
+                    stored: Stored::Lost,
+                    ..reference.place()
+                };
+                entry.data = match place.written > place.position {
+                    true => Data::Placed(reference.inline.clone(), place),
+                    // The reference has all of the data, whatever has become of the file.
+                    false => Data::Placed(reference.inline.clone(), reference.place()),
+                };
                 let segment = (reference.topic, reference.partition, reference.base_offset);
                 let found = by_segment.entry(segment).or_default();
                 found.push((reference, &mut entry.data));

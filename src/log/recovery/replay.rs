@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term};
+use corelog_base::{Entry, EntryKind, GroupId, LogIndex, LogStart, Offset, Term, crc32c};
 
 use super::losses::all_after;
 use crate::journal::frame::{EntryHead, MetadataBefore, Payload, Row};
 use crate::journal::group_record::{CORRUPT_RANGES_MAX, GroupRecord};
-use crate::journal::reference::Place;
+use crate::journal::reference::{Place, Stored};
 use crate::segment::map::prune_terms;
 use crate::state::group::{newest_bound, newest_members, newest_start};
 use crate::{CorruptRange, Position, TermStart};
@@ -24,8 +24,9 @@ pub(crate) struct JournalEntry {
 #[derive(Clone, Debug)]
 pub(crate) enum Data {
     Own(Bytes),
+    /// With [`Stored::Lost`], only the end of the data that is in the reference.
     Placed(Bytes, Place),
-    /// What it refers to is not what was written.
+    /// A reference that can't be read.
     Lost,
 }
 
@@ -82,6 +83,15 @@ impl Replayed {
             self.ends.insert(last.index, (sequence, last.term));
         }
         self.record = Some((sequence, record));
+    }
+
+    /// The data of an entry that is corrupt in its segment, if an earlier frame has them.
+    fn sound_copy(&self, head: &EntryHead, place: Place) -> Option<Bytes> {
+        let (_, Slot::Entry(entry, _)) = self.slots.get(&head.index)? else {
+            return None;
+        };
+        let is_wanted = place.stored == Stored::Lost && entry.term == head.term;
+        (is_wanted && crc32c(&entry.data) == place.crc).then(|| entry.data.clone())
     }
 
     /// Entries that one of the `unknown` frames may have replaced count as lost. No index need be missing then:
@@ -221,7 +231,16 @@ impl Replay {
         }
         let (data, place) = match data {
             Data::Own(data) => (data, None),
-            Data::Placed(data, place) => (data, Some(place)),
+            Data::Placed(data, place) => match group.sound_copy(&head, place) {
+                Some(data) => (
+                    data,
+                    Some(Place {
+                        stored: Stored::Stale,
+                        ..place
+                    }),
+                ),
+                None => (data, Some(place)),
+            },
             Data::Lost => {
                 let next_offset = head.next_offset;
                 let lost = (sequence, Slot::Lost { next_offset });

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use corelog_base::{CoreId, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset};
+use corelog_base::{CoreId, Entry, EntryKind, GroupId, HardState, LogIndex, LogStart, Offset};
 use corelog_rt::{BoxFuture, Runtime};
 
+use super::corrupt_batches::take_corrupt_batches;
 use super::journal_scan::{FoundFile, FoundJournal, read_journal};
 use super::leftovers::needless;
 use super::losses::{all_after, lost_commit, lost_settled};
 use super::replay::{Finished, Replay, all_terms, join_ranges};
 use super::segment_scan::{FoundSegments, LostFiles, read_segments};
-use crate::disk::folders::list;
 use crate::disk::layout::{beside, folder};
 use crate::journal::frame::{EntryHead, Payload};
 use crate::journal::group_record::GroupRecord;
@@ -22,7 +22,7 @@ use crate::segment::map::SegmentMap;
 use crate::segment::meta::SegmentMeta;
 use crate::state::disk_status::Claims;
 use crate::state::group::{newest_bound, newest_members, newest_start};
-use crate::{Error, JournalId, Position, RestoredGroup};
+use crate::{Error, JournalId, KeptLog, Position, RestoredGroup};
 
 /// What only the log needs of a restored group.
 #[derive(Default)]
@@ -30,6 +30,8 @@ pub(crate) struct ScannedGroup {
     /// Of each of `RestoredGroup::entries`: the frame that holds it, and where its data are if not
     /// there.
     pub places: Vec<(u64, Option<Place>)>,
+    /// The same of corrupt batches that can be repaired. Their data have zeros for what was in the segment.
+    pub corrupt_batches: Vec<(Entry, u64, Place)>,
     pub record_sequence: u64,
     /// What the record says is settled.
     pub record_settled: Position,
@@ -67,6 +69,8 @@ pub struct Scan {
     /// Folders of groups that were deleted, of logs that were to take another one's place and did not, and of those
     /// that deleted groups had before.
     dead: Vec<PathBuf>,
+    /// Folders that have neither a map nor a record in a journal.
+    pub(crate) unknown: Vec<KeptLog>,
     incomplete: bool,
     /// Groups of which frames tell, and whose record is in none of them.
     without_record: Vec<GroupId>,
@@ -143,6 +147,7 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
         kept: Vec::new(),
         journals: BTreeMap::new(),
         dead: Vec::new(),
+        unknown: Vec::new(),
         incomplete: false,
         without_record: Vec::new(),
     };
@@ -183,6 +188,9 @@ fn combine(journals: Vec<FoundJournal>, segments: Vec<FoundSegments>) -> Scan {
         scan.add_without_record(found);
     }
     scan.dead.extend(beside.into_values().map(|f| f.path));
+    for (group, kept) in scan.groups.iter_mut().zip(&mut scan.kept) {
+        take_corrupt_batches(group, kept);
+    }
     scan.sort();
     scan
 }
@@ -311,7 +319,7 @@ impl Scan {
             lost: found.map(|f| f.lost).unwrap_or_default(),
             replaced,
             orphans,
-            has_former: false,
+            ..ScannedGroup::default()
         });
     }
 
@@ -319,6 +327,11 @@ impl Scan {
     fn add_without_record(&mut self, found: FoundSegments) {
         let Some(map) = found.newest else {
             self.incomplete |= found.map_lost;
+            self.unknown.push(KeptLog {
+                topic: found.topic,
+                partition: found.partition,
+                path: found.path,
+            });
             return;
         };
         self.groups.push(RestoredGroup {
@@ -463,31 +476,6 @@ impl Share {
         let at = self.groups.binary_search_by_key(&group, |g| g.group).ok()?;
         self.groups.get(at)
     }
-}
-
-/// Removes the folders of journals that the committed placement does not name. Only after the
-/// placement is durable and every core's [`crate::Log::open`] returned, or before a scan.
-pub fn retire<'a>(
-    rt: &'a Runtime,
-    dir: &'a Path,
-    keep: &'a [JournalId],
-) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(async move {
-        let journals = dir.join("journal");
-        for entry in list(rt, &journals).await? {
-            let name = entry.name.to_str().unwrap_or_default();
-            let Ok(id) = u64::from_str_radix(name, 16) else {
-                continue;
-            };
-            if !keep.contains(&JournalId(id)) {
-                let path = journals.join(&entry.name);
-                rt.remove_dir_all(&path)
-                    .await
-                    .map_err(|e| Error::io("remove journal", &path, e))?;
-            }
-        }
-        Ok(())
-    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use corelog_base::Entry;
 use corelog_rt::{BoxFuture, Runtime, oneshot};
 
 use super::journal_opening::open_journal;
@@ -12,6 +13,7 @@ use super::scan::ScannedGroup;
 use crate::disk::folders::remove_folder;
 use crate::disk::layout::folder;
 use crate::journal::intake::Item;
+use crate::journal::reference::Place;
 use crate::repair::snapshot::take_place_again;
 use crate::settle::journal_release::release_files;
 use crate::settle::reflush::flush_newest;
@@ -75,7 +77,7 @@ async fn open(
             whole.push(group);
         }
         adopt(&mut core, restored, kept, moved);
-        if moved && core.groups.get(&group).is_some_and(|g| g.segments.unsure) {
+        if moved && core.groups.get(&group).is_some_and(Group::needs_reflush) {
             unsure.push(group);
         }
     }
@@ -151,7 +153,8 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
         },
         ..Segments::default()
     };
-    for (entry, (sequence, place)) in restored.entries.into_iter().zip(kept.places) {
+    for (entry, (sequence, place)) in unsettled(restored.entries, kept.places, kept.corrupt_batches)
+    {
         group.unsettled_bytes += memory_of(&entry);
         if moved {
             core.journal.carry(Item::Entry {
@@ -177,12 +180,27 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
 
     let is_new = moved || is_behind || kept.start_is_cut || kept.has_replaced;
     let write_record = is_new || !group.corruption.is_empty();
-    let commit = group.hard_state.commit;
+    // A checkpoint would pass over the producers of corrupt batches that may still come back.
+    let commit = (!group.has_corrupt_batches()).then_some(group.hard_state.commit);
     core.insert_restored(id, group);
-    core.commit(id.into(), commit);
+    core.commit(id.into(), commit.unwrap_or_default());
     if write_record {
         core.queue_record(id);
     }
+}
+
+/// The sound entries and the corrupt batches in the log's order, each with its frame and its place.
+fn unsettled(
+    entries: Vec<Entry>,
+    places: Vec<(u64, Option<Place>)>,
+    corrupt: Vec<(Entry, u64, Place)>,
+) -> Vec<(Entry, (u64, Option<Place>))> {
+    let corrupt = corrupt
+        .into_iter()
+        .map(|(entry, sequence, place)| (entry, (sequence, Some(place))));
+    let mut all: Vec<_> = entries.into_iter().zip(places).chain(corrupt).collect();
+    all.sort_by_key(|(entry, _)| entry.index);
+    all
 }
 
 /// The group without its entries and segments.

@@ -46,7 +46,7 @@ impl Log {
         let hold = self.hold(group).await;
         let has_all = self.has_segment_files(group).await;
         self.release_hold(hold);
-        has_all.unwrap_or(false)
+        has_all.unwrap_or(false) && self.scrub_placed(group).await.is_ok()
     }
 
     async fn has_segment_files(&self, group: GroupId) -> Result<bool, Error> {

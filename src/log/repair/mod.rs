@@ -8,6 +8,7 @@ mod file_check;
 mod former_log;
 mod journal_scrubber;
 pub(crate) mod kept_logs;
+pub(crate) mod placed;
 mod scrubber;
 pub(crate) mod segment_copy;
 pub(crate) mod snapshot;

@@ -131,6 +131,11 @@ impl Scrub {
         let first = self.log.rt.random() % groups.len().max(1) as u64;
         groups.rotate_left(index(first));
         for group in groups {
+            match self.log.scrub_placed(group).await {
+                Ok(0) => {}
+                Ok(bytes) => self.pause(bytes).await?,
+                Err(error) => tracing::warn!("scrub: {error}"),
+            }
             // Producers may write new segments faster than they are looked at: the next pass does it.
             let last = self.log.with(|c| c.last_segment(group));
             let mut segment = self.log.with(|c| c.next_segment(group, None));

@@ -12,7 +12,7 @@ use corelog_rt::AlignedBuf;
 
 use crate::codec::{count, index, round_down};
 use crate::disk::layout::{folder, map_path, segment_path};
-use crate::journal::reference::Place;
+use crate::journal::reference::{Place, Stored};
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, KnownSum, SegmentMap};
 use crate::segment::meta::SegmentMeta;
@@ -161,7 +161,8 @@ impl Group {
         let to = if is_underway { from } else { to };
         for t in self.tail.range(from..to) {
             let differs = t.place.is_some() != first.is_some();
-            if t.entry.index != next || bytes > bytes_max || differs {
+            let is_corrupt = t.place.is_some_and(|place| place.stored != Stored::Sound);
+            if t.entry.index != next || bytes > bytes_max || differs || is_corrupt {
                 break;
             }
             next = next.next();

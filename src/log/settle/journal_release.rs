@@ -82,12 +82,12 @@ impl Core {
             .collect()
     }
 
-    /// Groups whose newest files were found at the start and may not be flushed.
+    /// Groups whose newest files were found at the start and may not be flushed, or are to be repaired.
     fn unsure(&self) -> Vec<GroupId> {
         let mut all: Vec<GroupId> = self
             .groups
             .iter()
-            .filter(|(_, g)| g.segments.unsure)
+            .filter(|(_, g)| g.needs_reflush())
             .map(|(id, _)| *id)
             .collect();
         all.sort_unstable();

@@ -13,6 +13,7 @@ use crate::codec::round_up;
 use crate::disk::files::open_or_create;
 use crate::disk::folders::{list, make_folder};
 use crate::disk::layout::{folder, map_path, segment_path};
+use crate::journal::reference::{Place, Stored};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
 use crate::state::core::Core;
@@ -29,9 +30,13 @@ impl Core {
         };
         if is_lost {
             let from = state.place(state.settled.index.next());
-            for entry in state.tail.range_mut(from..) {
+            let is_corrupt = state.has_corrupt_batches();
+            for entry in state.tail.range_mut(from..).filter(|t| !t.is_lost()) {
                 // Its data were in the file that is gone, too.
-                (entry.place, entry.sums) = (None, None);
+                // Beside a corrupt batch it keeps its place, because the placed entries are the first.
+                let place = entry.place.filter(|_| is_corrupt);
+                let stored = Stored::Stale;
+                (entry.place, entry.sums) = (place.map(|place| Place { stored, ..place }), None);
             }
             // Whatever is added to a corrupt chunk can't be read.
             state.segments.seal_due |= !map.sealed && map.whole > 0;

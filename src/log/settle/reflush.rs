@@ -18,6 +18,7 @@ use crate::disk::files::seal;
 use crate::disk::layout::{folder, map_path, segment_path};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
+use crate::state::group::Group;
 use crate::state::holds::Hold;
 use crate::{Error, Log, Position};
 
@@ -32,6 +33,13 @@ struct Unsure {
     map_path: std::path::PathBuf,
 }
 
+impl Group {
+    /// Whether the journal may have the only durable copy of something that the newest files should have.
+    pub(crate) fn needs_reflush(&self) -> bool {
+        self.segments.unsure || self.has_stale_batches()
+    }
+}
+
 /// Writes and flushes the newest segment and map of a group again, if they were found at the start
 /// and hold more than the journal knows to be settled. The caller may then release that journal.
 pub(crate) async fn flush_newest(log: &Log, group: GroupId) -> Result<(), Error> {
@@ -44,10 +52,14 @@ pub(crate) async fn flush_newest(log: &Log, group: GroupId) -> Result<(), Error>
 /// The same for a caller that holds the group. It must happen before the next cycle adds to these files, because its
 /// flushes say nothing of what was there.
 pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
-    match flush_unsure(log, hold.group()).await {
+    let flush_all = async || {
+        flush_unsure(log, hold.group()).await?;
+        log.rewrite_stale(hold).await
+    };
+    match flush_all().await {
         Err(error) if error.is_missing() => {
             log.replace_missing(hold, error).await?;
-            flush_unsure(log, hold.group()).await
+            flush_all().await
         }
         flushed => flushed,
     }

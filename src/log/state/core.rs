@@ -192,6 +192,12 @@ impl Core {
         self.memory.unsettled_bytes
     }
 
+    /// Unsettled entries with so much memory were dropped.
+    pub(crate) fn free_unsettled(&mut self, bytes: u64) {
+        self.memory.unsettled_bytes -= bytes;
+        self.check_pressure();
+    }
+
     /// Drops a group's settled entries up to `upto` (inclusive) from memory.
     pub(crate) fn evict_group(&mut self, group: GroupId, upto: LogIndex) {
         if let Some(state) = self.groups.get_mut(&group) {

@@ -13,7 +13,7 @@ use super::segments::Segments;
 use crate::codec::count;
 use crate::journal::frame::RowHint;
 use crate::journal::group_record::{GroupRecord, start_within};
-use crate::journal::reference::Place;
+use crate::journal::reference::{Place, Stored};
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, term_at};
 use crate::{CorruptRange, GroupConfig, Position, TermStart};
@@ -33,6 +33,13 @@ pub(crate) struct TailEntry {
     pub sums: Option<Box<[ChunkSum]>>,
     /// CRC32C of its data, if the journal has kept that.
     pub crc: Option<u32>,
+}
+
+impl TailEntry {
+    /// Whether zeros stand for its data: it is only here so that the journal keeps its reference.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.place.is_some_and(|place| place.stored == Stored::Lost)
+    }
 }
 
 /// What the journal holds of a group beside its entries.
@@ -159,7 +166,11 @@ impl Group {
             },
             start: start_within(self.start, written),
             settled: self.flushed_settled(),
-            corruption: self.corruption.clone(),
+            // Each start finds corrupt batches by their references, until they are repaired.
+            corruption: match self.has_corrupt_batches() {
+                true => Vec::new(),
+                false => self.corruption.clone(),
+            },
             removed: self.removed,
             replaced: self.removed && self.is_replaced,
             forgetful: self.has_lost_state,
@@ -360,7 +371,7 @@ impl Group {
         let mut bytes = 0;
         for t in self.tail.range(at..) {
             let entry = &t.entry;
-            if entry.base_offset >= upto {
+            if entry.base_offset >= upto || t.is_lost() {
                 break;
             }
             if is_bare(entry) {
@@ -390,7 +401,7 @@ impl Group {
         for t in self.tail.range(at..) {
             bytes += count(t.entry.data.len());
             let full = bytes > bytes_max && !entries.is_empty();
-            if t.entry.index >= to || t.entry.index != next || full {
+            if t.entry.index >= to || t.entry.index != next || full || t.is_lost() {
                 break;
             }
             next = next.next();

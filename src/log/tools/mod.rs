@@ -3,4 +3,5 @@
 mod aside_check;
 mod offline;
 pub(crate) mod salvage;
+mod unsettled_check;
 pub(crate) mod verify;

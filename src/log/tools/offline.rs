@@ -82,6 +82,7 @@ impl Log {
     /// Says of a corrupt log, which takes no entries any more, in which term its replica is and which members its
     /// group has: see [`RestoredGroup::members`]. Flushed before what is appended next.
     pub fn amend(&self, group: GroupId, term: Term, members: (LogIndex, Bytes)) {
+        self.forbid_batch_repair(group);
         self.set_members(group, Some(members));
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {

@@ -2,7 +2,8 @@
 //!
 //! Nothing but a batch's own checksum is trusted, so that a lost map costs nothing: a segment is
 //! walked batch by batch, and behind corruption the next batch that is sound is looked for. What a
-//! segment does not hold yet comes from its map's tail and from the journals.
+//! segment does not hold yet comes from its map's tail and from the journals. Where those have lost
+//! entries, large batches are looked for in the segment's file, behind what its map names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,16 +21,18 @@ use crate::disk::layout::{generations, map_path, newest, numbers, segment_path};
 use crate::recovery::leftovers::look_at_compacted;
 use crate::recovery::scan::look;
 use crate::repair::kept_logs::earlier_logs;
-use crate::segment::framing::sound_batch;
+use crate::segment::framing::{Framing, sound_batch};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::read_map_file;
-use crate::{Error, KeptLog};
+use crate::{Error, KeptLog, RestoredGroup};
 
 /// Read at once.
 const WINDOW_BYTES: u64 = 4 << 20;
 /// Where a batch says its format, and which one counts.
 const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 2;
+/// Of a corrupt range whose end nobody knows.
+const NO_END: Offset = Offset(i64::MAX);
 
 /// What was saved of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +47,8 @@ pub struct Salvaged {
     pub offsets: Range<Offset>,
     /// Offsets that no sound batch has.
     pub lost: Vec<Range<Offset>>,
+    /// Records may have followed, of which only a lost part of a journal knew.
+    pub may_lack_end: bool,
     pub files: Vec<PathBuf>,
 }
 
@@ -69,14 +74,19 @@ pub fn salvage<'a>(
             let name = format!("{}-{}", group.topic, group.partition);
             let place = (group.topic, group.partition);
             let saved = Saved::new(group.start.offset);
-            let known = (&group.entries[..], group.settled.next_offset);
-            all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
+            all.push(salvage_log(rt, &from, (out, name, place), saved, Some(group)).await?);
         }
+        let unknown = restored
+            .unknown
+            .iter()
+            .filter(|log| log.topic != TopicId::METADATA);
+        let mut others = earlier_logs(rt, dir, None).await?;
+        others.extend(unknown.cloned());
         for KeptLog {
             topic,
             partition,
             path: from,
-        } in earlier_logs(rt, dir, None).await?
+        } in others
         {
             let files = newest(&list(rt, &from).await?);
             let (Some((first, _)), Some(name)) = (files.first_key_value(), from.file_name()) else {
@@ -85,21 +95,22 @@ pub fn salvage<'a>(
             let name = format!("{topic}-{}", name.display());
             let place = (topic, partition);
             let saved = Saved::new(*first);
-            let known = (&[][..], Offset(0));
-            all.push(salvage_log(rt, &from, (out, name, place), saved, known).await?);
+            let mut saved = salvage_log(rt, &from, (out, name, place), saved, None).await?;
+            saved.may_lack_end = restored.unknown.iter().any(|log| log.path == from);
+            all.push(saved);
         }
         all.sort_by_key(|s| (s.topic, s.partition));
         Ok(all)
     })
 }
 
-/// `entries` are those of the journal, and `end` is where the log says that it ends.
+/// `group` is what the journals say of this log.
 async fn salvage_log(
     rt: &Runtime,
     from: &Path,
     (out, name, (topic, partition)): (&Path, String, (TopicId, PartitionIndex)),
     mut saved: Saved,
-    (entries, end): (&[Entry], Offset),
+    group: Option<&RestoredGroup>,
 ) -> Result<Salvaged, Error> {
     let to = out.join(&name);
     let mut files = Vec::new();
@@ -119,19 +130,21 @@ async fn salvage_log(
             *newest = generation.max(*newest);
         }
     }
+    let mut unmapped = Vec::new();
     for (base, generation) in bases {
-        let (bytes, end) = read_segment(rt, from, base, generation).await?;
+        // The map before may have lost its last records.
+        saved.walk_upto(&unmapped, base);
+        let (bytes, end);
+        (bytes, end, unmapped) = read_segment(rt, from, base, generation).await?;
         match generation {
             0 => saved.walk(&bytes),
             _ => saved.walk_compacted(&bytes, end),
         }
         files.extend(write(rt, &to, &mut saved).await?);
     }
-    for entry in entries {
-        saved.entry(entry);
-    }
+    saved.unsettled(&unmapped, group);
     files.extend(write(rt, &to, &mut saved).await?);
-    saved.end(end);
+    let mut corruption = group.iter().flat_map(|group| &group.corruption);
     Ok(Salvaged {
         name,
         topic,
@@ -140,18 +153,19 @@ async fn salvage_log(
         bytes: saved.bytes,
         offsets: saved.first.unwrap_or(Offset(0))..saved.next.unwrap_or(Offset(0)),
         lost: saved.lost,
+        may_lack_end: corruption.any(|lost| lost.next_offset == NO_END),
         files,
     })
 }
 
-/// A segment's file as far as it can be read, and its map's tail; and where the map says that it
-/// ends.
+/// A segment's file as far as it can be read, and its map's tail; where the map says that it
+/// ends; and what the file has behind that.
 async fn read_segment(
     rt: &Runtime,
     from: &Path,
     base: Offset,
     generation: u32,
-) -> Result<(Vec<u8>, Option<Offset>), Error> {
+) -> Result<(Vec<u8>, Option<Offset>, Vec<u8>), Error> {
     let path = segment_path(from, base, generation);
     let mut bytes = match rt.open(&path, OpenMode::Read).await {
         Ok(file) => read_file(&file)
@@ -164,11 +178,13 @@ async fn read_segment(
     // Without it, the tail is all that is missing.
     let map = read_map_file(rt, &path).await.unwrap_or_default();
     let map = parse_map(&map).map;
+    let mut unmapped = Vec::new();
     if let Some(map) = &map {
+        unmapped = bytes.split_off(bytes.len().min(index(map.whole)));
         bytes.truncate(index(map.bytes));
         bytes.extend_from_slice(&map.tail);
     }
-    Ok((bytes, map.map(|map| map.settled.next_offset)))
+    Ok((bytes, map.map(|map| map.settled.next_offset), unmapped))
 }
 
 async fn read_file(file: &File) -> std::io::Result<Vec<u8>> {
@@ -216,6 +232,8 @@ struct Saved {
     base: Option<Offset>,
     first: Option<Offset>,
     next: Option<Offset>,
+    /// The end of the last batch that followed a sound one, and is corrupt or cut short, as its header says.
+    begun: Offset,
     batches: u64,
     bytes: u64,
     lost: Vec<Range<Offset>>,
@@ -229,6 +247,7 @@ impl Saved {
             base: None,
             first: None,
             next: None,
+            begun: Offset(0),
             batches: 0,
             bytes: 0,
             lost: Vec::new(),
@@ -236,18 +255,51 @@ impl Saved {
     }
 
     fn walk(&mut self, bytes: &[u8]) {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            match sound_batch(rest) {
-                Some((header, batch)) => {
-                    rest = rest.get(batch.len()..).unwrap_or_default();
-                    if self.is_in_place(&header, rest) {
-                        self.batch(&header, batch);
-                    }
+        self.walk_upto(bytes, NO_END);
+    }
+
+    /// Takes the batches below an offset, and gives the bytes from the next one on.
+    fn walk_upto<'a>(&mut self, mut rest: &'a [u8], upto: Offset) -> &'a [u8] {
+        while !rest.is_empty() && self.next.unwrap_or(self.start) < upto {
+            let Some((header, batch)) = sound_batch(rest) else {
+                if let Some(unit) = Framing::Kafka.parse(rest)
+                    && unit.base_offset == self.next.unwrap_or(self.start)
+                {
+                    self.begun = unit.next_offset;
                 }
-                None => rest = next_sound(rest),
+                rest = next_sound(rest);
+                continue;
+            };
+            let behind = rest.get(batch.len()..).unwrap_or_default();
+            if self.is_in_place(&header, behind) {
+                if header.next_offset() > upto {
+                    break;
+                }
+                self.batch(&header, batch);
             }
+            rest = behind;
         }
+        rest
+    }
+
+    /// Takes what lies behind the last map. The journal counts first, because the file may have batches that were cut off.
+    fn unsettled(&mut self, mut unmapped: &[u8], group: Option<&RestoredGroup>) {
+        let Some(group) = group else {
+            return self.walk(unmapped);
+        };
+        for entry in &group.entries {
+            unmapped = self.walk_upto(unmapped, entry.base_offset);
+            self.entry(entry);
+        }
+        let mut end = group.last().next_offset;
+        for lost in &group.corruption {
+            unmapped = self.walk_upto(unmapped, lost.next_offset);
+            end = end.max(match lost.next_offset {
+                NO_END => self.begun,
+                known => known,
+            });
+        }
+        self.end(end);
     }
 
     /// Of a compacted segment, where offsets may jump: only around corruption something is lost.

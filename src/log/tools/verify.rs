@@ -8,10 +8,11 @@ use corelog_base::{GroupId, Offset};
 use corelog_rt::{AlignedBuf, BoxFuture, OpenMode, Runtime};
 
 use super::aside_check::check_named;
+use super::unsettled_check::unsettled_findings;
 use crate::codec::{count, index, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::folders::list;
-use crate::disk::layout::{BESIDE, beside, folder, map_path, numbers, segment_path};
+use crate::disk::layout::{BESIDE, beside, map_path, numbers, segment_path};
 use crate::error::is_lost;
 use crate::recovery::journal_scan::{FoundFile, FoundJournal, read_journal};
 use crate::recovery::leftovers::look_at_compacted;
@@ -63,19 +64,8 @@ pub fn verify_with<'a>(
             journal_findings(&journal, &mut findings);
         }
         let restored = look(rt, dir, &journals, &|_| ()).await?;
-        for group in restored.groups() {
-            for corruption in &group.corruption {
-                findings.push(Finding {
-                    path: folder(dir, group.topic, group.partition),
-                    bytes: 0..0,
-                    group: Some(group.group),
-                    offsets: Some(corruption.base_offset..corruption.next_offset),
-                    what: format!(
-                        "entries {} to {} are lost",
-                        corruption.first, corruption.last
-                    ),
-                });
-            }
+        for (group, kept) in restored.groups.iter().zip(&restored.kept) {
+            unsettled_findings(dir, group, kept, &mut findings);
         }
         for group in restored.without_record() {
             findings.push(Finding {

@@ -11,7 +11,7 @@ use crate::core::core::Core;
 use crate::core::health;
 use crate::job::{FlushJob, Flushed, IdsJob, Job};
 use crate::message::{FetchReply, Reply};
-use crate::repair::{blocks, kept, scrub, segments, snapshot};
+use crate::repair::{batches, blocks, kept, scrub, segments, snapshot};
 use crate::replica::heard_of_ids;
 use crate::replication::catch_up;
 use crate::{Error, Outcomes, Result};
@@ -46,6 +46,7 @@ pub(crate) fn spawn(here: &Rc<Core>, job: Job) {
             Job::ServeSegment(job) => segments::serve(&task, job).await,
             Job::Ids(job) => hear_of_ids(&task, job).await,
             Job::RepairBlocks(group) => blocks::run(&task, group).await,
+            Job::RepairBatches(job) => batches::run(&task, &job).await,
             Job::Report(to) => health::report(&task, to).await,
         }
         drop(pass);
