@@ -48,9 +48,11 @@ pub use options::{
     BulkOptions, CompactionConfig, Durability, GroupConfig, JournalOptions, Options, ScrubOptions,
 };
 pub use read::plans::{Entries, EntriesPlan, Read, ReadPlan};
-pub use recovery::scan::{Scan, Share, retire, scan, scan_reporting};
+pub use recovery::retired_journals::retire;
+pub use recovery::scan::{Scan, Share, scan, scan_reporting};
 pub use repair::blocks::Hole;
 pub use repair::kept_logs::{KeptLog, LogEnd};
+pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use settle::retention::Ages;
 pub use state::flush_times::FlushTimes;

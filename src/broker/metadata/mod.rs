@@ -26,4 +26,4 @@ pub(crate) use placement::{
 };
 pub(crate) use producer_ids::ProducerIds;
 pub(crate) use replay::{Replay, apply_entry};
-pub(crate) use start_case::Case;
+pub(crate) use start_case::{Case, Directory};

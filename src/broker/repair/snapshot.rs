@@ -13,6 +13,7 @@ use corelog_base::{GroupId, LogStart, Offset, TopicId};
 use corelog_consensus::{In, LogSnapshot, StateLoss};
 use corelog_log::{Checkpoint, JournalId, Kind, Log, RestoredGroup};
 
+use super::batches;
 use super::cx::{Cx, Driver, News};
 use super::segments::{self, Missed, is_over};
 use crate::api::PartitionKey;
@@ -98,6 +99,7 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
     let group = job.group;
     let label = || core.repair(|cx| cx.view.label(group));
     let (mut told, mut pause) = (String::new(), RETRY);
+    batches::first_tries(core, group).await;
     while !core.is_stopping() {
         match replace_log(core, &mut job).await {
             Ok(()) => return core.repair(|cx| finish(cx, &job)),

@@ -39,7 +39,9 @@ pub(crate) use offsets::judge_offsets;
 pub(crate) use patience::{Patience, Starts};
 pub(crate) use read::{Named, ReadAside, Reader, Share};
 pub(crate) use replica::{Assignment, Replica, Replicas, followed, overhear};
-pub(crate) use restore::{Kept, Restored, bound_producers, lead_read_only, lose_end};
+pub(crate) use restore::{
+    Kept, Restored, bound_producers, checkpoint_without, lead_read_only, lose_end,
+};
 pub(crate) use rounds::Rounds;
 pub(crate) use transfer::{begin_transfer, end_transfer, is_quiet};
 pub(crate) use uncommitted::COMMIT_WAIT_MAX;

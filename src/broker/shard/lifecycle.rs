@@ -11,6 +11,7 @@ use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 
 use super::removal::{stop_moved, stop_replica};
+use super::repairs::repair;
 use super::rescue;
 use super::shard::Shard;
 use crate::Error;
@@ -20,9 +21,10 @@ use crate::effects::Effects;
 use crate::job::Job;
 use crate::message::{METADATA_CORE, MetadataUpdate, Step};
 use crate::metadata::{
-    Case, Controller, Placed, Published, Replay, config, create_metadata_log, open_replica, placed,
+    Case, Controller, Directory, Placed, Published, Replay, config, create_metadata_log,
+    open_replica, placed,
 };
-use crate::repair::force;
+use crate::repair::{batches, force};
 use crate::replica::condition::{Condition, Event};
 use crate::replica::lead_read_only;
 
@@ -311,6 +313,12 @@ fn start_placed(
     tracing::debug!(group = group.0, ?case, "a replica starts");
     if is_lost && placed.survives() {
         shard.site.log.set_replica(group, placed.me.id);
+    }
+    if let Some(found) = found.as_ref().filter(|_| case == Case::Corrupt) {
+        // The only replica of a coordinator's partition gets a new log instead.
+        let is_intact = shard.boot.directory(placed.me.id, topic) == Directory::Intact;
+        let may_go_on = is_intact && !(is_coordinated && copies == 1);
+        repair(shard, fx, |cx| batches::start(cx, placed, found, may_go_on));
     }
     if !start_replica(shard, placed, (found.as_ref(), case.forgot()), fx) {
         return;

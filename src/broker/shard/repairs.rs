@@ -5,6 +5,7 @@ use corelog_consensus::StateLoss;
 use corelog_log::RestoredGroup;
 
 use super::lifecycle::{metadata_spec, removed, start_replica};
+use super::rescue;
 use super::shard::{Shard, view};
 use crate::api::PartitionKey;
 use crate::effects::Effects;
@@ -62,6 +63,12 @@ fn take_news(shard: &mut Shard, news: News, fx: &mut Effects) {
             if let Some(placed) = place(shard, &found) {
                 let known = (Some(&*found), StateLoss::Everything);
                 shard.start_engine(placed.spec(), placed.wish.clone(), known, fx);
+            }
+        }
+        News::Repaired(found) => {
+            if let Some(placed) = place(shard, &found) {
+                rescue::abandon(shard, found.group, fx);
+                start_replica(shard, &placed, (Some(&found), StateLoss::Nothing), fx);
             }
         }
         News::Installed(found, forgot) if found.group == GroupId::METADATA => {

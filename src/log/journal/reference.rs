@@ -17,6 +17,17 @@ pub(crate) struct Place {
     pub written: u64,
     /// CRC32C of the data.
     pub crc: u32,
+    pub stored: Stored,
+}
+
+/// What the segment's file has at a place. Only memory knows this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stored {
+    Sound,
+    /// It is corrupt, and memory has the data.
+    Stale,
+    /// It is corrupt, and memory has only what the reference holds of the data.
+    Lost,
 }
 
 impl Place {
@@ -90,6 +101,7 @@ impl Reference {
             position: self.position,
             written: self.file_end(),
             crc: self.crc,
+            stored: Stored::Sound,
         }
     }
 }
@@ -107,6 +119,7 @@ mod tests {
             position,
             written,
             crc: crc32c(&data),
+            stored: Stored::Sound,
         };
         let bytes = Bytes::from(place.encode(TopicId([3; 16]), PartitionIndex(5), &data));
         assert_eq!(bytes.len(), place.bytes(&data));

@@ -48,7 +48,7 @@ impl Group {
     /// The batches that only the journal has, from an offset on: the offset of the first, and their bytes.
     fn unsettled(&self, from: Offset) -> Option<(Offset, Vec<u8>)> {
         let entries = self.tail.range(self.place(self.settled.index.next())..);
-        let entries = entries.map(|tail| &tail.entry);
+        let entries = entries.filter(|t| !t.is_lost()).map(|tail| &tail.entry);
         let batches = entries.filter(|e| e.kind == EntryKind::Batch && e.next_offset > from);
         let batches: Vec<_> = batches.collect();
         let data: Vec<&[u8]> = batches.iter().map(|entry| &entry.data[..]).collect();

@@ -4,7 +4,7 @@ use corelog_base::{crc32c, crc32c_append, crc32c_combine};
 use corelog_rt::AlignedBuf;
 
 use crate::codec::{count, index, round_down};
-use crate::journal::reference::Place;
+use crate::journal::reference::{Place, Stored};
 use crate::segment::map::{CHUNK_BYTES, ChunkSum};
 use crate::state::bulk::{Chain, Placed, Run};
 
@@ -37,6 +37,7 @@ fn add(chain: &mut Chain, mut data: &[u8], buf: &mut AlignedBuf, block: u64) -> 
         position: chain.position,
         written: 0,
         crc: crc32c(&[]),
+        stored: Stored::Sound,
     };
     let end = chain.position + count(data.len());
     let blocks_end = round_down(end, block);

@@ -3,6 +3,7 @@
 mod addresses;
 mod forming;
 mod joining;
+mod large_batches;
 mod replacing;
 mod restoring;
 mod world;
