@@ -62,7 +62,7 @@ impl Sieve {
             table,
             mapped: plan.clean,
             now: plan.now,
-            horizon: TimestampMs(plan.now.0.saturating_add(retention)),
+            horizon: TimestampMs(plan.stamp.0.saturating_add(retention)),
             open: BTreeSet::new(),
             aborted: BTreeMap::new(),
             removed_records: 0,

@@ -20,6 +20,8 @@ pub(super) struct Plan {
     pub group: GroupId,
     pub folder: PathBuf,
     pub now: TimestampMs,
+    /// Tombstones that this pass finds are kept from then on. It is `now` or later.
+    pub stamp: TimestampMs,
     pub config: CompactionConfig,
     pub segment_bytes_max: u64,
     /// Records below were deleted.
@@ -99,6 +101,7 @@ impl Group {
             group: id,
             folder: folder(dir, self.topic, self.partition),
             now,
+            stamp: now,
             config,
             segment_bytes_max: self.config.segment_bytes_max,
             start: self.flushed_start.offset,

@@ -71,9 +71,10 @@ impl Log {
     }
 
     async fn compact_now(&self, group: GroupId, now: TimestampMs, upto: Offset) {
-        let Some(Due::Pass(plan)) = self.compaction_due(group, now, upto) else {
+        let Some(Due::Pass(mut plan)) = self.compaction_due(group, now, upto) else {
             return;
         };
+        plan.stamp = self.stamp_at(now);
         match pass::run(self, &plan).await {
             Ok(()) => self.with(|c| {
                 c.stats.compaction.passes += 1;

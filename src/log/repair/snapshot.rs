@@ -242,7 +242,7 @@ impl Log {
         if self.with(|c| c.settles_before_install(group)) {
             self.settle(hold).await;
         }
-        let now = self.rt.wall();
+        let now = self.stamp();
         let (folder, now) = self.with(|c| c.close_to_appends(group, now))?;
         // It writes to the segment by its name.
         self.end_bulk(group).await;

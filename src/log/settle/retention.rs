@@ -286,7 +286,7 @@ impl Log {
             self.failed("trim", &error);
             return false;
         }
-        let now = self.rt.wall();
+        let now = self.stamp();
         if seals
             && let Some(cycle) = self.with(|c| c.plan(id, now))
             && !self.run_cycle(hold, cycle).await

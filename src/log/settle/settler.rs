@@ -38,7 +38,7 @@ impl Log {
         if let Err(error) = reflush(self, hold).await {
             return self.failed("settle", &error);
         }
-        let now = self.rt.wall();
+        let now = self.stamp();
         let begun_at = self.with(|c| c.committed(hold.group()));
         let mut least = 0;
         for _ in 0..CYCLES_MAX {
@@ -78,7 +78,7 @@ impl Log {
         let settled = match self.write_cycle(&mut cycle).await {
             Ok(()) => {
                 self.with(|c| c.apply_cycle(group, cycle.map));
-                if self.with(|c| c.resume_bulk(group, self.rt.wall())) {
+                if self.with(|c| c.resume_bulk(group, self.stamp())) {
                     self.wake.bulk.notify();
                 }
                 self.wake.events.notify();

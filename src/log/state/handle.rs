@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use corelog_base::TimestampMs;
 use corelog_rt::{BoxFuture, Gate, Notify, Runtime, Shared};
 
 use super::core::Core;
@@ -24,6 +25,8 @@ pub(crate) struct Wake {
 pub struct Log {
     pub(crate) rt: Runtime,
     core: Shared<Core>,
+    /// See [`Log::stamp_from`].
+    stamp_min: Shared<TimestampMs>,
     pub(crate) wake: Wake,
     pub(crate) checkpoints: Shared<Box<dyn Checkpoints>>,
     /// Holds the tasks that settle; `close` waits for it first.
@@ -38,6 +41,7 @@ impl Clone for Log {
         Self {
             rt: self.rt.clone(),
             core: self.core.clone(),
+            stamp_min: self.stamp_min.clone(),
             wake: self.wake.clone(),
             checkpoints: self.checkpoints.clone(),
             gate: self.gate.clone(),
@@ -52,6 +56,7 @@ impl Log {
         Self {
             rt,
             core: Shared::new(core),
+            stamp_min: Shared::new(TimestampMs::NONE),
             wake: Wake::default(),
             checkpoints: Shared::new(checkpoints),
             gate: Gate::new(),
@@ -61,6 +66,21 @@ impl Log {
 
     pub(crate) fn with<O>(&self, visit: impl FnOnce(&mut Core) -> O) -> O {
         self.core.with(visit)
+    }
+
+    /// Segments and tombstones get no earlier time from now on. The wall clock may be behind, and they would look old
+    /// once it is set right.
+    pub fn stamp_from(&self, time: TimestampMs) {
+        self.stamp_min.with(|min| *min = time);
+    }
+
+    /// The later of that time and the wall clock.
+    pub fn stamp(&self) -> TimestampMs {
+        self.stamp_at(self.rt.wall())
+    }
+
+    pub(crate) fn stamp_at(&self, now: TimestampMs) -> TimestampMs {
+        self.stamp_min.with(|min| now.max(*min))
     }
 
     /// Runs one of the log's tasks; `close` waits for its end.

@@ -39,7 +39,7 @@ impl Log {
     ) -> Result<(), Error> {
         own(&mut entries);
         let (has_runs, has_events) = self.with(|c| {
-            let clock = || (self.rt.now(), self.rt.wall());
+            let clock = || (self.rt.now(), self.stamp());
             c.append(group, entries, hard_state, clock)?;
             Ok((c.bulk.has_waiting(), c.has_events()))
         })?;

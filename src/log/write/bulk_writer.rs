@@ -47,7 +47,7 @@ async fn take_turn(log: Log, group: GroupId, notify: Notify) {
         Ok(file) => write_runs(&log, group, file, &notify).await,
         Err(error) => fail(&log, group, &error),
     }
-    let now = log.rt.wall();
+    let now = log.stamp();
     let has_waiting = log.with(|c| {
         c.end_turn(group, now);
         c.fill();
@@ -73,7 +73,7 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
                 course = Course::Pauses;
             }
         }
-        let now = log.rt.wall();
+        let now = log.stamp();
         if flights.len() < FLIGHTS_MAX
             && let Some(run) = log.with(|c| c.next_run(group, course, now))
             && let Some(flight) = take_off(log, group, run, &file, notify)
