@@ -15,8 +15,12 @@ impl Engine {
         self.members.round = now.0.max(self.members.round + 1);
     }
 
-    /// The start of the last round that a quorum has answered. None before the first one.
+    /// The start of the last round that a quorum has answered. None before the first one, and during a leader transfer.
     pub(crate) fn followed_at(&self, now: Monotonic) -> Option<Monotonic> {
+        // The voters elect the successor at once, however recently they have heard this leader.
+        if self.node.raft.lead_transferee.is_some() {
+            return None;
+        }
         let answered = |voter: &Member| {
             if voter.id == self.node.raft.id {
                 return now.0;

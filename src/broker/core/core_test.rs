@@ -185,7 +185,17 @@ fn a_coordinator_that_nobody_follows_tells_nothing_from_memory() {
 /// What is behind the end here may be there.
 #[test]
 fn a_leader_that_nobody_follows_does_not_say_where_the_log_ends() {
-    check(3, |bench| async move {
+    check_end_is_withheld(Duration::from_millis(450), None);
+}
+
+/// The next leader doesn't wait for the end of the lease.
+#[test]
+fn a_leader_that_hands_over_does_not_say_where_the_log_ends() {
+    check_end_is_withheld(Duration::ZERO, Some(2));
+}
+
+fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
+    check(3, move |bench| async move {
         let (key, spec) = bench.create_replicated("t");
         let mut peer = Consensus::new(2, NodeId(2));
         let restored = Restored::default();
@@ -217,7 +227,10 @@ fn a_leader_that_nobody_follows_does_not_say_where_the_log_ends() {
             matches!(found, Err(Error::OffsetOutOfRange { .. })),
             "{found:?}"
         );
-        bench.here.rt.sleep(Duration::from_millis(450)).await;
+        let group = bench.here.view(|view| view.group_of(key)).unwrap();
+        let transfer = successor.map(|to| In::Transfer { group, to });
+        bench.here.run(|_, fx| fx.inputs.extend(transfer));
+        bench.here.rt.sleep(silence).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
         let found = read().await;
         assert!(
