@@ -309,3 +309,16 @@ fn internal_topics_are_flushed_whatever_others_are() {
     let topic = image.topic(id(2)).unwrap();
     assert_eq!(topic.configs()["durability"], "disk");
 }
+
+#[test]
+fn an_internal_topic_that_was_created_like_any_other_is_compacted() {
+    let mut image = cluster(1);
+    let planned = crate::plan_create_topic(&image, &Default::default(), &spec("t", 1), id(1));
+    let crate::Record::TopicCreated(mut created) = planned.unwrap().remove(0) else {
+        panic!("the first record creates the topic");
+    };
+    created.name = "__consumer_offsets".into();
+    let _ = image.apply(&crate::Record::TopicCreated(created));
+    let cleanup = image.settings(id(1)).cleanup;
+    assert!(cleanup.compact && !cleanup.delete);
+}

@@ -171,27 +171,7 @@ impl Broker {
 
     /// Another connection may be quicker: then the topic is there, or about to be.
     async fn make_internal_topic(&self, kind: Kind) -> Result<()> {
-        let (partitions, replication) = self.image(|image| {
-            let settings = image.broker_settings();
-            let partitions = match kind {
-                Kind::Transactions => settings.transactions.state_partitions,
-                Kind::Groups | Kind::ShareState => settings.groups.offsets_partitions,
-            };
-            (partitions, image.internal_replication(kind.topic()))
-        });
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("compression.type", "producer"),
-            ("segment.bytes", "104857600"),
-        ];
-        let set = |(name, value): (&str, &str)| (name.to_owned(), Some(value.to_owned()));
-        let topic = TopicSpec {
-            name: kind.topic().to_owned(),
-            partitions: i32::try_from(partitions).unwrap_or(1),
-            replication: i16::try_from(replication).unwrap_or(1),
-            configs: configs.into_iter().map(set).collect(),
-            ..TopicSpec::default()
-        };
+        let topic = self.image(|image| TopicSpec::by_default(image, kind.topic()));
         let request = AdminRequest::CreateTopics {
             topics: vec![topic],
             validate_only: false,

@@ -78,10 +78,14 @@ impl Image {
 }
 
 /// Internal topics are flushed, whatever other topics are by default: what a coordinator has answered
-/// decides about records that are.
+/// decides about records that are. They don't inherit the brokers' cleanup policy either: older versions have created
+/// them without one of their own, and retention would delete the coordinators' state.
 pub(super) fn keep_durable(name: &str, configs: &mut Configs) {
     if is_internal(name) {
         let disk = Durability::Disk.name();
         configs.insert("durability".to_owned(), disk.to_owned());
+        configs
+            .entry("cleanup.policy".to_owned())
+            .or_insert_with(|| "compact".to_owned());
     }
 }

@@ -9,7 +9,7 @@ use super::moves::record;
 use super::pins::has_pins;
 use crate::Observed;
 use crate::config::{BALANCE, ConfigSource, TAKES_DEAD_LETTERS, broker_definition};
-use crate::names::check_topic_name;
+use crate::names::{TRANSACTION_STATE, check_topic_name, is_internal};
 use crate::placement::{Placed, Placer};
 use crate::record::{LEVEL_OF_MOVES, MoveReason, Moving, Partition, Record, TopicCreated};
 use crate::{Error, Image, Kind};
@@ -34,6 +34,47 @@ pub struct TopicSpec {
 }
 
 impl TopicSpec {
+    /// A topic of which only the name is given. That of an internal topic is complete, because the controller may run a
+    /// version that takes it for any other.
+    pub fn by_default(image: &Image, name: &str) -> Self {
+        let named = Self {
+            name: name.to_owned(),
+            partitions: -1,
+            replication: -1,
+            ..Self::default()
+        };
+        named.completed(image)
+    }
+
+    /// An internal topic is compacted, and has defaults of its own for all that is left open.
+    fn completed(mut self, image: &Image) -> Self {
+        if !is_internal(&self.name) {
+            return self;
+        }
+        let settings = image.broker_settings();
+        if self.assignments.is_empty() && self.partitions == -1 {
+            let count = match self.name.as_str() {
+                TRANSACTION_STATE => settings.transactions.state_partitions,
+                _ => settings.groups.offsets_partitions,
+            };
+            self.partitions = i32::try_from(count).unwrap_or(1);
+        }
+        if self.assignments.is_empty() && self.replication == -1 {
+            self.replication = i16::try_from(image.internal_replication(&self.name)).unwrap_or(1);
+        }
+        self.configs.retain(|(name, _)| name != "cleanup.policy");
+        for (name, value) in [
+            ("cleanup.policy", "compact"),
+            ("compression.type", "producer"),
+            ("segment.bytes", "104857600"),
+        ] {
+            if self.configs.iter().all(|(given, _)| given != name) {
+                self.configs.push((name.to_owned(), Some(value.to_owned())));
+            }
+        }
+        self
+    }
+
     /// A dead-letter topic, as Kafka creates it by itself.
     pub fn for_dead_letters(name: &str) -> Self {
         let configs = [
@@ -71,6 +112,7 @@ pub fn plan_create_topic(
 ) -> Result<Vec<Record>, Error> {
     assert!(image.topic(id).is_none(), "ids are fresh");
     check_topic_name(&spec.name)?;
+    let spec = &spec.clone().completed(image);
     let name = &spec.name;
     if image.topic_named(name).is_some() {
         let why = format!("topic {name} exists already");

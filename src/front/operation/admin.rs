@@ -80,12 +80,9 @@ pub(crate) async fn create_missing<'n>(
     if missing.is_empty() {
         return refused;
     }
-    let topics = missing.keys().map(|name| TopicSpec {
-        name: (*name).to_owned(),
-        partitions: -1,
-        replication: -1,
-        ..TopicSpec::default()
-    });
+    let topics = missing
+        .keys()
+        .map(|name| broker.image(|image| TopicSpec::by_default(image, name)));
     let request = AdminRequest::CreateTopics {
         topics: topics.collect(),
         validate_only: false,
