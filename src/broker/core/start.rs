@@ -15,7 +15,7 @@ use super::core::{Core, LANE_CREDITS};
 use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
 use super::pending::Pending;
 use super::transport::Peers;
-use super::{effects, inbox, loops};
+use super::{clock_file, effects, inbox, loops};
 use crate::message::{METADATA_CORE, Message};
 use crate::metadata::{Boot, Deleted, Lost, ProducerIds, Replay, apply_entry};
 use crate::shard::lifecycle::start_controller;
@@ -90,6 +90,7 @@ impl Opened {
         let checkpoints = Box::new(source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
         let site = Site {
+            clock: clock_file::load(&rt, &dir).await,
             rt: rt.clone(),
             log: log.clone(),
             node: setup.node,
@@ -107,7 +108,7 @@ impl Opened {
         let mut boot = Boot::new(members, lost);
         // The log settles from now on, and asks for the producers of these groups.
         boot.stash(restored);
-        let shard = Shard::new(site, setup.seed, image, boot);
+        let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
         source.attach(&shard);
         let pending = Pending::new(rt.random());

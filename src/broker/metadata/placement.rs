@@ -150,7 +150,7 @@ pub(crate) fn open_replica(
                 Durability::Disk => Kept::Here,
                 Durability::Written | Durability::Memory => Kept::Unsure,
             };
-            Restored::of(found, kept, site.rt.wall())
+            Restored::of(found, kept, site.log.stamp())
         }
         None => {
             let lost = forgot == StateLoss::Everything;

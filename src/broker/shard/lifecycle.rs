@@ -371,7 +371,7 @@ pub(super) fn start_replica(
         // No consensus can go on over a hole, and nobody has what is lost.
         let partition = label(&shard.image, placed.key);
         tracing::error!(partition, "partition is read only: {why}");
-        let wall = shard.site.rt.wall();
+        let wall = shard.site.log.stamp();
         let leadership = lead_read_only(&mut replica, found, node, wall);
         shard.replicas.insert(group, Box::new(replica));
         shard.conditions.note(group, Event::StartedReadOnly);

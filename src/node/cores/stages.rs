@@ -321,6 +321,7 @@ async fn serve(
         keeper.hand_to_logs().await;
     }
     fence_on_split_brain(broker, plan);
+    broker.compare_clocks().await;
     let listeners = Listeners::open(broker, plan).await?;
     publish_stats(broker, &listeners, channels).await;
     // All of a core's listeners share the meter.

@@ -224,6 +224,10 @@ impl corelog_broker::Peers for Transport {
         self.peers.send(to, core, lane, frame) == Sent::Queued
     }
 
+    fn redial_interval(&self) -> Duration {
+        corelog_peers::REDIAL_MAX
+    }
+
     fn know(&self, node: &Node) {
         if node.id == self.me || node.peers.is_none() {
             return;
