@@ -8,10 +8,11 @@ use corelog_base::{
 use corelog_log::{Ages, Error, Log, Read};
 use corelog_rt::Runtime;
 
-use crate::replica::{Outside, ReadRange};
+use crate::replica::{Outside, ReadRange, SteadyClock};
 
 pub(crate) struct Site {
     pub(crate) rt: Runtime,
+    pub(crate) clock: SteadyClock,
     pub(crate) log: Log,
     pub(crate) node: NodeId,
     /// How many cores this node has.
@@ -27,6 +28,17 @@ impl Site {
         self.rt.core()
     }
 
+    /// The wall clock without its jumps ahead.
+    pub(crate) fn steady(&self) -> TimestampMs {
+        self.clock.read(self.rt.now(), self.rt.wall())
+    }
+
+    /// To be called once a second, and when the clock has heard of others.
+    pub(crate) fn look_at_clock(&mut self) {
+        self.clock.look(self.rt.now(), self.rt.wall());
+        self.log.stamp_from(self.wall());
+    }
+
     /// Whether this core owns a group of its node.
     pub(crate) fn owns(&self, group: GroupId) -> bool {
         corelog_cluster::core_of(group, self.cores) == self.core()
@@ -39,7 +51,7 @@ impl Outside for Site {
     }
 
     fn wall(&self) -> TimestampMs {
-        self.rt.wall()
+        self.clock.stamp(self.rt.now(), self.rt.wall())
     }
 
     fn admit(&self, log: Key, bytes: u64) -> Result<(), Error> {

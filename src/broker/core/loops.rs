@@ -7,7 +7,7 @@ use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::timeout;
 
 use super::core::Core;
-use super::{announce, controller, disk_report, permit, witness};
+use super::{announce, clock_file, controller, disk_report, permit, witness};
 use crate::health::cluster::level_warning;
 use crate::health::outages::Outages;
 use crate::message::METADATA_CORE;
@@ -28,6 +28,7 @@ pub(super) fn spawn(here: &Rc<Core>) {
             rt.spawn(async move { controller::catch_up(&core).await });
         }
         rt.spawn(warn_of_level(core()));
+        rt.spawn(clock_file::keep(core()));
         rt.spawn(witness::run(core()));
         rt.spawn(disk_report::run(core()));
     }

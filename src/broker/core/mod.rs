@@ -6,6 +6,7 @@
 mod announce;
 mod answer;
 pub(crate) mod bulletin;
+mod clock_file;
 pub(crate) mod controller;
 // A core of the machine, as everywhere else.
 #[allow(clippy::module_inception)]
@@ -44,7 +45,7 @@ pub(crate) mod witness;
 
 pub(crate) use core::Core;
 pub(crate) use forward::ask_leader;
-pub(crate) use permit::wait_for_permit;
+pub(crate) use permit::{compare_clocks, hold_lease, wait_for_permit};
 pub(crate) use scatter::{ANSWER_MAX, led_elsewhere, route, scatter, spread, write_markers};
 pub use start::{Lanes, Opened, Setup, lanes};
 pub use transport::{NoPeers, Peers, Traffic};

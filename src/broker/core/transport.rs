@@ -1,5 +1,7 @@
 //! What the broker needs of the connections between nodes.
 
+use std::time::Duration;
+
 use corelog_base::{CoreId, Gathered, NodeId};
 use corelog_cluster::Node;
 
@@ -19,6 +21,11 @@ pub trait Peers: 'static {
 
     /// The metadata says where a node is.
     fn know(&self, node: &Node);
+
+    /// A node that takes this one for its peer dials it within this time. Zero if no node can.
+    fn redial_interval(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// A cluster of one has nobody to send to.

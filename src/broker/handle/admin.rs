@@ -8,7 +8,7 @@ use corelog_cluster::{PolicyRequest, check_policy_level};
 use super::file;
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::Quorum;
-use crate::core::{controller, wait_for_permit};
+use crate::core::{controller, hold_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};
 
 /// How long a block of producer ids may take to commit.
@@ -70,6 +70,13 @@ impl Broker {
     /// default for good. Without a controller it fails at once.
     pub async fn confirm_metadata(&self) -> bool {
         self.catch_up_metadata().await && wait_for_permit(&self.0).await.is_ok()
+    }
+
+    /// For callers that store or compare the id of a topic that a client has named. True if no name in this core's image
+    /// had gone to a newer topic at the call. It asks nobody while the core has a lease, and is false without a
+    /// controller quorum.
+    pub async fn confirm_names(&self) -> bool {
+        hold_lease(&self.0).await
     }
 
     /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core

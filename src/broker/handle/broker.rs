@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, Monotonic, NodeId};
+use corelog_base::{CoreId, Monotonic, NodeId, TimestampMs};
 use corelog_cluster::Image;
 use corelog_rt::{BoxFuture, Runtime, timeout};
 
 use crate::api::{Leadership, PartitionKey};
-use crate::core::{Core, Opened, Setup, inbox};
+use crate::core::{Core, Opened, Setup, compare_clocks, inbox};
 use crate::replication::transfer::hand_over;
 use crate::status::{Behind, ClusterHealth};
 
@@ -65,6 +65,11 @@ impl Broker {
 
     pub fn runtime(&self) -> &Runtime {
         &self.0.rt
+    }
+
+    /// What ages are judged by: the wall clock without its jumps ahead.
+    pub fn steady_time(&self) -> TimestampMs {
+        self.0.shard.with(|shard| shard.clock())
     }
 
     /// Looks at this core's image of the metadata.
@@ -149,6 +154,11 @@ impl Broker {
                 Some(notify) => drop(timeout(&self.0.rt, READY_LOOK, notify.notified()).await),
             }
         }
+    }
+
+    /// Asks the other nodes for their time, for a second at most. To be called before this core's listeners open.
+    pub async fn compare_clocks(&self) {
+        compare_clocks(&self.0).await;
     }
 
     /// Before a planned stop: other nodes take over what this core leads. Requests are still taken, and say where to go.

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use corelog_base::{GroupId, ProducerId, TopicId};
+use corelog_base::{GroupId, Monotonic, ProducerId, TopicId};
 use corelog_cluster::{Image, Record};
 use corelog_partition::Partition;
+
+use super::lease::NAME_REST;
 
 /// How many topics are remembered.
 const TOPICS_MAX: usize = 1000;
@@ -20,6 +22,8 @@ pub(crate) struct Deleted {
     topics: VecDeque<(TopicId, String)>,
     /// How many of them had this name.
     names: BTreeMap<String, usize>,
+    /// The names that were freed within [`NAME_REST`], each with the first tick after that.
+    recent: BTreeMap<String, Option<Monotonic>>,
     /// The groups of their partitions: the oldest first, and the same for lookups.
     group_order: VecDeque<GroupId>,
     groups: BTreeSet<GroupId>,
@@ -38,6 +42,17 @@ impl Deleted {
         }
         self.topics.push_back((topic, name.to_owned()));
         *self.names.entry(name.to_owned()).or_default() += 1;
+        self.recent.insert(name.to_owned(), None);
+    }
+
+    pub(crate) fn tick(&mut self, now: Monotonic) {
+        self.recent
+            .retain(|_, since| now.since(*since.get_or_insert(now)) < NAME_REST);
+    }
+
+    /// Whether a node with a lease may not know yet that the topic of this name is deleted.
+    pub(crate) fn is_recent(&self, name: &str) -> bool {
+        self.recent.contains_key(name)
     }
 
     pub(crate) fn note_group(&mut self, group: GroupId) {

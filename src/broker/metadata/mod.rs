@@ -4,6 +4,7 @@
 mod boot;
 mod controller;
 mod deleted;
+mod lease;
 mod news;
 mod observer;
 mod placement;
@@ -18,6 +19,7 @@ mod step_log;
 pub(crate) use boot::{Boot, Lost, replica_count_in_log, voters_elsewhere};
 pub(crate) use controller::{Controller, not_controller};
 pub(crate) use deleted::Deleted;
+pub(crate) use lease::Lease;
 #[cfg(test)]
 pub(crate) use news::Fresh;
 pub(crate) use news::Published;

@@ -1,21 +1,24 @@
 //! Judges the answers to a quorum read: whether they confirm the controller, and what time the cluster goes by.
 //! `core/permit.rs` asks the questions.
 
+use std::collections::BTreeSet;
+
 use corelog_base::{NodeId, TimestampMs};
+use corelog_cluster::Image;
 
 use crate::api::Quorum;
-use crate::findings::Finding;
+use crate::replica::Compared;
 use crate::{Error, Result};
 
-/// A clock that differs from the median by more than this gets a warning.
-const SKEW_MS_MAX: i64 = 60_000;
+/// A clock that differs from the majority by more than this gets a warning.
+pub(crate) const SKEW_MS_MAX: i64 = 60_000;
 
 /// What one node has answered.
 pub(crate) struct Witness {
     node: NodeId,
     controller: Option<NodeId>,
     /// None from a version that doesn't tell it.
-    pub(crate) clock: Option<TimestampMs>,
+    clock: Option<TimestampMs>,
 }
 
 impl Witness {
@@ -41,34 +44,47 @@ pub(crate) fn is_confirmed(quorum: &Quorum, witnesses: &[Witness]) -> bool {
     2 * witnesses.iter().filter(agrees).count() > quorum.voters.len()
 }
 
-/// Of an even number of clocks, the earlier of the two in the middle.
-pub(crate) fn median(clocks: impl Iterator<Item = TimestampMs>) -> Option<TimestampMs> {
-    let mut clocks: Vec<TimestampMs> = clocks.collect();
-    clocks.sort_unstable();
-    clocks.get(clocks.len().checked_sub(1)? / 2).copied()
+/// Whether a majority of the image's voters names the same controller.
+pub(crate) fn has_one_controller(image: &Image, witnesses: &[Witness]) -> bool {
+    let voters = image.voters();
+    let votes = |witness: &&Witness| voters.iter().any(|voter| voter.node == witness.node);
+    let named = || {
+        witnesses
+            .iter()
+            .filter(votes)
+            .filter_map(|witness| witness.controller)
+    };
+    named().any(|one| 2 * named().filter(|other| *other == one).count() > voters.len())
 }
 
-/// `own` is what this node's clock said before and after the others were asked.
-pub(crate) fn wrong_clock(
-    own: std::ops::Range<TimestampMs>,
-    median: TimestampMs,
-) -> Option<Finding> {
-    let ahead_ms = own.start.0.saturating_sub(median.0);
-    let behind_ms = median.0.saturating_sub(own.end.0);
-    let (skew_ms, side, outcome) = match ahead_ms > behind_ms {
-        true => (ahead_ms, "ahead of", "age goes by the median"),
-        false => (
-            behind_ms,
-            "behind",
-            "it deletes old records that much later",
-        ),
+/// Whether a majority of the clocks agrees, so that the others don't matter.
+pub(crate) fn has_one_time(image: &Image, witnesses: &[Witness]) -> bool {
+    compare(&members(image), witnesses).is_some_and(|Compared { reached, latest }| {
+        reached.is_some_and(|reached| latest.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
+    })
+}
+
+/// A voter that has not registered yet is no node of the image.
+pub(crate) fn members(image: &Image) -> BTreeSet<NodeId> {
+    let voters = image.voters().iter().map(|voter| voter.node);
+    image.nodes().map(|node| node.id).chain(voters).collect()
+}
+
+/// A silent member may have any time. One whose version tells no time is not counted. None if no member has told one.
+pub(crate) fn compare(members: &BTreeSet<NodeId>, witnesses: &[Witness]) -> Option<Compared> {
+    let answers = || {
+        witnesses
+            .iter()
+            .filter(|witness| members.contains(&witness.node))
     };
-    let skew = match skew_ms / 60_000 {
-        minutes @ ..120 => format!("{minutes} min"),
-        minutes => format!("{} h", (minutes + 30) / 60),
-    };
-    let why = format!("its clock is {skew} {side} the median of the nodes' clocks; {outcome}");
-    (skew_ms > SKEW_MS_MAX).then(|| Finding::new(why))
+    let mut clocks: Vec<TimestampMs> = answers().filter_map(|witness| witness.clock).collect();
+    clocks.sort_unstable();
+    let silent = members.len() - answers().count();
+    let half = usize::midpoint(clocks.len(), silent);
+    Some(Compared {
+        reached: clocks.iter().rev().nth(half).copied(),
+        latest: *clocks.get(half).or(clocks.last())?,
+    })
 }
 
 #[cfg(test)]
@@ -78,16 +94,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minority_of_clocks_cannot_make_it_later() {
-        let check = |clocks: &[i64], expected: Option<i64>| {
-            let clocks = clocks.iter().copied().map(TimestampMs);
-            assert_eq!(median(clocks), expected.map(TimestampMs));
+    fn only_a_majority_of_all_clocks_makes_it_later() {
+        let check = |count: i32, clocks: &[i64], reached: Option<i64>, latest: i64| {
+            let witness = |(node, clock): (i32, &i64)| Witness {
+                node: NodeId(node),
+                controller: None,
+                clock: (*clock >= 0).then_some(TimestampMs(*clock)),
+            };
+            let witnesses: Vec<Witness> = (0..).zip(clocks).map(witness).collect();
+            let (reached, latest) = (reached.map(TimestampMs), TimestampMs(latest));
+            let compared = compare(&(0..count).map(NodeId).collect(), &witnesses);
+            assert_eq!(compared, Some(Compared { reached, latest }), "{clocks:?}");
         };
-        check(&[], None);
-        check(&[7], Some(7));
-        check(&[900, 7], Some(7));
-        check(&[900, 7, 8], Some(8));
-        check(&[900, 7, 901, 8], Some(8));
+        check(1, &[7, 900], Some(7), 7);
+        check(2, &[900, 7], Some(7), 900);
+        check(3, &[900, 7, 8], Some(8), 8);
+        check(3, &[7, -1, -1], Some(7), 7);
+        check(4, &[900, 7, 901, 8], Some(8), 900);
+        check(4, &[900, 901], None, 901);
+        check(5, &[900, 7, 901], Some(7), 901);
     }
 
     #[test]

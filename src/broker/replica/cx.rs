@@ -17,6 +17,7 @@ use crate::{Error, Result};
 /// The clocks of a core, and its log as replicas use it in a step. Nothing here waits.
 pub(crate) trait Outside {
     fn now(&self) -> Monotonic;
+    /// The time to stamp with: the wall clock, unless that is behind the believed time.
     fn wall(&self) -> TimestampMs;
     /// See [`corelog_log::Log::admit`], and so on.
     fn admit(&self, log: Key, bytes: u64) -> std::result::Result<(), LogError>;

@@ -61,7 +61,7 @@ pub(super) fn note(replica: &mut Replica, look: Look, cx: &Cx<'_>) -> Option<Del
     let mut retention = None;
     if replica.takes_appends() {
         let end = replica.partition.high_watermark();
-        let ages = replica.upkeep.written.look(end, look);
+        let ages = replica.upkeep.written.look(end, look, cx.outside.wall());
         retention = retention_start(replica, &ages, cx).map(|start| (start, ages));
     }
     let backoff = cx.image.broker_settings().compaction_backoff;

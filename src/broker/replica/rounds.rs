@@ -5,8 +5,6 @@ use std::time::Duration;
 use corelog_base::{GroupId, Monotonic, ProducerId, TimestampMs};
 use corelog_cluster::BrokerSettings;
 
-use super::clock::SteadyClock;
-use super::cx::Outside;
 use super::deletion::Permit;
 use super::upkeep::Round;
 use super::write_times::Look;
@@ -18,7 +16,8 @@ const REPLICAS_MAX: usize = 1_000;
 const PERMIT_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct Rounds {
-    steady: SteadyClock,
+    /// No permit is given before. A restored node may take itself for a quorum until a peer tells it otherwise.
+    listens_until: Monotonic,
     /// Those to which this round has not come.
     left: Vec<GroupId>,
     /// The time of the last permit. It stands still without a controller quorum, and so nothing expires.
@@ -31,20 +30,20 @@ pub(crate) struct Rounds {
 }
 
 impl Rounds {
-    pub(crate) fn new(outside: &impl Outside) -> Self {
+    pub(crate) fn new(now: Monotonic, redial: Duration) -> Self {
         Self {
-            steady: SteadyClock::new(outside.now(), outside.wall()),
+            listens_until: now + 2 * redial,
             left: Vec::new(),
             permitted: TimestampMs(0),
-            permitted_at: outside.now(),
+            permitted_at: now,
             read_at: None,
             is_reading: false,
         }
     }
 
-    /// The wall clock, but for its jumps ahead: see [`SteadyClock`].
-    pub(crate) fn clock(&self, outside: &impl Outside) -> TimestampMs {
-        self.steady.read(outside.now(), outside.wall())
+    /// Whether each peer that this node doesn't know of has had the time to dial it.
+    pub(crate) fn has_listened(&self, now: Monotonic) -> bool {
+        now >= self.listens_until
     }
 
     /// What expiry goes by. 0 before the first permit.
@@ -58,16 +57,15 @@ impl Rounds {
     }
 
     /// A node that is alone is its own quorum.
-    pub(crate) fn permit_alone(&mut self, outside: &impl Outside) -> Permit {
-        let time = self.clock(outside);
-        (self.permitted, self.permitted_at) = (time, outside.now());
+    pub(crate) fn permit_alone(&mut self, now: Monotonic, time: TimestampMs) -> Permit {
+        (self.permitted, self.permitted_at) = (time, now);
         Permit { time }
     }
 
     /// Whether to start a quorum read now, for so many replicas that wait. One is under way at a time.
     pub(crate) fn start_read(&mut self, now: Monotonic, waiting: usize) -> bool {
         let is_old = self.read_at.is_none_or(|at| now.since(at) >= PERMIT_EVERY);
-        let starts = !self.is_reading && (waiting > 0 || is_old);
+        let starts = self.has_listened(now) && !self.is_reading && (waiting > 0 || is_old);
         if starts {
             (self.is_reading, self.read_at) = (true, Some(now));
         }
@@ -82,19 +80,18 @@ impl Rounds {
         }
     }
 
-    /// To be called once a second.
+    /// `wall` is the time that ages are judged by.
     pub(crate) fn next(
-        &mut self,
-        outside: &impl Outside,
+        &self,
+        now: Monotonic,
+        wall: TimestampMs,
         settings: &BrokerSettings,
         next_producer: Option<ProducerId>,
     ) -> Round {
-        self.steady.look(outside.now(), outside.wall());
-        let wall = self.clock(outside);
         let silence = i64::try_from(settings.producer_id_expiration.as_millis());
         Round {
             look: Look {
-                now: outside.now(),
+                now,
                 wall,
                 interval: settings.retention_interval,
             },

@@ -30,8 +30,8 @@ pub(crate) struct Look {
 }
 
 impl Written {
-    /// `end`: behind the last committed record.
-    pub(crate) fn look(&mut self, end: Offset, at: Look) -> Ages {
+    /// `end`: behind the last committed record. `stamp`: the time of records that name none.
+    pub(crate) fn look(&mut self, end: Offset, at: Look, stamp: TimestampMs) -> Ages {
         let Look {
             now,
             wall,
@@ -49,7 +49,7 @@ impl Written {
         }
         let quiet = match self.last {
             Some((seen, since)) if seen == end => since,
-            _ => wall,
+            _ => stamp,
         };
         self.last = Some((end, quiet));
         Ages {
@@ -82,7 +82,7 @@ mod tests {
                     wall: TimestampMs(0),
                     interval,
                 };
-                let ages = written.look(Offset(times.len() as i64), look);
+                let ages = written.look(Offset(times.len() as i64), look, look.wall);
                 assert!(written.marks.len() <= MARKS as usize + 1);
                 let old = usize::try_from(ages.fresh.0).unwrap();
                 let age = |time: &Monotonic| now.since(*time);

@@ -12,10 +12,11 @@ use crate::coordinators::Coordinators;
 use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
 use crate::leaders::Leaders;
-use crate::metadata::{Boot, Controller, Deleted};
+use crate::metadata::{Boot, Controller, Deleted, Lease};
 #[cfg(test)]
 use crate::replica::condition::Conditions;
 use crate::report::{DiskReport, Report};
+use crate::site::Site;
 use crate::status::{ClusterStatus, IsrNews, Reached};
 
 impl Shard {
@@ -104,7 +105,15 @@ impl Shard {
 
     /// The wall clock without its jumps ahead.
     pub(crate) fn clock(&self) -> TimestampMs {
-        self.rounds.clock(&self.site)
+        self.site.steady()
+    }
+
+    pub(crate) fn site(&self) -> &Site {
+        &self.site
+    }
+
+    pub(crate) fn lease_mut(&mut self) -> &mut Lease {
+        &mut self.lease
     }
 
     /// The last entry of the metadata that the controller on this core has applied; 0 on other cores.

@@ -39,7 +39,7 @@ impl Checkpoints for CheckpointSource {
         let shard = self.0.with(|shard| shard.clone())?.upgrade()?;
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
-            Err(_) => shard.boot.checkpoint(group, shard.site.rt.wall()),
+            Err(_) => shard.boot.checkpoint(group, shard.site.log.stamp()),
         })
     }
 

@@ -17,6 +17,7 @@
 
 mod access;
 mod checkpoints;
+pub(crate) mod clocks;
 mod fetch_waits;
 
 pub(crate) mod lifecycle;

@@ -19,10 +19,10 @@ use crate::findings::Findings;
 use crate::job::{Job, LoadJob};
 use crate::leaders::Leaders;
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
-use crate::metadata::{Boot, Controller, Deleted, Placed, join, not_controller};
+use crate::metadata::{Boot, Controller, Deleted, Lease, Placed, join, not_controller};
 use crate::repair::Repairs;
 use crate::replica::condition::{self, Conditions};
-use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Replicas, Rounds};
+use crate::replica::{Append, Appender, Cx, News, Outside, Reader, Replica, Replicas, Rounds};
 use crate::replication::{self, Replication};
 use crate::sample::Meter;
 use crate::site::Site;
@@ -43,6 +43,7 @@ pub(crate) struct Shard {
     pub(super) controller: Option<Controller>,
     pub(super) boot: Boot,
     pub(super) deleted: Deleted,
+    pub(super) lease: Lease,
     pub(super) replicas: Replicas,
     pub(super) conditions: Conditions,
     pub(super) coordinators: Coordinators,
@@ -82,15 +83,23 @@ macro_rules! view {
 pub(super) use view;
 
 impl Shard {
-    pub(crate) fn new(site: Site, seed: u64, image: Image, boot: Boot) -> Self {
+    pub(crate) fn new(
+        mut site: Site,
+        seed: u64,
+        image: Image,
+        boot: Boot,
+        redial: Duration,
+    ) -> Self {
+        site.look_at_clock();
         Self {
             raft: Raft::new(Consensus::new(seed, site.node)),
-            rounds: Rounds::new(&site),
+            rounds: Rounds::new(site.rt.now(), redial),
             site,
             image: Arc::new(image),
             controller: None,
             boot,
             deleted: Deleted::default(),
+            lease: Lease::new(),
             replicas: Replicas::default(),
             conditions: Conditions::default(),
             coordinators: Coordinators::default(),
@@ -228,8 +237,8 @@ impl Shard {
         let mut cx = coordinators::Cx {
             at: At {
                 now,
-                wall: self.site.rt.wall(),
-                steady: self.rounds.clock(&self.site),
+                wall: self.site.wall(),
+                steady: self.site.steady(),
                 permitted: self.rounds.permitted(),
                 topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
@@ -367,8 +376,13 @@ impl Shard {
     }
 
     pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
-        let rt = &self.site.rt;
+        let (rt, has_peers) = (&self.site.rt, self.view().has_peers());
         match &mut self.controller {
+            Some(controller)
+                if has_peers && controller.must_wait(&request, &self.image, &self.deleted) =>
+            {
+                controller.postpone(to, request, fx);
+            }
             Some(controller) => controller.admin(to, request, &|| rt.random(), fx),
             None => fx.reply(to, Reply::Admin(Err(self.not_controller()))),
         }

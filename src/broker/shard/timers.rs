@@ -6,6 +6,7 @@ use corelog_base::{GroupId, ProducerId};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Observed};
 use corelog_consensus::In;
 
+use super::clocks;
 use super::lifecycle::end_overdue_starts;
 use super::log_events::release_blocked;
 use super::outputs::{flush, shorten_metadata};
@@ -36,9 +37,13 @@ pub(crate) fn tick(shard: &mut Shard, fx: &mut Effects) {
     if shard.raft.consensus.is_stuck() != is_stuck {
         fx.inputs.push(In::Stuck(is_stuck));
     }
+    shard.deleted.tick(now);
     if let Some(controller) = &mut shard.controller {
         controller.end_follows(now, fx);
         controller.go_on(fx);
+        for (to, request) in controller.take_postponed() {
+            shard.admin(to, request, fx);
+        }
     }
     for id in shard.coordinators.busy(now, is_stalled) {
         let room = shard.check_room(id, fx);
@@ -63,11 +68,14 @@ pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Delet
     }
     let next_producer = ProducerId(shard.image.next_producer());
     let next_producer = shard.boot.is_complete().then_some(next_producer);
+    clocks::look(shard);
     let permit = permit_alone(shard);
     check_permit(shard);
     let settings = shard.image.broker_settings();
     let mut waiting = Vec::new();
-    let round = shard.rounds.next(&shard.site, settings, next_producer);
+    let round = shard
+        .rounds
+        .next(shard.site.rt.now(), shard.clock(), settings, next_producer);
     for id in shard.rounds.due(shard.replicas.keys().copied()) {
         shard.with(id, fx, |replica, cx| {
             match (replica.look_after(&round, cx), permit) {
@@ -110,7 +118,8 @@ fn end_waits(shard: &mut Shard, fx: &mut Effects) {
 /// A node that is alone asks nobody. None if it has peers.
 fn permit_alone(shard: &mut Shard) -> Option<Permit> {
     let is_own_quorum = !shard.view().has_peers() && is_current(shard);
-    is_own_quorum.then(|| shard.rounds.permit_alone(&shard.site))
+    let (now, time) = (shard.site.rt.now(), shard.clock());
+    (is_own_quorum && shard.rounds.has_listened(now)).then(|| shard.rounds.permit_alone(now, time))
 }
 
 /// The start has replayed all metadata, and recorded what was edited in this node's file.

@@ -141,6 +141,7 @@ fn kind(path: &Path) -> &'static str {
         _ if name == "placement" => "placement",
         _ if name == "commit-mode" => "commit-mode",
         _ if name == "boot" => "boot",
+        _ if name == "clock" => "clock",
         _ => "identity",
     }
 }

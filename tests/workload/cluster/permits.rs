@@ -1,6 +1,6 @@
 //! Nodes that would delete by what only they believe: a setting that was lifted, or a wrong clock.
 //!
-//! Property: no record goes that the committed settings and the median of the clocks would keep. Records that these
+//! Property: no record goes that the committed settings and a majority of the clocks would keep. Records that these
 //! don't keep do go.
 
 use std::time::Duration;

@@ -79,7 +79,7 @@ async fn write(here: &Rc<Core>, key: &Key, left: &mut &[DeadLetter]) -> Result<(
             true => read(here, source(key), first.offset).await?,
             false => Originals::none_before(Offset(i64::MAX)),
         };
-        let packed = to.pack(left, &originals, here.rt.wall());
+        let packed = to.pack(left, &originals, here.log.stamp());
         drop(originals);
         let (done, rest) = left.split_at(packed.count);
         if let Some(batch) = packed.batch {

@@ -71,7 +71,7 @@ async fn rescue(here: &Rc<Core>, job: &RescueJob) -> Result<(), String> {
             lost.end
         );
     }
-    let batches = sound.batches(here.rt.wall()).concat();
+    let batches = sound.batches(here.log.stamp()).concat();
     let saved = Saved { term, batches };
     let failed = |e: io::Error| format!("{}: {e}", path.display());
     if let Some(folder) = path.parent() {

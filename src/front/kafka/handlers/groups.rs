@@ -30,6 +30,15 @@ pub(super) fn admit<'g, 't>(
     Ok(Admitted(group))
 }
 
+/// Offsets are stored with the id of their topic. So this comes before a name is looked up for them. Clients retry the
+/// error.
+pub(super) async fn confirm_names(call: &Call) -> Result<(), ErrorCode> {
+    let are_current = call.context.broker.confirm_names().await;
+    are_current
+        .then_some(())
+        .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+}
+
 /// Asks the coordinator of a group, if the ACLs allow it.
 pub(super) async fn ask(call: &Call, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     let answer = consult(call, admit(call, group, [])?, request).await;

@@ -8,8 +8,11 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::groups::{ask, codes, membership};
+use super::groups::{ask, codes, confirm_names, membership};
 use crate::connection::Reply;
+
+/// From this version on, topics are named by their ids.
+const IDS_VERSION_MIN: i16 = 10;
 
 /// A topic of the request: what of it can be committed, and one place a partition; None is for the
 /// coordinator to say.
@@ -20,6 +23,10 @@ struct Part {
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
+    let confirmed = match call.version {
+        IDS_VERSION_MIN.. => Ok(()),
+        _ => confirm_names(call).await,
+    };
     let topics = request.topics.iter();
     let mut parts: Vec<Part> = topics
         .map(|topic| part(call, request.group_id, &topic))
@@ -36,7 +43,10 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     };
     let count = commit.topics.iter().map(|topic| topic.partitions.len());
     let count = count.sum();
-    let answer = ask(call, request.group_id, Request::Commit(commit)).await;
+    let answer = match confirmed {
+        Ok(()) => ask(call, request.group_id, Request::Commit(commit)).await,
+        Err(code) => Err(code),
+    };
     let mut codes = codes(answer, count).into_iter();
     for outcome in parts.iter_mut().flat_map(|part| &mut part.outcomes) {
         if outcome.is_none() {
@@ -63,7 +73,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
 }
 
 fn part(call: &Call, group: &str, asked: &OffsetCommitRequestTopic<'_>) -> Part {
-    let (by_id, rights) = (call.version >= 10, call.rights());
+    let (by_id, rights) = (call.version >= IDS_VERSION_MIN, call.rights());
     let allowed = rights.group(group).and_then(|()| match by_id {
         true => rights.topic_id(asked.topic_id),
         false => rights.topic(asked.name),

@@ -13,7 +13,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{ask, membership};
+use super::groups::{ask, confirm_names, membership};
 use crate::connection::Reply;
 
 /// What is told of a topic.
@@ -33,8 +33,9 @@ struct Wanted {
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
     // An offset counts only for the topic that has its name now, and a consumer that is told of none resets its
-    // position. Groups go on without a controller, though: then this node's image is all that can be known.
+    // position.
     call.context.broker.catch_up_metadata().await;
+    let confirmed = confirm_names(call).await;
     if call.version < 8 {
         let wanted = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();
@@ -47,7 +48,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
                 .collect::<Vec<_>>()
         });
         let stable = request.require_stable;
-        let told = fetch(call, request.group_id, None, &wanted, stable).await;
+        let told = fetch(call, request.group_id, None, &wanted, stable, confirmed).await;
         return Ok(call.reply(&single(&told, wanted.as_deref(), call.version)));
     }
     let mut found = Vec::new();
@@ -62,6 +63,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             member(&group),
             &wanted,
             request.require_stable,
+            confirmed,
         );
         found.push((group.group_id, told.await));
     }
@@ -115,9 +117,11 @@ async fn fetch(
     member: Option<Membership>,
     wanted: &Option<Vec<Wanted>>,
     require_stable: bool,
+    confirmed: Result<(), ErrorCode>,
 ) -> Result<Vec<Told>, ErrorCode> {
     let rights = call.rights();
     rights.group(group)?;
+    confirmed?;
     let refusals = wanted.iter().flatten().map(|topic| match &topic.name {
         Some(name) => rights.topic(name).err().map(ErrorCode::from),
         None => Some(ErrorCode::UNKNOWN_TOPIC_ID),

@@ -123,7 +123,7 @@ pub(super) async fn start(
         ShareStart::Earliest => OffsetQuery::Earliest,
         ShareStart::Back(time) => {
             let back = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-            let now = call.context.broker.runtime().wall();
+            let now = call.context.broker.steady_time();
             OffsetQuery::AtTime(TimestampMs(now.0.saturating_sub(back).max(0)))
         }
     };

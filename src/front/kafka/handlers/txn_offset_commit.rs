@@ -12,7 +12,7 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{codes, membership};
+use super::groups::{codes, confirm_names, membership};
 use super::transactions::{ANSWER_MAX, ask as ask_transaction, offsets_partition, producer};
 use crate::connection::Reply;
 
@@ -104,6 +104,9 @@ async fn standing(
 
 /// Asks the transaction's coordinator whether the offsets' partition is in the transaction, or tells it so.
 async fn join(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joined, ErrorCode> {
+    if call.version < IDS_VERSION_MIN {
+        confirm_names(call).await?;
+    }
     let producer = producer(request.producer_id, request.producer_epoch);
     let partitions = offsets_partition(&call.context, request.group_id).await;
     let partitions = partitions.map_err(coordinator_code)?;

@@ -1,8 +1,10 @@
 //! Real nodes form a cluster, join it, leave it and come back to it, in simulated time.
 
 mod addresses;
+mod clocks;
 mod forming;
 mod joining;
+mod offsets;
 mod replacing;
 mod restoring;
 mod world;

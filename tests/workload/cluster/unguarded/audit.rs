@@ -195,10 +195,6 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
             gone = &gone - &in_journals(&machine, scene.seed);
         }
     }
-    let clocks = match scene.notes.with(|notes| notes.has_clock_tie) {
-        true => "; half of the clocks are days ahead",
-        false => "",
-    };
     let (site, path) = (removal.site, path.display());
     let what = || {
         scene
@@ -207,7 +203,7 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
     };
     assert!(
         gone.is_empty(),
-        "destroyed: node {node} removes the last copy of {} with {path}, at {}:{}{clocks}",
+        "destroyed: node {node} removes the last copy of {} with {path}, at {}:{}",
         what(),
         site.file,
         site.line

@@ -1,15 +1,16 @@
 //! The testbed with its ledger, which this keeps up with the cluster.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
+use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{Member, Monotonic, NodeId, PartitionIndex, TopicId};
 use corelog_broker::{AdminReply, AdminRequest, PartitionKey};
 use corelog_cluster::Image;
 use corelog_rt::Shared;
-use corelog_simkafka::Partition;
+use corelog_simkafka::{DIR, Partition};
 
 use super::backup::Unnoticed;
 use super::ledger::{Assignment, Ledger, Nodes, Permit};
@@ -47,8 +48,8 @@ pub(super) struct Notes {
     pub unanswered: Vec<String>,
     /// [`Topic::Kept`] gets large records, so a replica needs many appends to catch up.
     pub is_heavy: bool,
-    /// Exactly half of at least four members have clocks that are days ahead.
-    pub has_clock_tie: bool,
+    /// Nodes whose clock was days off, and to which side, while they had no stored time.
+    misled: BTreeSet<(NodeId, Ordering)>,
     well_since: Option<Monotonic>,
 }
 
@@ -265,11 +266,8 @@ impl Scene {
             }
         }
         let members = self.members();
-        let is_ahead = |machine: &&Node| machine.setup.with(|setup| setup.skew_ms > 6 * DAY_MS);
-        let ahead = members.iter().filter(is_ahead).count();
-        let is_median_ahead = 2 * ahead > members.len();
-        let is_tie = ahead > 1 && 2 * ahead == members.len();
-        self.notes.with(|notes| notes.has_clock_tie = is_tie);
+        let is_misled =
+            self.is_misled(&members, Ordering::Greater) | self.is_misled(&members, Ordering::Less);
         let keeps = |machine: &Node| {
             self.notes.with(|notes| {
                 notes
@@ -288,7 +286,7 @@ impl Scene {
             }
             for topic in [Topic::Aged, Topic::Offsets] {
                 let aged = &mut ledger.of(topic).retention;
-                match is_median_ahead {
+                match is_misled {
                     true => *aged = Permit::Open,
                     false => aged.close(self.rt.now() + CLOCK_LAG),
                 }
@@ -298,6 +296,34 @@ impl Scene {
             }
             ledger.judge_quorums();
         });
+    }
+
+    /// The residual: a majority of the clocks is wrong to one side, and nodes believe them. No run lasts long enough for a
+    /// jump to be believed, so only a directory without a stored time does. To delete early, a majority must believe its
+    /// clocks. To stamp too early, one leader is enough.
+    fn is_misled(&self, members: &[Node], side: Ordering) -> bool {
+        let is_off = |node: &&Node| {
+            node.setup
+                .with(|setup| (setup.skew_ms / (6 * DAY_MS)).cmp(&0) == side)
+        };
+        let has_no_time = |node: &&Node| {
+            node.host
+                .disk(|disk| disk.peek(&Path::new(DIR).join("clock")).is_none())
+        };
+        let off: Vec<_> = members
+            .iter()
+            .filter(is_off)
+            .map(|node| (node.id, side))
+            .collect();
+        self.notes.with(|notes| {
+            let blank = self.nodes.iter().filter(is_off).filter(has_no_time);
+            notes.misled.extend(blank.map(|node| (node.id, side)));
+            let believers = off.iter().filter(|one| notes.misled.contains(one)).count();
+            match side {
+                Ordering::Greater => 2 * believers > members.len(),
+                _ => believers > 0 && 2 * off.len() > members.len(),
+            }
+        })
     }
 
     fn read(&self, image: &Image) {

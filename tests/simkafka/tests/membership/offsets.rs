@@ -1,0 +1,132 @@
+//! Committed offsets stay, whatever a coordinator has heard and whoever has created its topic.
+
+use std::time::Duration;
+
+use corelog_base::{Offset, PartitionIndex, TopicId};
+use corelog_broker::AdminRequest;
+use corelog_client::{NewTopic, TopicFilter};
+use corelog_cluster::TopicSpec;
+use corelog_simkafka::Partition;
+
+use crate::world::{Node, World};
+
+/// The requests name it.
+const ORDERS: Partition = Partition {
+    name: "orders",
+    topic: TopicId::ZERO,
+    index: 0,
+};
+
+fn commit(node: &Node, group: &str, offset: i64) {
+    node.until(|| {
+        let connection = node.connect()?;
+        let call = connection.commit_offset(group, ORDERS, Offset(offset));
+        node.wait_for(call)??.told.ok()
+    });
+}
+
+fn committed(node: &Node, group: &str) -> Offset {
+    node.until(|| {
+        node.wait_for(node.connect()?.committed_offset(group, ORDERS))??
+            .told
+            .ok()
+    })
+}
+
+/// The controller, a node that has just committed an offset, and the group of that offset.
+fn cluster(world: &World) -> (Node, Node, String) {
+    let (mut nodes, _) = world.cluster::<3>();
+    nodes[0].create("orders", 1, 3);
+    nodes[0].create("__consumer_offsets", 3, 3);
+    nodes[0].is_healthy();
+    let broker = nodes[0].brokers().remove(0);
+    let quorum = corelog_simkafka::on(
+        &broker.runtime().clone(),
+        async move { broker.quorum().await },
+    );
+    let leader = nodes[0].wait_for(quorum).flatten().unwrap().unwrap().leader;
+    nodes.sort_by_key(|node| node.id() != leader.0);
+    let [controller, node, _] = nodes;
+    let mut groups = (0..).map(|number| format!("g{number}"));
+    let group = node.until(|| {
+        let group = groups.next()?;
+        let found = node.wait_for(node.connect()?.find_coordinator(&group))??;
+        (found.told == Ok(node.address())).then_some(group)
+    });
+    commit(&node, &group, 1);
+    (controller, node, group)
+}
+
+#[test]
+fn a_coordinator_that_lags_commits_for_the_topic_that_has_the_name_now() {
+    let world = World::new();
+    let (controller, node, group) = cluster(&world);
+    let (from, to) = (controller.host.index(), node.host.index());
+    world
+        .sim
+        .links(|links| links.lag(from, to, Duration::from_millis(600)));
+    let broker = controller.brokers().remove(0);
+    let renewed = corelog_simkafka::on(&broker.runtime().clone(), async move {
+        let old = broker.image(|image| image.topic_named("orders").unwrap().id);
+        let topic = TopicSpec {
+            name: "orders".into(),
+            partitions: -1,
+            replication: -1,
+            assignments: vec![(PartitionIndex(0), vec![broker.node()])],
+            configs: Vec::new(),
+        };
+        let create = AdminRequest::CreateTopics {
+            topics: vec![topic],
+            validate_only: false,
+        };
+        for request in [AdminRequest::DeleteTopics(vec![old]), create] {
+            broker.admin(request, Duration::from_secs(5)).await.unwrap();
+        }
+    });
+    controller.wait_for(renewed).flatten().unwrap();
+    commit(&node, &group, 7);
+    world.sim.links(|links| links.heal());
+    world.sim.run_for(Duration::from_secs(3));
+    assert_eq!(committed(&node, &group), Offset(7));
+}
+
+#[test]
+fn commits_need_no_controller_during_a_lease_and_go_on_after_its_election() {
+    let world = World::new();
+    let (controller, node, group) = cluster(&world);
+    controller.kill();
+    for (offset, ms_max) in [(2, 100), (3, 3000)] {
+        let asked = world.sim.now();
+        commit(&node, &group, offset);
+        assert!(world.sim.now().since(asked) < Duration::from_millis(ms_max));
+        world.sim.run_for(Duration::from_millis(500));
+    }
+    assert_eq!(committed(&node, &group), Offset(3));
+}
+
+#[test]
+fn an_internal_topic_is_the_same_whoever_causes_its_creation() {
+    let world = World::new();
+    let node = world.node();
+    node.start("-s broker.auto.create.topics.enable=true");
+    node.is_ready();
+    node.run(async |client| {
+        client
+            .metadata(TopicFilter::OrCreate(&["__consumer_offsets"]))
+            .await
+    });
+    let topic = NewTopic {
+        name: "__transaction_state".into(),
+        partitions: None,
+        replicas: None,
+        configs: vec![("cleanup.policy".into(), "delete".into())],
+    };
+    node.run(async |client| client.create_topics(&[topic], false).await?.remove(0).1);
+    node.brokers()[0].image(|image| {
+        for name in ["__consumer_offsets", "__transaction_state"] {
+            let topic = image.topic_named(name).unwrap();
+            assert_eq!(topic.partition_count(), 50);
+            assert_eq!(topic.configs()["cleanup.policy"], "compact");
+        }
+    });
+}
