@@ -14,7 +14,6 @@ use corelog_cluster::{Image, Observed, Record, plan_steps};
 use corelog_consensus::{Consensus, In, Role};
 
 use super::Replay;
-use super::deleted::Deleted;
 use super::news::{Fresh, Published};
 use super::observer::Observer;
 use super::plan::{Planned, Planner};
@@ -67,8 +66,6 @@ pub(crate) struct Controller {
     applying: BTreeMap<u64, Applying>,
     /// Requests that wait for entries that have not committed here.
     following: Vec<Following>,
-    /// Requests that wait until no lease has the deleted topic of a name.
-    postponed: Vec<(ReplyTo, AdminRequest)>,
     observer: Observer,
     /// The cluster may have something to do by itself.
     is_due: bool,
@@ -118,7 +115,6 @@ impl Controller {
             version: 0,
             applying: BTreeMap::new(),
             following: Vec::new(),
-            postponed: Vec::new(),
             observer: Observer::default(),
             is_due: false,
             failure: None,
@@ -199,42 +195,13 @@ impl Controller {
         vec![self.publish(Fresh::Complete, Vec::new())]
     }
 
+    /// None unless this node decides.
+    pub(crate) fn planned(&self) -> Option<&Image> {
+        self.ready.then_some(&self.planned)
+    }
+
     fn not_controller(&self) -> Error {
         not_controller(self.leadership, self.node)
-    }
-
-    /// Whether the request creates a topic under a name that some node may still have for a deleted one: see
-    /// [`super::Lease`].
-    pub(crate) fn must_wait(
-        &self,
-        request: &AdminRequest,
-        committed: &Image,
-        deleted: &Deleted,
-    ) -> bool {
-        let AdminRequest::CreateTopics {
-            topics,
-            validate_only: false,
-        } = request
-        else {
-            return false;
-        };
-        let is_leased = |name: &str| {
-            let was_taken = committed.topic_named(name).is_some() || deleted.is_recent(name);
-            was_taken && self.planned.topic_named(name).is_none()
-        };
-        self.ready && topics.iter().any(|topic| is_leased(&topic.name))
-    }
-
-    pub(crate) fn postpone(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
-        match self.postponed.len() < PROPOSED_MAX {
-            true => self.postponed.push((to, request)),
-            false => fx.reply(to, Reply::Admin(Err(Error::TimedOut))),
-        }
-    }
-
-    /// The caller asks for each of them again.
-    pub(crate) fn take_postponed(&mut self) -> Vec<(ReplyTo, AdminRequest)> {
-        std::mem::take(&mut self.postponed)
     }
 
     /// A change that a listener asks for: it is planned and proposed.

@@ -376,16 +376,27 @@ impl Shard {
     }
 
     pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
-        let (rt, has_peers) = (&self.site.rt, self.view().has_peers());
+        if self.takes_leased_name(&request) {
+            return self.waiting.postpone(to, request, fx);
+        }
+        let rt = &self.site.rt;
         match &mut self.controller {
-            Some(controller)
-                if has_peers && controller.must_wait(&request, &self.image, &self.deleted) =>
-            {
-                controller.postpone(to, request, fx);
-            }
             Some(controller) => controller.admin(to, request, &|| rt.random(), fx),
             None => fx.reply(to, Reply::Admin(Err(self.not_controller()))),
         }
+    }
+
+    /// Whether the request creates a topic under a name that some node may still have for a deleted one: see [`Lease`].
+    fn takes_leased_name(&self, request: &AdminRequest) -> bool {
+        let planned = self.controller.as_ref().and_then(Controller::planned);
+        let (AdminRequest::CreateTopics { topics, .. }, Some(planned)) = (request, planned) else {
+            return false;
+        };
+        let is_leased = |name: &str| {
+            let was_taken = self.image.topic_named(name).is_some() || self.deleted.is_recent(name);
+            was_taken && planned.topic_named(name).is_none()
+        };
+        self.view().has_peers() && topics.iter().any(|topic| is_leased(&topic.name))
     }
 
     pub(super) fn quorum(&self) -> Result<Quorum> {

@@ -41,7 +41,7 @@ pub(crate) fn tick(shard: &mut Shard, fx: &mut Effects) {
     if let Some(controller) = &mut shard.controller {
         controller.end_follows(now, fx);
         controller.go_on(fx);
-        for (to, request) in controller.take_postponed() {
+        for (to, request) in std::mem::take(&mut shard.waiting.creations) {
             shard.admin(to, request, fx);
         }
     }

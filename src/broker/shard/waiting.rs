@@ -5,12 +5,16 @@ use std::collections::{BTreeSet, VecDeque};
 use corelog_base::{GroupId, Offset};
 
 use super::fetch_waits::Waits;
-use crate::Result;
+use crate::admin::AdminRequest;
 use crate::api::Produced;
 use crate::effects::Effects;
 use crate::job::{FlushJob, Flushed, Job};
-use crate::message::Reply;
+use crate::message::{Reply, ReplyTo};
 use crate::visits::{ItemId, Visits};
+use crate::{Error, Result};
+
+/// A connection asks for one at a time, so only those whose askers have given up can fill this.
+const CREATIONS_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Waiting {
@@ -19,6 +23,8 @@ pub(super) struct Waiting {
     /// DeleteRecords.
     pub(super) trims: Visits<Offset>,
     pub(super) fetches: Waits,
+    /// Creations of topics whose names may still be leased. They are tried again at each tick.
+    pub(super) creations: Vec<(ReplyTo, AdminRequest)>,
     /// Replicas with batches that wait for room in the log, in the order in which they get it.
     pub(super) blocked: VecDeque<GroupId>,
     /// Replicas with committed batches that wait until `min.insync.replicas` members hold them.
@@ -26,6 +32,13 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
+    pub(super) fn postpone(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
+        match self.creations.len() < CREATIONS_MAX {
+            true => self.creations.push((to, request)),
+            false => fx.reply(to, Reply::Admin(Err(Error::TimedOut))),
+        }
+    }
+
     /// The request is answered once all of its batches have an outcome.
     pub(super) fn produced(&mut self, item: ItemId, outcome: Result<Produced>, fx: &mut Effects) {
         if let Some((to, outcomes)) = self.produces.settle(item, outcome) {

@@ -130,7 +130,7 @@ fn a_duplicate_is_answered_once_the_original_has_committed() {
         let id = producer_id(&mut first).await;
         let bytes = sequenced(id, 0, 0, 2);
         let request = produce_request("t", TopicId::ZERO, 0, &bytes);
-        node.slow_disk(1000);
+        node.slow_disk(200);
         first.send(9, &request).await;
         first.send(9, &request).await;
         second.send(9, &request).await;
