@@ -16,7 +16,7 @@ use super::core::{Core, LANE_CREDITS};
 use super::jobs::{DISK_TURNS, REPLICATION_TURNS};
 use super::pending::Pending;
 use super::transport::Peers;
-use super::{effects, inbox, loops};
+use super::{clock_file, effects, inbox, loops};
 use crate::message::{METADATA_CORE, Message};
 use crate::metadata::{
     Boot, Deleted, Lost, ProducerIds, Replay, apply_entry, configuration_in_log,
@@ -93,6 +93,7 @@ impl Opened {
         let checkpoints = Box::new(source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
         let site = Site {
+            clock: clock_file::load(&rt, &dir).await,
             rt: rt.clone(),
             log: log.clone(),
             node: setup.node,
@@ -111,7 +112,7 @@ impl Opened {
         let mut boot = Boot::new(members, lost);
         // The log settles from now on, and asks for the producers of these groups.
         boot.stash(restored);
-        let shard = Shard::new(site, setup.seed, image, boot);
+        let shard = Shard::new(site, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
         source.attach(&shard);
         let pending = Pending::new(rt.random());

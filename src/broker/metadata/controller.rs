@@ -195,6 +195,11 @@ impl Controller {
         vec![self.publish(Fresh::Complete, Vec::new())]
     }
 
+    /// None unless this node decides.
+    pub(crate) fn planned(&self) -> Option<&Image> {
+        self.ready.then_some(&self.planned)
+    }
+
     fn not_controller(&self) -> Error {
         not_controller(self.leadership, self.node)
     }

@@ -19,10 +19,10 @@ use crate::findings::Findings;
 use crate::job::{Job, LoadJob};
 use crate::leaders::Leaders;
 use crate::message::{METADATA_CORE, Reply, ReplyTo};
-use crate::metadata::{Boot, Controller, Deleted, Placed, join, not_controller};
+use crate::metadata::{Boot, Controller, Deleted, Lease, Placed, join, not_controller};
 use crate::repair::Repairs;
 use crate::replica::condition::{self, Conditions};
-use crate::replica::{Append, Appender, Cx, News, Reader, Replica, Replicas, Rounds};
+use crate::replica::{Append, Appender, Cx, News, Outside, Reader, Replica, Replicas, Rounds};
 use crate::replication::{self, Replication};
 use crate::sample::Meter;
 use crate::site::Site;
@@ -43,6 +43,7 @@ pub(crate) struct Shard {
     pub(super) controller: Option<Controller>,
     pub(super) boot: Boot,
     pub(super) deleted: Deleted,
+    pub(super) lease: Lease,
     pub(super) replicas: Replicas,
     pub(super) conditions: Conditions,
     pub(super) coordinators: Coordinators,
@@ -82,15 +83,23 @@ macro_rules! view {
 pub(super) use view;
 
 impl Shard {
-    pub(crate) fn new(site: Site, seed: u64, image: Image, boot: Boot) -> Self {
+    pub(crate) fn new(
+        mut site: Site,
+        seed: u64,
+        image: Image,
+        boot: Boot,
+        redial: Duration,
+    ) -> Self {
+        site.look_at_clock();
         Self {
             raft: Raft::new(Consensus::new(seed, site.node)),
-            rounds: Rounds::new(&site),
+            rounds: Rounds::new(site.rt.now(), redial),
             site,
             image: Arc::new(image),
             controller: None,
             boot,
             deleted: Deleted::default(),
+            lease: Lease::new(),
             replicas: Replicas::default(),
             conditions: Conditions::default(),
             coordinators: Coordinators::default(),
@@ -228,8 +237,8 @@ impl Shard {
         let mut cx = coordinators::Cx {
             at: At {
                 now,
-                wall: self.site.rt.wall(),
-                steady: self.rounds.clock(&self.site),
+                wall: self.site.wall(),
+                steady: self.site.steady(),
                 permitted: self.rounds.permitted(),
                 topics: &ImageTopics(&self.image, &self.leaders),
                 settings: &settings,
@@ -367,11 +376,27 @@ impl Shard {
     }
 
     pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
+        if self.takes_leased_name(&request) {
+            return self.waiting.postpone(to, request, fx);
+        }
         let rt = &self.site.rt;
         match &mut self.controller {
             Some(controller) => controller.admin(to, request, &|| rt.random(), fx),
             None => fx.reply(to, Reply::Admin(Err(self.not_controller()))),
         }
+    }
+
+    /// Whether the request creates a topic under a name that some node may still have for a deleted one: see [`Lease`].
+    fn takes_leased_name(&self, request: &AdminRequest) -> bool {
+        let planned = self.controller.as_ref().and_then(Controller::planned);
+        let (AdminRequest::CreateTopics { topics, .. }, Some(planned)) = (request, planned) else {
+            return false;
+        };
+        let is_leased = |name: &str| {
+            let was_taken = self.image.topic_named(name).is_some() || self.deleted.is_recent(name);
+            was_taken && planned.topic_named(name).is_none()
+        };
+        self.view().has_peers() && topics.iter().any(|topic| is_leased(&topic.name))
     }
 
     pub(super) fn quorum(&self) -> Result<Quorum> {

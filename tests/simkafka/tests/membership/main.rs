@@ -1,9 +1,11 @@
 //! Real nodes form a cluster, join it, leave it and come back to it, in simulated time.
 
 mod addresses;
+mod clocks;
 mod forming;
 mod joining;
 mod large_batches;
+mod offsets;
 mod replacing;
 mod restoring;
 mod world;
