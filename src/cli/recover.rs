@@ -10,6 +10,8 @@ use super::common::{Common, EXIT_PARTIAL, Failure, print, print_json};
 
 /// The kind of problem by which brokers say that the metadata has no quorum.
 const QUORUM_LOST: &str = "controller_quorum_lost";
+/// The metadata has no leader, and may still elect one.
+const NO_CONTROLLER: &str = "no_controller";
 
 /// Show the partitions that have lost the quorum of their replicas, and let them go on with what is left.
 #[derive(Args)]
@@ -29,6 +31,7 @@ impl Recover {
         let health = client.health().await?;
         let left = client.lost_majorities().await?;
         let no_quorum = health.problems.iter().find(|one| one.kind == QUORUM_LOST);
+        let no_leader = health.problems.iter().find(|one| one.kind == NO_CONTROLLER);
         if !self.lost.is_empty() {
             if let Some(problem) = no_quorum {
                 return Err(Failure::refused(problem.message.clone()));
@@ -45,7 +48,7 @@ impl Recover {
                 })
             });
             print_json(&json!(left.collect::<Vec<_>>()))?;
-        } else if let Some(problem) = no_quorum {
+        } else if let Some(problem) = no_quorum.or(no_leader) {
             print(&format!("{}\n{}\n", lines(&left), problem.message))?;
         } else {
             print(&tell(&left, &self.lost, &health))?;
@@ -189,7 +192,11 @@ fn lines(left: &[LostMajority]) -> String {
 fn advice(left: &[LostMajority], unreachable: &BTreeSet<i32>) -> String {
     let needs = |prospect| left.iter().any(|one| one.prospect == prospect);
     if !needs(Prospect::NeedsNodes) && !needs(Prospect::NoReplica) {
-        return "Nothing has to be given up: look again in a few seconds.\n".to_owned();
+        let known = match needs(Prospect::AwaitsAnswer) {
+            true => "Some nodes have not said yet what they have",
+            false => "Nothing has to be given up",
+        };
+        return format!("{known}: look again in a few seconds.\n");
     }
     let mut lost: BTreeSet<i32> = left.iter().flat_map(missed).collect();
     let mut advice = String::new();
@@ -281,7 +288,7 @@ mod tests {
         let silent = &lost(Prospect::AwaitsAnswer, &[]);
         let two = &lost(Prospect::NeedsNodes, &[2, 3]);
         let none = &lost(Prospect::NoReplica, &[2, 3]);
-        check(&[soon, silent], &[], &["look again"]);
+        check(&[soon, silent], &[], &["have not said yet"]);
         check(&[soon], &[4], &["look again"]);
         check(&[two], &[2, 3, 4], &["--lost 2,3,4"]);
         // The replica of node 2 is corrupt.

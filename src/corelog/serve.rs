@@ -7,7 +7,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::Failure;
-use corelog_node::{Flags, KEYS, Settings, serve};
+use corelog_node::{Flags, KEYS, Names, Settings, serve, wait_for_names};
+
+/// A look-up may fail between two that succeed. So settings with host names are refused only so many times in a row.
+const REFUSALS_MAX: u32 = 3;
 
 /// Run a broker. Settings come from defaults, then --config FILE, then the environment
 /// (CORELOG_KAFKA__LISTEN is kafka.listen), then flags; a later one wins.
@@ -34,7 +37,7 @@ impl Serve {
     pub(crate) fn run(&self) -> ExitCode {
         let settings = match self.settings() {
             Ok(settings) => settings,
-            Err(wrong) => return refused(&wrong).tell(),
+            Err(failure) => return failure.tell(),
         };
         match serve(&settings) {
             Ok(()) => ExitCode::SUCCESS,
@@ -49,17 +52,44 @@ impl Serve {
         }
     }
 
-    fn settings(&self) -> Result<Settings, Vec<String>> {
-        let sources = self.flags.sources(self.config.as_deref(), &variables());
+    fn settings(&self) -> Result<Settings, Failure> {
         let explain = match &self.config {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let (settings, lines) = sources.finish(&explain)?;
+        let (settings, lines) = self.read(&explain)?;
         // Nobody may listen, and the broker starts all the same.
         let mut out = io::stdout().lock();
         let _ = lines.iter().try_for_each(|line| writeln!(out, "{line}"));
         Ok(settings)
+    }
+
+    /// Reads the settings, and again if a name on which to listen was late.
+    fn read(&self, explain: &str) -> Result<(Settings, Vec<String>), Failure> {
+        // A pipe would be empty the second time.
+        let is_pipe = self.config.as_ref().is_some_and(|path| !path.is_file());
+        let mut refusals = 0;
+        loop {
+            let mut sources = self.flags.sources(self.config.as_deref(), &variables());
+            let names = sources.listen_names();
+            let read = sources.finish(explain).map_err(|wrong| refused(&wrong));
+            if names.is_empty() {
+                return read;
+            }
+            refusals += 1;
+            match wait_for_names(&names).map_err(Failure::refused)? {
+                Names::AtOnce if read.is_ok() || is_pipe || refusals == REFUSALS_MAX => {
+                    return read;
+                }
+                Names::AtOnce => {}
+                Names::Late if is_pipe => {
+                    return Err(Failure::refused(
+                        "the names resolve now, and --config can't be read twice: start again",
+                    ));
+                }
+                Names::Late => refusals = 0,
+            }
+        }
     }
 }
 

@@ -37,10 +37,12 @@ pub use corelog_peers::Stage;
 pub use cores::metrics::metrics;
 pub use cores::stages::CoreStats;
 pub use end::End;
+pub use host::listen_names::{Names, wait_for_names};
 pub use host::machine::{CoreMain, Machine, OnStart, Resources};
 #[cfg(debug_assertions)]
 pub use membership::planted;
 pub use membership::reclamation::reclaim;
+pub use membership::split_brain::dismiss;
 pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};
 pub use preflight::check_start;

@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use corelog_broker::Subject;
 use corelog_cluster::{Endpoint, Image, ListenerAddress, Node};
 use corelog_front::http::Board;
 use corelog_front::kafka::Listener;
@@ -30,14 +31,16 @@ use crate::host::checks::{check_space, core_ports};
 use crate::host::default_ports;
 use crate::host::machine::Machine;
 use crate::host::memory::Limits;
-use crate::host::peer_address::{PeerAddress, by_default};
+use crate::host::peer_address::{PeerAddress, Unplaced, by_default};
 use crate::logins::Logins;
+use crate::membership::blank_members::{self, REPLACEMENT_WAITS};
 use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
 use crate::membership::monitor::{Introductions, monitor};
 use crate::membership::reclamation::Reclaim;
 use crate::membership::rendezvous::Rendezvous;
-use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_brain};
+use crate::membership::split_brain::SplitBrain;
+use crate::membership::{bootstrap, discovery, duplicate, metadata_link};
 use crate::process::Process;
 use crate::security::start::{self as security, Security};
 use crate::service::attend_cores;
@@ -145,7 +148,16 @@ impl<'a> Server<'a> {
             process.open_http(rt, settings).await?;
         }
         let mut waiting = Waiting::new(rt, self.board);
-        let own = discovery::locate(rt, settings, past, names, |why| waiting.say(why)).await?;
+        let own = loop {
+            match discovery::locate(rt, settings, past, names, |why| waiting.say(why)).await {
+                Err(Unplaced::Late(why)) => waiting.say(why),
+                found => break found?,
+            }
+            if let Some(process) = self.process {
+                process.open_http(rt, settings).await?;
+            }
+            rt.sleep(discovery::SEEK_EVERY).await;
+        };
         if let Some(own) = &own {
             default_ports::move_native(settings, own.listen, cores);
         }
@@ -189,10 +201,7 @@ impl<'a> Server<'a> {
         if Reclaim::of(rt, &settings.data, identity, &member).await? != Reclaim::NotAsked {
             plan.staleness.set();
         }
-        if let Some(why) = split_brain::noted(rt, &settings.data).await {
-            tracing::error!("{why}");
-            plan.split_brain = why.into();
-        }
+        plan.split_brain = SplitBrain::load(rt, &settings.data, identity.cluster).await;
         if let Some(own) = own {
             plan.node.peers = Some(Endpoint {
                 host: own.name.host.clone(),
@@ -234,6 +243,7 @@ impl<'a> Server<'a> {
             link,
             introductions,
         );
+        let watching = or(watching, self.watch_others(&plan));
         let mut watching = pin!(or(plan.staleness.restart(self.machine), watching));
         self.unless_stopped(self.boot(&mut supervisor, (rendezvous, found), &mut watching))
             .await?;
@@ -252,6 +262,17 @@ impl<'a> Server<'a> {
         let drained = self.drain(&mut supervisor).await;
         plan.door.access.audit().flush();
         ended.and(drained.map_err(End::Failed))
+    }
+
+    /// Looks after rivals, and after members that wait with an empty disk. Never returns.
+    async fn watch_others(&self, plan: &Plan) -> End {
+        let report = |found| {
+            plan.findings
+                .put(REPLACEMENT_WAITS, Subject::Cluster, found)
+        };
+        let peers = plan.monitor_context().peers;
+        let blank = blank_members::watch(self.rt, plan.node.id, peers, report);
+        match or(plan.split_brain.keep(self.rt), blank).await {}
     }
 
     /// Until the cores serve. Meanwhile the node looks for the other members, and says what it waits for.
@@ -372,7 +393,7 @@ fn plan(
         transport_plan: None,
         core_end,
         anonymous_acls: None,
-        split_brain: OnceLock::new(),
+        split_brain: SplitBrain::default(),
         staleness: Arc::default(),
         findings: Reporter::new(),
         node: Node {

@@ -1,7 +1,6 @@
 //! Settings that decide what is kept belong to the cluster, whatever the file of one node says.
 
-use super::founding::{Node, nodes};
-use super::joining::released;
+use super::founding::{Node, nodes, stopped_at_level};
 use super::until::{json, until, until_it, until_json};
 use super::*;
 
@@ -99,15 +98,14 @@ fn an_edit_holds_when_a_single_node_is_ready_and_in_a_cluster_once_no_file_diffe
 
 #[test]
 fn an_upgrade_records_the_value_that_keeps_more() {
-    let (mut nodes, _) = nodes(2);
-    let first = nodes[0].name();
-    nodes[0].put_data(released("e170bba"));
-    start(
-        &mut nodes[0],
-        &first,
-        &["broker.log.retention.hours=876000"],
-    );
-    start(&mut nodes[1], &first, &[FOR_EVER]);
+    let (mut nodes, _) = stopped_at_level(2, 3);
+    for (node, setting) in nodes
+        .iter_mut()
+        .zip(["broker.log.retention.hours=876000", FOR_EVER])
+    {
+        node.start(&["-s", setting]);
+    }
+    nodes.iter().for_each(Node::is_ready);
     until(&nodes[0].kafka(), &["cluster", "upgrade", "finalize"]);
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");

@@ -204,6 +204,32 @@ pub(super) fn cluster(count: usize) -> (Vec<Node>, String, String) {
     (nodes, join, brokers.join(","))
 }
 
+/// Stopped nodes, whose cluster a version with this feature level has formed. Its topic `orders` has three records.
+pub(super) fn stopped_at_level(count: usize, level: i64) -> (Vec<Node>, String) {
+    let (mut nodes, join) = nodes(count);
+    for node in &mut nodes {
+        let (name, level) = (node.name(), level.to_string());
+        let serve = Serve::new(BINARY).with(|command| command.env("PLANTED_LEVEL_MAX", level));
+        node.spawn(serve, &["--join", &join, "--listen-peers", &name]);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    let first = nodes[0].kafka();
+    super::until::until(&first, &["topic", "create", "orders", "-p", "1", "-r", "1"]);
+    assert_eq!(run(&first, &["produce", "orders"], "a\nb\nc\n").0, 0);
+    nodes.iter_mut().for_each(Node::kill);
+    (nodes, join)
+}
+
+#[test]
+fn a_node_waits_for_the_name_on_which_it_is_to_listen() {
+    // The label is too long for DNS, so no name server is asked.
+    let (mut node, host) = (Node::new(), "x".repeat(64));
+    node.start(&["--listen-peers", &format!("{host}:9292")]);
+    node.says(&format!("waits for the name {host}"));
+    node.signal("-TERM");
+    assert_eq!(node.ends(), Some(1));
+}
+
 #[test]
 fn three_nodes_found_one_cluster_and_go_back_to_it() {
     let (mut nodes, join) = nodes(3);

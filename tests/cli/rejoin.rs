@@ -166,4 +166,11 @@ fn a_new_cluster_under_the_name_of_a_member_takes_no_writes() {
     nodes[0].start(&["--listen-peers", &name]);
     nodes[0].is_ready();
     assert_eq!(run(&kafka, &["produce", "orders"], "c\n").0, 0);
+    // The command that it names needs no restart.
+    nodes[1].join(&name);
+    let line = nodes[0].says("takes no writes");
+    let command = Vec::from_iter(line.split('`').nth(1).unwrap().split(' ').skip(1));
+    assert_eq!(run("", &command, "").0, 0);
+    nodes[0].says("is dismissed");
+    assert_eq!(run(&kafka, &["produce", "orders"], "d\n").0, 0);
 }

@@ -6,8 +6,7 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::failover::until_healthy;
-use super::founding::{Node, cluster, nodes};
-use super::joining::released;
+use super::founding::{Node, cluster, stopped_at_level};
 use super::until::{json, until, until_it, until_json};
 use super::*;
 
@@ -88,13 +87,10 @@ fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
 
 #[test]
 fn nodes_exchange_figures_only_once_the_upgrade_is_finalized() {
-    let (mut nodes, join) = nodes(2);
-    nodes[0].put_data(released("e170bba"));
-    let (name, first) = (nodes[0].name(), nodes[0].kafka());
-    nodes[0].start(&["--listen-peers", &name]);
-    nodes[0].is_ready();
-    nodes[1].join(&join);
-    nodes[1].is_ready();
+    let (mut nodes, join) = stopped_at_level(2, 3);
+    nodes.iter_mut().for_each(|node| node.join(&join));
+    nodes.iter().for_each(Node::is_ready);
+    let first = nodes[0].kafka();
     for node in &nodes {
         until_json(&first, &["top"], |_| {
             measured_nodes(&api(node, "/api/status")) > 0

@@ -1,8 +1,7 @@
 //! A cluster keeps the level of an earlier version until somebody finalizes the next one.
 
 use super::failover::until_healthy;
-use super::founding::{Node, nodes};
-use super::joining::released;
+use super::founding::{Node, stopped_at_level};
 use super::until::{json, until, until_it, until_json};
 use super::*;
 
@@ -29,15 +28,11 @@ fn check_level(nodes: &[Node], level: &Value) {
 
 #[test]
 fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
-    let (mut nodes, join) = nodes(3);
-    nodes[0].put_data(released("e170bba"));
-    let (name, first) = (nodes[0].name(), nodes[0].kafka());
-    nodes[0].start(&["--listen-peers", &name]);
-    nodes[0].is_ready();
-    nodes[1..].iter_mut().for_each(|node| node.join(&join));
-    nodes[1..].iter().for_each(Node::is_ready);
+    let (mut nodes, join) = stopped_at_level(3, LEVEL_BEFORE);
+    nodes.iter_mut().for_each(|node| node.join(&join));
+    nodes.iter().for_each(Node::is_ready);
+    let first = nodes[0].kafka();
     until(&first, &["topic", "alter", "orders", "--replicas", "3"]);
-    // By now all three decide about the metadata.
     until(&first, &["cluster", "may-stop", "3"]);
     until_json(&first, &SHOW, |told| {
         told["forbids"].is_null() && nodes.iter().all(|node| node.voters() == 3)
@@ -47,8 +42,6 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
     let told = until(&first, &SHOW);
     assert!(told.contains("Each node can still go back"), "{told}");
-    // The first node logs it when it is alone no more.
-    nodes[0].says("is not finalized");
     // A warning leaves the exit code 0.
     let told = until(&first, &["cluster", "health"]);
     assert!(
@@ -61,7 +54,6 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let away = format!("node {} can't be reached", nodes[2].identity().1);
     until_it(&first, &SHOW, |(_, told, _)| told.contains(&away));
     let listed = json(&first, &SHOW)["nodes"].clone();
-    // Two nodes have joined at once, so either may have the higher id.
     let all = listed.as_array().unwrap();
     let silent = all.iter().filter(|node| node["version"].is_null());
     let silent: Vec<i64> = silent.filter_map(|node| node["id"].as_i64()).collect();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, Monotonic, NodeId};
+use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
@@ -46,7 +46,9 @@ pub(crate) async fn of_cluster(here: &Rc<Core>) -> HealthVerdict {
     here.view(|view| {
         let answers = Answers::new(view.image, view.status, &reports);
         let reported = reports.values().flat_map(|r| r.findings.iter().cloned());
-        let derived = [silent, answers.link_findings(), cluster::find(view)].concat();
+        let mute = Vec::from_iter(silent.iter().filter_map(|found| found.node));
+        let whole = cluster::find(view, &answers, &mute);
+        let derived = [silent, answers.link_findings(), whole].concat();
         HealthVerdict {
             partitions: answers.partitions(|group| view.leadership(group)),
             findings: merge(reported.chain(derived)),
@@ -68,8 +70,9 @@ async fn gather_settled(here: &Rc<Core>) -> Gathered {
     let gathered = gather(here).await;
     let is_contradicted = here.view(|view| {
         let answers = Answers::new(view.image, view.status, &gathered.reports);
-        let mut partitions = view.image.topics().flat_map(|topic| topic.partitions());
-        partitions.any(|p| answers.is_denied(p.group, view.leadership(p.group)))
+        let partitions = view.image.topics().flat_map(|topic| topic.partitions());
+        let mut groups = partitions.map(|p| p.group).chain([GroupId::METADATA]);
+        groups.any(|group| answers.is_denied(group, view.leadership(group)))
     });
     if !is_contradicted || here.rt.now().since(started) > AGAIN_WITHIN {
         return gathered;

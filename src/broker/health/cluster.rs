@@ -1,15 +1,15 @@
-//! Findings about the cluster as a whole. They follow from the metadata and from who can be reached, so the node that
-//! is asked makes them alone.
+//! Findings about the cluster as a whole. They follow from the metadata and from the nodes' answers, so the node that
+//! is asked makes them.
 
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, LEVELS};
 
+use super::{Answers, controller};
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
 use crate::view::View;
 
-const QUORUM_LOST: FindingKind = FindingKind::problem("controller_quorum_lost");
 const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
@@ -18,10 +18,12 @@ const SHARED_RACK: FindingKind = FindingKind::warning("shared_rack");
 
 const FINALIZE: &str = "corelog cluster upgrade finalize";
 
-pub(crate) fn find(view: &View<'_>) -> Vec<Summary> {
+/// `silent` are the nodes that can be reached, were asked, and have not answered.
+pub(crate) fn find(view: &View<'_>, answers: &Answers<'_>, silent: &[NodeId]) -> Vec<Summary> {
     let mut found = Findings::default();
-    let lost = quorum_lost(view).map(Finding::new);
-    found.put(QUORUM_LOST, Subject::Cluster, lost);
+    if let Some((kind, why)) = controller::trouble(view, answers, silent) {
+        found.set(kind, Subject::Cluster, Finding::new(why));
+    }
     let image = view.image;
     for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
         found.put(kind, Subject::Cluster, shared_addresses(image, kind));
@@ -38,38 +40,26 @@ pub(crate) fn find(view: &View<'_>) -> Vec<Summary> {
     summaries.collect()
 }
 
-/// Says what to do, if this node can't reach a majority of the metadata's voters.
-fn quorum_lost(view: &View<'_>) -> Option<String> {
-    let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-    let mut lost = voters.clone();
-    lost.retain(|node| !view.can_reach(*node));
-    (!lost.is_empty() && 2 * lost.len() >= voters.len()).then(|| {
-        format!(
-            "the controller quorum is lost: of its nodes {}, node {} cannot reach {}. No topic or setting can change \
-             until a majority is back. If these nodes are gone for good, stop a node that is left and run \
-             'corelog log recover' there",
-            listed(&voters),
-            view.node,
-            listed(&lost)
-        )
-    })
-}
-
 /// The log line that says that the feature level is not finalized. None while the metadata is not current.
 pub(crate) fn level_warning(view: &View<'_>) -> Option<String> {
     let why = not_finalized(view.image).filter(|_| view.boot.is_complete())?;
     Some(format!("{why}; run '{FINALIZE}'"))
 }
 
-/// A single node lacks nothing: its file and its clock are the cluster's, and no peer could know its directory's age.
 fn not_finalized(image: &Image) -> Option<String> {
     let old = image.nodes();
     let old = old.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
     let old: Vec<NodeId> = old.map(|node| node.id).collect();
     // A new cluster gets the level by itself, once all its nodes have registered.
     let is_new = image.level() <= *LEVELS.start() && old.is_empty();
-    if image.level() >= LEVEL_OF_SAFETY_RULES || image.nodes().count() < 2 || is_new {
+    if image.level() >= LEVEL_OF_SAFETY_RULES || is_new {
         return None;
+    }
+    // A single node lacks no rule: its file and its clock are the cluster's.
+    if image.nodes().count() < 2 {
+        return Some(format!(
+            "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so no other node can join"
+        ));
     }
     let first = match old.is_empty() {
         true => String::new(),
@@ -81,7 +71,7 @@ fn not_finalized(image: &Image) -> Option<String> {
     Some(format!(
         "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
          permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
-         file and clock{first}"
+         file and clock. No new node can join{first}"
     ))
 }
 
@@ -156,7 +146,7 @@ fn shared_racks(image: &Image, found: &mut Findings) {
     }
 }
 
-fn listed(nodes: &[NodeId]) -> String {
+pub(super) fn listed(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     nodes.join(", ")
 }

@@ -3,6 +3,7 @@
 //! The node that is asked joins the reports of all nodes into its verdicts: healthy (`verdict`), and may stop (`stop`).
 
 pub(crate) mod cluster;
+mod controller;
 mod disk;
 pub(crate) mod drains;
 pub(crate) mod outages;

@@ -111,7 +111,12 @@ impl<'a> Answers<'a> {
     /// Whether a node has said that its replica of a group could vote and take records.
     pub(super) fn is_fit(&self, group: GroupId, node: NodeId) -> bool {
         let report = self.reports.get(&node);
-        report.is_some_and(|report| !report.is_unfit) && !self.unfit.contains(&(node, group))
+        report.is_some_and(|report| !report.is_unfit) && !self.is_called_unfit(group, node)
+    }
+
+    /// Whether a node has said that this very replica has lost its state, or has failed.
+    pub(super) fn is_called_unfit(&self, group: GroupId, node: NodeId) -> bool {
+        self.unfit.contains(&(node, group))
     }
 
     /// Whether the replicas of a group on two nodes reach each other.

@@ -4,7 +4,7 @@ use corelog_base::{Member, NodeId};
 
 use super::cluster::check_level;
 use crate::record::{Admitted, NodeState, Record};
-use crate::{Error, Image, Kind};
+use crate::{Error, Image, Kind, LEVEL_OF_SAFETY_RULES};
 
 /// Of a cluster. A group's entries can't name many more, and the metadata's group has all nodes.
 const MEMBERS_MAX: usize = 100;
@@ -34,7 +34,7 @@ pub struct MetadataReplica {
 /// Afterwards [`Image::metadata_replicas`] has it.
 ///
 /// # Errors
-/// `InvalidRequest`: some node runs an older version, or the id or the name belongs to another node.
+/// `InvalidRequest`: an upgrade is not finalized, or the id or the name belongs to another node.
 pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error> {
     check_level(image)?;
     let refuse = |why: String| Err(Error::new(Kind::InvalidRequest, why));
@@ -65,6 +65,16 @@ pub fn plan_admit(image: &Image, asked: &Admission) -> Result<Vec<Record>, Error
         return refuse(format!(
             "node {node} of this cluster has the name {name} and another data directory. If that one is lost, \
              `corelog cluster remove {node}` frees the name for a new node"
+        ));
+    }
+    // Below that level each node deletes by its own file, and a new machine may have any. A replacement is let in, because
+    // nothing can be finalized while a member is away.
+    let is_replacement = members.iter().any(|member| member.name == asked.name);
+    if image.level() < LEVEL_OF_SAFETY_RULES && !is_replacement {
+        return refuse(format!(
+            "the cluster has feature level {}, at which a new node would delete records by its own settings. Upgrade all \
+             members, then run `corelog cluster upgrade finalize`",
+            image.level()
         ));
     }
     if others.clone().count() >= MEMBERS_MAX {

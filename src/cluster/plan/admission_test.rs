@@ -142,6 +142,14 @@ fn every_node_must_know_that_members_change() {
     let raised = plan_level(&image);
     let _ = apply(&mut image, &raised);
     assert_eq!((plan_level(&image), image.level()), (Vec::new(), 3));
+    refused(&image, &asks("d:9292", 77), "cluster upgrade finalize");
+    // A lost disk is replaced all the same.
+    let lost = Node {
+        peers: "d:9292".parse().ok(),
+        state: NodeState::Leaving,
+        ..node(0)
+    };
+    let _ = apply(&mut image, &[Record::Node(lost)]);
     admit(&mut image, &asks("d:9292", 77));
     let why = plan_register_node(&image, &old).unwrap_err().message;
     assert!(why.contains("start a newer one"), "{why}");

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::kafka::is_kafkas;
 use super::sources::Pair;
 use corelog_auth::{Property, properties};
+use corelog_base::SavedText;
 
 const DATA: &str = "data";
 const CORES: &str = "cores";
@@ -138,6 +139,21 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<Pair>)
             from: path.to_owned(),
         });
     }
+}
+
+/// A warning for each line with a setting whose encoding was guessed. A comment means nothing in any encoding.
+pub(super) fn guessed_lines(saved: &SavedText, path: &str) -> Vec<String> {
+    let lines = (1..).zip(saved.text.lines());
+    let guessed = lines.filter(|(number, line)| {
+        let setting = line.split(" #").next().unwrap_or(line).trim_start();
+        saved.latin1_lines.contains(number)
+            && !setting.starts_with(['#', '!'])
+            && !setting.is_ascii()
+    });
+    let warning = |(number, _)| {
+        format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1")
+    };
+    guessed.map(warning).collect()
 }
 
 #[cfg(test)]

@@ -177,10 +177,11 @@ impl HostPort {
             return Ok(SocketAddr::new(address, self.port));
         }
         let found = (host, self.port).to_socket_addrs();
-        let found = found.ok().and_then(|mut found| found.next());
-        found.ok_or_else(|| {
+        let found = found.map_err(|error| error.to_string());
+        let found = found.and_then(|mut found| found.next().ok_or("it has no address".into()));
+        found.map_err(|why| {
             format!(
-                "names {host}, which this host does not know: give an address such as \
+                "names {host}, which this host does not know ({why}): give an address such as \
                  127.0.0.1:{port}, or 0.0.0.0:{port} for every address of this host",
                 port = self.port
             )

@@ -51,6 +51,11 @@ impl fmt::Display for PeerName {
     }
 }
 
+/// Whether the address of this host may be unknown for a while, or change.
+pub(crate) fn needs_name_server(host: &str) -> bool {
+    !matches!(host, "" | "*" | "localhost") && host.parse::<IpAddr>().is_err()
+}
+
 /// Asks the name server, and blocks until it answers; see [`in_order`].
 ///
 /// # Errors

@@ -6,12 +6,13 @@ use std::path::Path;
 use corelog_base::{SavedText, Unit};
 use corelog_cluster::broker_definitions;
 
-use super::file_format::{File, read};
+use super::file_format::{File, guessed_lines, read};
 use super::kafka::{self, Meaning, PROTOCOLS, client_listeners, is_kafkas, setting_of};
 use super::kafka_keys::rule;
 use super::quorum::{self, Directory};
 use crate::config::Settings;
-use crate::config::peer_name::first_address;
+use crate::config::listeners::HostPort;
+use crate::config::peer_name::{first_address, needs_name_server};
 use crate::config::settings::{CoreChoice, is_secret};
 use crate::config::tls::is_tls_secret;
 
@@ -63,6 +64,8 @@ pub struct Sources {
     unread: Vec<String>,
     /// `kafka.listen` follows from `advertised.listeners`.
     listens_as_told: bool,
+    /// Where to listen, by setting, before any name is resolved.
+    places: BTreeMap<String, Vec<HostPort>>,
     /// What the start says about the cluster; None until [`Sources::find_cluster`] has looked.
     of_cluster: Option<Vec<String>>,
 }
@@ -201,6 +204,10 @@ impl Sources {
     }
 
     fn set(&mut self, name: &str, pair: &Pair) {
+        if name.ends_with(".listen") {
+            let places = HostPort::all(&pair.value).unwrap_or_default();
+            self.places.insert(name.to_owned(), places);
+        }
         match self.settings.set(name, &pair.value) {
             Ok(()) => {
                 self.listens_as_told &= name != LISTEN;
@@ -410,6 +417,16 @@ impl Sources {
         Ok((settings, lines))
     }
 
+    /// The host names on which the node is to listen: see [`crate::wait_for_names`].
+    pub fn listen_names(&mut self) -> Vec<String> {
+        self.find_cluster();
+        let hosts = self.places.values().flatten().map(|place| &place.host);
+        hosts
+            .filter(|host| needs_name_server(host))
+            .cloned()
+            .collect()
+    }
+
     /// The settings as they were given, whether or not a start would take them together; or what can't be read.
     pub fn unchecked(self) -> Result<Settings, Vec<String>> {
         let is_read = self.wrong.is_empty();
@@ -420,21 +437,6 @@ impl Sources {
     pub(super) fn idle(&self) -> impl Iterator<Item = &Idle> {
         self.idle.values()
     }
-}
-
-/// A warning for each line with a setting whose encoding was guessed. A comment means nothing in any encoding.
-fn guessed_lines(saved: &SavedText, path: &str) -> Vec<String> {
-    let lines = (1..).zip(saved.text.lines());
-    let guessed = lines.filter(|(number, line)| {
-        let setting = line.split(" #").next().unwrap_or(line).trim_start();
-        saved.latin1_lines.contains(number)
-            && !setting.starts_with(['#', '!'])
-            && !setting.is_ascii()
-    });
-    let warning = |(number, _)| {
-        format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1")
-    };
-    guessed.map(warning).collect()
 }
 
 /// How many cores a start on this machine takes.

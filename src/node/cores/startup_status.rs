@@ -23,6 +23,8 @@ const ANSWER_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(1);
 /// One that waits for the same other nodes says so less often.
 const SAY_AGAIN_EVERY: Duration = Duration::from_secs(5);
+/// An election is over sooner. A start that waits for longer names the way out.
+const WAY_OUT_AFTER: Duration = Duration::from_secs(10);
 
 /// Tells until it is dropped, which closes its listeners at once. `waits` says for which other nodes the start waits, once
 /// the journals are read.
@@ -103,9 +105,17 @@ async fn tell(
     let folder = plan.dir.join("journal");
     let all = journal_bytes(rt, &folder).await;
     let mut said = (String::new(), rt.now());
+    let mut waits_since = None;
     loop {
         let recovered = plan.recovered.load(Ordering::Relaxed);
         let waits = waits.borrow().clone().filter(|_| recovered);
+        let waits = waits.map(|waits| {
+            let since = *waits_since.get_or_insert(rt.now());
+            match rt.now().since(since) >= WAY_OUT_AFTER {
+                true => format!("{waits}. {}", way_out(plan)),
+                false => waits,
+            }
+        });
         let own = plan.listens().filter(|_| waits.is_some());
         let is_news = waits.as_ref() != Some(&said.0);
         let words = waits.unwrap_or_else(|| {
@@ -121,6 +131,19 @@ async fn tell(
         board.set_unready(Some(words));
         rt.sleep(TELL_EVERY).await;
     }
+}
+
+/// Health says it better, but needs a node that serves. This node can't tell a lost quorum from one that it doesn't reach.
+fn way_out(plan: &Plan) -> String {
+    let own = match plan.staleness.is_set() {
+        true => "This data directory is outdated, so its vote doesn't count. ",
+        false => "",
+    };
+    format!(
+        "{own}If another node serves, ask `corelog cluster health` there. Otherwise start a majority of the controller \
+         quorum from their latest data directories. If those are gone for good, stop all nodes and run \
+         `corelog log recover` on the one that has most"
+    )
 }
 
 /// 0 where nothing can be read: the start itself will say why.

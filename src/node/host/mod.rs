@@ -5,6 +5,7 @@ pub(crate) mod checks;
 pub(crate) mod default_ports;
 mod default_route;
 pub(crate) mod latency;
+pub(crate) mod listen_names;
 pub(crate) mod machine;
 pub(crate) mod memory;
 pub(crate) mod own_names;

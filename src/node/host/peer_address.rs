@@ -25,6 +25,27 @@ pub(crate) struct PeerAddress {
     pub(crate) listen: SocketAddr,
 }
 
+/// Why this node doesn't know its name, or where to listen.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Unplaced {
+    /// The name server or the network may know better soon, so the start waits.
+    Late(String),
+    /// A person has to change something.
+    Wrong(String),
+}
+
+impl From<String> for Unplaced {
+    fn from(why: String) -> Self {
+        Self::Wrong(why)
+    }
+}
+
+impl From<Unplaced> for String {
+    fn from((Unplaced::Late(why) | Unplaced::Wrong(why)): Unplaced) -> Self {
+        why
+    }
+}
+
 /// Where a name leads, seen from this machine.
 #[derive(Clone, Debug)]
 struct Resolution {
@@ -47,7 +68,7 @@ pub(crate) async fn locate(
     names: &[PeerName],
     last: Option<IpAddr>,
     others: &[IpAddr],
-) -> Result<Option<PeerAddress>, String> {
+) -> Result<Option<PeerAddress>, Unplaced> {
     let own = match (names, settings.peers_listen) {
         ([], None) => return Ok(None),
         ([], Some(listen)) => PeerAddress {
@@ -57,7 +78,7 @@ pub(crate) async fn locate(
                     return Err(format!(
                         "peers.listen is {listen}, which is every address, so other nodes must be told \
                          one: add --advertise-peers HOST:PORT"
-                    ));
+                    ).into());
                 }
                 None => PeerName::of(listen),
             },
@@ -111,7 +132,7 @@ pub(crate) async fn find_among(
     rt: &Runtime,
     settings: &mut Settings,
     names: &[PeerName],
-) -> Result<Match, String> {
+) -> Result<Match, Unplaced> {
     let led = resolve_all(rt, names, None, &[]).await;
     let found = pick(
         led,
@@ -129,7 +150,7 @@ fn pick(
     mut led: Vec<Resolution>,
     listen: Option<SocketAddr>,
     advertise: Option<&PeerName>,
-) -> Result<Match, String> {
+) -> Result<Match, Unplaced> {
     // Several initial members find out from each other whether a name leads to the node that advertises it.
     let is_told = |one: &Resolution| led.len() > 1 && advertise == Some(&one.name);
     let shared = led.iter().filter(|one| one.is_shared() && !is_told(one));
@@ -164,7 +185,7 @@ pub(crate) async fn facing(
     rt: &Runtime,
     settings: &mut Settings,
     member: &PeerName,
-) -> Result<PeerAddress, String> {
+) -> Result<PeerAddress, Unplaced> {
     let own = match (settings.peers_advertise.clone(), settings.peers_listen) {
         (Some(name), listen) => {
             let others = resolve(rt, member).await.unwrap_or_default();
@@ -177,10 +198,9 @@ pub(crate) async fn facing(
         },
         (None, listen) => {
             let addresses = resolve(rt, member).await;
-            let address = addresses.map_err(|why| format!("{member}: {why}"))?[0];
-            let from = rt.source_address(address);
-            let from =
-                from.map_err(|e| format!("find this machine's address for {member}: {e}"))?;
+            let late = |why| Unplaced::Late(format!("waits for a way to {member}: {why}"));
+            let from = rt.source_address(addresses.map_err(late)?[0]);
+            let from = from.map_err(|error| late(error.to_string()))?;
             let port = listen.map_or(PEERS_PORT, |listen| listen.port());
             let seen = SocketAddr::new(from, port);
             PeerAddress {
@@ -337,7 +357,7 @@ fn find(
     led: &[Resolution],
     listen: Option<SocketAddr>,
     advertise: Option<&PeerName>,
-) -> Result<PeerAddress, String> {
+) -> Result<PeerAddress, Unplaced> {
     let mine = choose(led, listen, advertise)?;
     let listen = match listen {
         Some(listen) => listen,
@@ -396,15 +416,16 @@ fn choose<'a>(
 }
 
 /// The address at which others can reach this node.
-fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, String> {
+fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, Unplaced> {
     let name = &mine.name;
     let Some(address) = mine.here.first() else {
-        return Err(format!(
-            "{name} does not lead to an address of this machine ({}): say where to listen with \
+        let why = format!(
+            "{name} does not lead to an address of this machine ({}). If that stays so, say where to listen with \
              --listen-peers ADDRESS:{}. If this node has moved, give it its new name with --advertise-peers HOST:PORT",
             mine.leads(),
             name.port
-        ));
+        );
+        return Err(Unplaced::Late(format!("waits for its own name: {why}")));
     };
     // Some systems give a machine's own name to 127.0.1.1.
     let elsewhere = all.iter().find(|other| other.here.is_empty());
@@ -415,12 +436,12 @@ fn reachable(mine: &Resolution, all: &[Resolution]) -> Result<IpAddr, String> {
              listen with --listen-peers ADDRESS:{}",
             other.leads(),
             name.port
-        )),
+        ).into()),
         Some(other) if address.is_loopback() => Err(format!(
             "{name} is {address} on this machine, where {} cannot reach it: correct /etc/hosts, or say \
              where to listen with --listen-peers ADDRESS:{}",
             other.name, name.port
-        )),
+        ).into()),
         _ => Ok(*address),
     }
 }

@@ -4,21 +4,24 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, MemberInfo};
 use corelog_rt::{Runtime, Task};
 
 use crate::config::Settings;
-use crate::config::peer_name::PeerName;
+use crate::config::peer_name::{PeerName, needs_name_server};
 use crate::data_dir::identity::{DirState, Identity};
 use crate::data_dir::member::Member;
-use crate::host::peer_address::{self, Match, PeerAddress};
+use crate::host::peer_address::{self, Match, PeerAddress, Unplaced};
 use crate::membership::decision::waits_for;
 use crate::membership::query::ask;
 use crate::membership::relocation;
 
 /// Between two rounds of questions, while no node of `--join` answers from a cluster.
-const SEEK_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const SEEK_EVERY: Duration = Duration::from_millis(500);
+/// How long a name in `--join` may take to lead to this machine. Kubernetes' name server keeps an answer for 30 s.
+const OWN_NAME_WAIT_MAX: Duration = Duration::from_secs(40);
 
 /// Whether only other nodes may be able to say who this one is. Then [`locate`] waits for them.
 pub(crate) fn seeks(past: &DirState, names: &[PeerName]) -> bool {
@@ -36,10 +39,11 @@ pub(crate) async fn locate(
     past: &DirState,
     names: &[PeerName],
     mut say: impl FnMut(String),
-) -> Result<Option<PeerAddress>, String> {
+) -> Result<Option<PeerAddress>, Unplaced> {
+    let began = rt.now();
     match past {
         DirState::Blank(_) if seeks(past, names) => loop {
-            match seek(rt, settings, names).await? {
+            match seek(rt, settings, names, began).await? {
                 Match::Here(own) => return Ok(Some(own)),
                 Match::Elsewhere(waits) => say(waits),
             }
@@ -69,7 +73,12 @@ pub(crate) async fn locate(
 }
 
 /// One round of questions. Each round looks the names up anew, because this node's own one may resolve late.
-async fn seek(rt: &Runtime, settings: &mut Settings, names: &[PeerName]) -> Result<Match, String> {
+async fn seek(
+    rt: &Runtime,
+    settings: &mut Settings,
+    names: &[PeerName],
+    began: Monotonic,
+) -> Result<Match, Unplaced> {
     let why = match peer_address::find_among(rt, settings, names).await? {
         Match::Here(own) => return Ok(Match::Here(own)),
         Match::Elsewhere(why) => why,
@@ -91,7 +100,10 @@ async fn seek(rt: &Runtime, settings: &mut Settings, names: &[PeerName]) -> Resu
         let mut members = names_of(&members, name);
         let own = match peer_address::find_among(rt, settings, &members).await? {
             Match::Here(own) => own,
-            Match::Elsewhere(_) => peer_address::facing(rt, settings, name).await?,
+            Match::Elsewhere(_) => match late_name(rt, settings, names, began).await {
+                Some(waits) => return Ok(Match::Elsewhere(waits)),
+                None => peer_address::facing(rt, settings, name).await?,
+            },
         };
         if !members.contains(&own.name) {
             members.push(own.name.clone());
@@ -102,18 +114,39 @@ async fn seek(rt: &Runtime, settings: &mut Settings, names: &[PeerName]) -> Resu
     // Waiting would not help.
     if let Some((name, why)) = silent.first().filter(|_| is_wrong) {
         if is_of_tls {
-            return Err(format!("this node can't join {name}: {why}"));
+            return Err(format!("this node can't join {name}: {why}").into());
         }
         return Err(format!(
             "this node can't join {name}: {why}. Name a member's port for peers in --join, and give all nodes the \
              same cluster.secret"
-        ));
+        ).into());
     }
     let silent = silent.iter().map(|(name, why)| (name, &**why));
     let waits = waits_for(silent).expect("there are names, and none has led to a cluster");
     Ok(Match::Elsewhere(format!(
         "{waits}: it joins once a member answers. If it is to form a new cluster instead: {why}"
     )))
+}
+
+/// A host name at which nobody answers may be this node's own, and still lead to its old address or nowhere. The node would
+/// then join as a new member, under its address. The name may as well be a dead member's, so the wait has an end.
+async fn late_name(
+    rt: &Runtime,
+    settings: &Settings,
+    names: &[PeerName],
+    began: Monotonic,
+) -> Option<String> {
+    if settings.peers_advertise.is_some() || rt.now().since(began) >= OWN_NAME_WAIT_MAX {
+        return None;
+    }
+    for name in names.iter().filter(|name| needs_name_server(&name.host)) {
+        if let Err(why) = ask(rt, &name.to_string(), &settings.credentials()).await {
+            return Some(format!(
+                "waits for {name} ({why}), which may be its own name. After {OWN_NAME_WAIT_MAX:?} it joins under its address"
+            ));
+        }
+    }
+    None
 }
 
 /// A name with several addresses may stand for several nodes: then each address is asked.
@@ -283,7 +316,7 @@ mod tests {
         settings.set("peers.listen", "127.0.0.1:1").unwrap();
         let (past, say) = (DirState::Blank(Member::new()), |why| panic!("{why}"));
         let placed = locate(rt, &mut settings, &past, &names, say).await;
-        let why = placed.map(drop).unwrap_err();
+        let why = String::from(placed.map(drop).unwrap_err());
         assert!(why.contains("different values of cluster.secret"), "{why}");
     }
 

@@ -12,9 +12,10 @@
 //! So two clusters would need a node that has agreed to both. Answers may be lost, late or repeated,
 //! nodes may be killed at any moment, and somebody may empty a directory in between: at worst nobody forms.
 //!
-//! A node that names only itself has nobody to ask. It may be a member of a cluster that has lost its data directory.
-//! So it listens first: the other members dial its address, and call it once it answers.
+//! All nodes of `join` may be members of a larger cluster that have lost their data directories. So each listens before
+//! it agrees: the other members dial its address, and call it once it answers.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_cluster::ClusterId;
@@ -40,7 +41,7 @@ pub(crate) struct Formation {
     heard: Answers,
     /// It was a member, and has lost its data directory.
     is_rejoining: bool,
-    /// Members that have called this node, which names only itself.
+    /// Members that have called this node while `join` led to no cluster.
     callers: BTreeSet<String>,
     /// Its directory has data, and may take this place and no other: see [`crate::reclaim()`].
     former: Option<FormerPlace>,
@@ -92,14 +93,17 @@ impl Formation {
         self.count();
     }
 
-    /// Whether nobody is asked before this node forms a cluster.
-    fn is_alone(&self) -> bool {
-        self.me.join.len() == 1
-    }
-
     /// The node at `name` has called. From now on, this node forms no cluster without its answer.
+    ///
+    /// A cluster that `join` leads to comes first: the caller may have been given up. A caller that is passed over calls
+    /// again.
     pub(crate) fn called_by(&mut self, name: String) {
-        if self.is_alone() && self.callers.len() < CALLERS_MAX {
+        let has_no_cluster = |name: &String| match self.heard.get(name) {
+            Some(Ok(says)) => says.founded.is_none(),
+            Some(Err(_)) => true,
+            None => *name == self.me.name,
+        };
+        if self.me.join.iter().all(has_no_cluster) && self.callers.len() < CALLERS_MAX {
             self.callers.insert(name);
         }
     }
@@ -139,17 +143,19 @@ impl Formation {
         }
     }
 
-    /// As [`Formation::decide`]. `listens` is why a node that names only itself forms no cluster yet.
+    /// As [`Formation::decide`]. `listens` is why this node forms no cluster yet.
     pub(crate) fn decide_unless(&self, listens: Option<String>) -> Decision {
         match (self.decide(), listens) {
-            (Decision::Agree(_), Some(why)) if self.is_alone() => Decision::Wait(why),
+            (Decision::Agree(_), Some(why)) => Decision::Wait(why),
             (decision, _) => decision,
         }
     }
 
     pub(crate) fn decide(&self) -> Decision {
         match cluster(&self.heard) {
-            Some(Ok((name, founded))) => return self.join(name, &founded),
+            Some(Ok((first, founded))) => {
+                return self.join(self.member_to_call().unwrap_or(first), &founded);
+            }
             Some(Err(trouble)) => return Decision::Wait(trouble),
             None => {}
         }
@@ -168,7 +174,13 @@ impl Formation {
             Some((name, why))
         });
         if let Some(words) = waits_for(silent) {
-            return Decision::Wait(words);
+            return Decision::Wait(match self.callers.first() {
+                Some(caller) => format!(
+                    "{words}: {caller} has called this node as a member of its cluster. If that cluster was given up, \
+                     start this node again"
+                ),
+                None => words,
+            });
         }
         if self.former.is_some() {
             return Decision::Wait("waits for a member that has its data".into());
@@ -184,6 +196,17 @@ impl Formation {
             }
             (Ok(_), Some(_)) => Decision::Wait(self.stuck()),
         }
+    }
+
+    /// A member that is cut off from the controller answers, and can let nobody in. So each one that has not refused gets
+    /// its turn, first those that hear most other members.
+    fn member_to_call(&self) -> Option<&str> {
+        let members = self.heard.iter().filter_map(|(name, answer)| {
+            let says = answer.as_ref().ok().filter(|says| says.founded.is_some())?;
+            let hears = says.hears.as_ref().map_or(0, Vec::len);
+            Some((says.refuses.is_some(), Reverse(hears), name.as_str()))
+        });
+        members.min().map(|(.., name)| name)
     }
 
     /// `name` belongs to a cluster already.

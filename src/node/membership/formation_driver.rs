@@ -1,7 +1,7 @@
 //! Runs `formation.rs` for a node without a cluster: asks, answers, and writes what was decided. This happens on the
 //! housekeeping thread, before any core runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -70,9 +70,9 @@ pub(crate) async fn form(
     // A member that is not heard knocks again.
     let knocked = move |contact| drop(knock.try_send(contact));
     let mut tasks = vec![answer_all(rt, listener, credentials.clone(), told, knocked)];
-    let mut listening = QuietPeriod::new(rt.now());
+    let mut listening = QuietPeriod::new(rt.now(), formation.about().join.len());
     let (heard, mut answers) = mpsc::channel(ASKERS_MAX);
-    let (call, called) = watch::channel(None);
+    let (call, called) = watch::channel(Calls::new());
     let mut asked = BTreeSet::new();
     let mut waiting = Waiting::new(rt, board);
     waiting.this_node = Some(format!("{}, listening on {}", own.name, own.listen));
@@ -87,10 +87,8 @@ pub(crate) async fn form(
         match formation.decide_unless(listening.waits(rt.now())) {
             Decision::Wait(why) => waiting.say(why),
             Decision::Call { member, why } => {
-                call.send_replace(Some(Call {
-                    member,
-                    me: formation.about().name.clone(),
-                }));
+                let me = formation.about().name.clone();
+                call.send_modify(|calls| drop(calls.insert(member, me)));
                 waiting.say(why);
             }
             Decision::Agree(founded) => {
@@ -103,7 +101,7 @@ pub(crate) async fn form(
             Decision::Rejoin { cluster, lost } => {
                 // Nothing is written yet: after a kill, the next start succeeds this incarnation.
                 member.incarnation = successor(lost, rt.random());
-                call.send_replace(None);
+                call.send_replace(Calls::new());
                 formation.rejoin(cluster, member.incarnation);
                 about.send_replace(formation.about().clone());
                 continue;
@@ -202,26 +200,22 @@ impl<'a> Waiting<'a> {
 /// What a node says of itself, by the name under which it was asked.
 pub(super) type Heard = (String, Result<Introduction, String>);
 
-/// A node that is to let this one in, and the name by which it can ask back.
-#[derive(Clone)]
-struct Call {
-    member: String,
-    me: String,
-}
+/// The members that are to let this node in, each with the name by which it can ask back. A member that has refused is
+/// called on, because only the answer to a call has its reason.
+type Calls = BTreeMap<String, String>;
 
 fn ask_again(
     rt: &Runtime,
     name: String,
     credentials: Credentials,
     heard: mpsc::Sender<Heard>,
-    called: watch::Receiver<Option<Call>>,
+    called: watch::Receiver<Calls>,
 ) -> Task<()> {
     Task::spawn(rt, async move |rt| {
         loop {
-            let call = called.borrow().clone();
-            let call = call.filter(|call| call.member == name);
+            let call = called.borrow().get(&name).cloned();
             let answer = match call {
-                Some(Call { me, .. }) => self::call(rt, &name, &credentials, &me).await,
+                Some(me) => self::call(rt, &name, &credentials, &me).await,
                 None => ask(rt, &name, &credentials).await,
             };
             let answer = answer.map_err(|why| why.to_string());

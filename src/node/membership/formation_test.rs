@@ -400,7 +400,7 @@ fn a_node_that_has_lost_its_data_may_join_as_a_new_one() {
     let Decision::Call { member, why } = decide(std::slice::from_ref(&b)) else {
         panic!("it asks whether it may join");
     };
-    assert!(member == "b:1" && why.ends_with("comes back without its data"));
+    assert!(member == "b:1" && why.contains("`corelog cluster remove 1`"));
     b.refuses = Some("it is known".into());
     let decision = decide(std::slice::from_ref(&b));
     let is_told = matches!(&decision, Decision::Call { why, .. } if why.ends_with("it is known"));

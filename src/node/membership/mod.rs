@@ -5,6 +5,7 @@
 //! housekeeping thread, except `transport.rs`, `staleness.rs` and one end of `metadata_link.rs`, which run on cores.
 
 mod admission;
+pub(crate) mod blank_members;
 pub(crate) mod bootstrap;
 mod decision;
 pub(crate) mod discovery;

@@ -1,6 +1,6 @@
 //! For the simulator: a bug on purpose, which its checkers must see, and a node that passes for an earlier release.
 //!
-//! Both exist only in builds with debug assertions, so never in a release. They sleep until a thread wakes them.
+//! Both exist only in builds with debug assertions, so never in a release. They sleep until a test wakes them.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -26,6 +26,9 @@ pub fn register_level(level_max: u16) {
     LEVEL_MAX.set(level_max);
 }
 
+/// Tests of real processes set `PLANTED_LEVEL_MAX` instead.
 pub(crate) fn levels() -> RangeInclusive<u16> {
-    *LEVELS.start()..=LEVEL_MAX.get()
+    let of_process = std::env::var("PLANTED_LEVEL_MAX").ok();
+    let of_process = of_process.and_then(|level| level.parse().ok());
+    *LEVELS.start()..=of_process.unwrap_or(LEVEL_MAX.get())
 }

@@ -17,7 +17,7 @@ use corelog_rt::Runtime;
 use crate::config::Settings;
 use crate::config::peer_name::PeerName;
 use crate::data_dir::member::Member;
-use crate::host::peer_address::{self, Fit, Match, PeerAddress};
+use crate::host::peer_address::{self, Fit, Match, PeerAddress, Unplaced};
 
 /// As [`peer_address::locate`], for a member. `names` has the advertised name, or else the one that it had.
 ///
@@ -28,7 +28,7 @@ pub(super) async fn locate(
     settings: &mut Settings,
     member: &Member,
     names: &[PeerName],
-) -> Result<Option<PeerAddress>, String> {
+) -> Result<Option<PeerAddress>, Unplaced> {
     let is_mine = |name: &str| names.iter().any(|mine| mine.to_string() == name);
     let last = member.me().filter(|me| is_mine(&me.name));
     let last = last.and_then(|me| me.address).map(|at| at.ip());
@@ -45,7 +45,7 @@ pub(super) async fn locate(
                 return Err(format!(
                     "this data directory belongs to {before}, and {name} is another member: start each node from its \
                      own data directory. If this node is to take over that name, add --advertise-peers {name}"
-                ));
+                ).into());
             }
             return Ok(Some(moved));
         }
@@ -63,7 +63,7 @@ async fn new_name(
     before: &PeerName,
     last: Option<IpAddr>,
     taken: &[PeerName],
-) -> Result<Option<PeerAddress>, String> {
+) -> Result<Option<PeerAddress>, Unplaced> {
     let listen = settings.peers_listen;
     let fit = peer_address::fit(rt, before, last, listen).await;
     if fit == Fit::Exact {
@@ -120,7 +120,12 @@ mod tests {
             .peers_advertise
             .clone()
             .unwrap_or(before.parse().unwrap());
-        match (locate(rt, &mut settings, &member, &[name]).await, expected) {
+        match (
+            locate(rt, &mut settings, &member, &[name])
+                .await
+                .map_err(String::from),
+            expected,
+        ) {
             (Ok(own), Ok(name)) => assert_eq!(own.unwrap().name.to_string(), name),
             (Err(why), Err(says)) => assert!(why.contains(says), "{why}"),
             (found, _) => panic!("{found:?}, not {expected:?}"),

@@ -13,6 +13,8 @@ use crate::membership::query::{ANSWER_MAX, ASKERS_MAX};
 
 /// If no member has dialed this node for so long, none is running.
 const QUIET_MIN: Duration = REDIAL_MAX.saturating_mul(2);
+/// Several nodes form no cluster if any one of them is dialed. So each needs only one interval, and time for a greeting.
+const QUIET_AMONG_SEVERAL_MIN: Duration = REDIAL_MAX.saturating_add(Duration::from_millis(500));
 
 /// A node that expects a member of its cluster here.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,16 +29,20 @@ pub(crate) enum Contact {
     Named(String),
 }
 
-/// The time for which a node that names only itself listens before it forms a cluster.
+/// The time for which a node listens before it forms a cluster.
 pub(crate) struct QuietPeriod {
     until: Monotonic,
     why: String,
 }
 
 impl QuietPeriod {
-    pub(crate) fn new(now: Monotonic) -> Self {
+    pub(crate) fn new(now: Monotonic, founder_count: usize) -> Self {
+        let quiet = match founder_count {
+            ..2 => QUIET_MIN,
+            _ => QUIET_AMONG_SEVERAL_MIN,
+        };
         Self {
-            until: now + QUIET_MIN,
+            until: now + quiet,
             why: "listens for members of an existing cluster before it forms a new one".into(),
         }
     }
@@ -101,7 +107,7 @@ mod tests {
     #[test]
     fn a_node_listens_until_no_member_has_dialed_it_for_two_intervals() {
         let start = Monotonic(0);
-        let mut listening = QuietPeriod::new(start);
+        let mut listening = QuietPeriod::new(start, 1);
         assert!(listening.waits(start + REDIAL_MAX).is_some());
         assert_eq!(listening.waits(start + 2 * REDIAL_MAX), None);
         let contact = Contact::Dialing {

@@ -5,4 +5,6 @@ mod forming;
 mod joining;
 mod replacing;
 mod restoring;
+mod rivals;
+mod waits;
 mod world;

@@ -64,12 +64,26 @@ impl Advice {
         kinds.chain(lacks.then_some("under_replicated")).collect()
     }
 
+    /// Ends the wait of a blank node for a dead one, if health names the command. False if it doesn't.
+    pub(super) async fn end_replacement(&self, scene: &Scene) -> bool {
+        let mut commands = self
+            .problems
+            .iter()
+            .filter_map(|found| found.command.as_deref());
+        let named = commands.find_map(|command| command.strip_prefix("corelog cluster remove "));
+        if let Some(node) = named {
+            give_up_directory(scene, node).await;
+        }
+        named.is_some()
+    }
+
     /// Runs the commands that the problems name for a running cluster.
     pub(super) async fn follow(&self, scene: &Scene) {
         for found in &self.problems {
             let command = found.command.as_deref().unwrap_or_default();
             match Vec::from_iter(command.split(' ').skip(1))[..] {
                 [] | ["cluster", "recover"] => {}
+                ["cluster", "remove", node] => give_up_directory(scene, node).await,
                 ["cluster", "drain", node] => {
                     let node = NodeId(node.parse().expect("an id"));
                     operator::drain(scene, node, scene.members().len() - 1).await;
@@ -92,6 +106,11 @@ impl Advice {
             recover_partitions(scene).await;
         }
     }
+}
+
+async fn give_up_directory(scene: &Scene, node: &str) {
+    let node = scene.node(NodeId(node.parse().expect("an id")));
+    operator::remove_node(scene, node, scene.members().len() - 1).await;
 }
 
 /// `cluster recover`, naming the nodes that it lists. The operator may be wrong about them: they may only be down or

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{AdminRequest, Isolation};
+use corelog_cluster::{Image, NodeState};
 
 use super::ledger::Claim;
 use super::marks::{RecordId, files_of};
@@ -183,6 +184,7 @@ async fn check_writes(scene: &Scene, topic: Topic) {
 }
 
 /// A machine that is dead stays so at first. Each partition that has a quorum without it must be served and repaired.
+/// Only a node with a blank disk waits for it, until the command that health names.
 async fn go_on_without_the_dead(scene: &Scene) {
     let Some(dead) = scene.ledger.with(|ledger| ledger.dead) else {
         return;
@@ -193,7 +195,10 @@ async fn go_on_without_the_dead(scene: &Scene) {
             .with(|ledger| ledger.does_without(*topic, dead))
     };
     let topics = Vec::from_iter(Topic::ALL.into_iter().filter(needs_not));
-    let unserved = wait_for(scene, &topics, true).await;
+    let mut unserved = wait_for(scene, &topics, true).await;
+    if !unserved.is_empty() && Advice::ask(scene).await.end_replacement(scene).await {
+        unserved = wait_for(scene, &topics, true).await;
+    }
     if let Some((_, why)) = unserved.iter().find(|(topic, _)| needs_not(topic)) {
         scene.fail(format!(
             "unserved: a quorum is intact without the dead node {dead}, and {why}"
@@ -304,12 +309,23 @@ async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
     for node in assignment
         .replicas
         .into_iter()
-        .filter(|node| dead != Some(*node))
+        .filter(|node| dead.is_none_or(|dead| dead != *node && !is_given_up(scene, *node)))
     {
         let read = read_replica(scene, topic, node, &owed).await;
         read.map_err(|why| format!("node {node} {why}"))?;
     }
     Ok(())
+}
+
+/// Its lost directory is being removed. These machines keep their ids, so it joins only once that has ended.
+fn is_given_up(scene: &Scene, node: NodeId) -> bool {
+    let leaves = |image: &Image| {
+        image
+            .node(node)
+            .is_some_and(|known| known.state == NodeState::Leaving)
+    };
+    let mut brokers = scene.nodes.iter().filter_map(|other| other.broker(0));
+    scene.node(node).is_blank() && brokers.any(|broker| broker.image(leaves))
 }
 
 async fn read_replica(

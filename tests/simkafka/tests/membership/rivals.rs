@@ -1,0 +1,125 @@
+//! Clusters whose nodes have the names of another cluster's members.
+
+use std::time::Duration;
+
+use corelog_base::CoreId;
+use corelog_simkafka::{DIR, on};
+
+use crate::waits::finding;
+use crate::world::{Node, World};
+
+/// Two founders, their `--join`, and three nodes that have joined them.
+fn five(world: &World) -> ([Node; 2], String, [Node; 3]) {
+    let ((founders, join), (later, _)) = (world.cluster(), world.nodes());
+    for node in &later {
+        node.join(&join);
+        node.is_ready();
+    }
+    for node in &later {
+        node.until(|| node.stored("member.json")?["voters"].get(4).cloned());
+    }
+    world.sim.run_for(Duration::from_secs(2));
+    (founders, join, later)
+}
+
+fn start_blank(nodes: &[Node], join: &str) {
+    for node in nodes {
+        node.lose_data();
+        node.join(join);
+    }
+    nodes.iter().for_each(Node::is_ready);
+}
+
+fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
+    let (rt, cluster) = (
+        node.host.runtime(CoreId(0)),
+        cluster.trim_matches('"').to_owned(),
+    );
+    let running = on(&rt.clone(), async move {
+        corelog_node::dismiss(&rt, DIR.as_ref(), &cluster).await
+    });
+    node.wait_for(running).unwrap().unwrap()
+}
+
+#[test]
+fn founders_without_their_disks_take_their_places_again() {
+    let world = World::new();
+    let (founders, join, _later) = five(&world);
+    let identities = founders.each_ref().map(Node::identity);
+    start_blank(&founders, &join);
+    assert_eq!(founders.each_ref().map(Node::identity), identities);
+}
+
+#[test]
+fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
+    let world = World::new();
+    let (founders, join, later) = five(&world);
+    later.iter().for_each(|node| node.kill());
+    start_blank(&founders, &join);
+    let a = &founders[0];
+    a.create("t", 2, 2);
+    a.produce("t", 0, 1);
+    later[0].join(&join);
+    founders
+        .iter()
+        .for_each(|node| node.is_unready("takes no writes"));
+    let restart = || {
+        for node in &founders {
+            node.kill();
+            node.join(&join);
+        }
+    };
+    // Neither time nor a restart ends it.
+    later[0].kill();
+    restart();
+    world.sim.run_for(Duration::from_secs(40));
+    assert!(!a.send("t", 0, 1) && !a.send("t", 1, 1));
+    assert_eq!(a.consume("t", 0), 1);
+    let command = finding(a, "takes_no_writes").command.unwrap();
+    let rival = command
+        .strip_prefix("corelog log dismiss /data --cluster ")
+        .unwrap();
+    assert!(dismiss(a, "../x").is_err() && dismiss(a, &a.identity().unwrap().0).is_err());
+    founders
+        .iter()
+        .for_each(|node| dismiss(node, rival).unwrap());
+    a.produce("t", 0, 1);
+    later[0].join(&join);
+    restart();
+    world.sim.run_for(Duration::from_secs(5));
+    a.is_healthy();
+    a.produce("t", 1, 1);
+}
+
+#[test]
+fn a_cluster_that_shares_only_some_names_warns() {
+    let world = World::new();
+    let (([a, b, c], old), d) = (world.cluster(), world.node());
+    a.kill();
+    b.kill();
+    let (join, new) = (format!("{},{}", c.name(), d.name()), [c, d]);
+    start_blank(&new, &join);
+    a.join(&old);
+    let command = finding(&new[1], "name_in_other_cluster").command.unwrap();
+    assert!(command.starts_with("corelog log dismiss"), "{command}");
+    new[0].is_healthy();
+}
+
+#[test]
+fn a_recovered_cluster_goes_on_after_the_recovered_node_has_left() {
+    let world = World::new();
+    let ([a, b, c], join) = world.cluster();
+    for node in [&a, &b, &c] {
+        node.kill();
+    }
+    a.wait_for(a.recover(Some(vec![2, 3]))).unwrap().unwrap();
+    a.join(&join);
+    a.is_ready();
+    start_blank(std::slice::from_ref(&b), &a.name());
+    a.remove(1);
+    a.exits(0, "was removed");
+    c.join(&join);
+    finding(&b, "name_in_other_cluster");
+    b.create("t", 1, 1);
+    b.produce("t", 0, 1);
+}

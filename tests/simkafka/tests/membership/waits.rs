@@ -1,0 +1,142 @@
+//! A node that waits says for what, and health names the command that ends the wait.
+
+use std::time::Duration;
+
+use corelog_simkafka::Finding;
+
+use crate::world::{Node, World};
+
+/// Waits until health has a problem or a warning of this kind.
+#[track_caller]
+pub(crate) fn finding(node: &Node, kind: &str) -> Finding {
+    node.until(|| {
+        let health = node.run(async |client| client.health().await);
+        let mut all = health.problems.into_iter().chain(health.warnings);
+        all.find(|found| found.kind == kind)
+    })
+}
+
+#[test]
+fn restored_voters_are_no_quorum_although_they_are_reached() {
+    let world = World::new();
+    let ([a, b, c], join) = world.cluster();
+    let backups = [&a, &b].map(|node| {
+        node.stop();
+        let old = node.backup();
+        node.join(&join);
+        node.is_ready();
+        (node, old)
+    });
+    world.sim.run_for(Duration::from_secs(12));
+    for (node, old) in &backups {
+        node.put_data(old);
+        node.join(&join);
+    }
+    world.sim.run_for(Duration::from_secs(5));
+    let why = finding(&c, "controller_quorum_lost").message;
+    assert!(
+        why.contains("lost its state on 1, 2") && why.contains("corelog log recover"),
+        "{why}"
+    );
+    // Now no node serves.
+    c.kill();
+    c.join(&join);
+    for node in [&a, &b, &c] {
+        node.is_unready("corelog log recover");
+    }
+    c.says("corelog log recover");
+}
+
+#[test]
+fn health_names_the_command_for_a_blank_node_that_waits_for_a_dead_one() {
+    let world = World::new();
+    let ([a, _, _, dead, blank], join) = world.cluster();
+    dead.kill();
+    blank.lose_data();
+    blank.join(&join);
+    blank.is_unready("`corelog cluster remove 5`");
+    let command = finding(&a, "replacement_waits").command;
+    assert_eq!(command.as_deref(), Some("corelog cluster remove 5"));
+    a.remove(5);
+    blank.is_ready();
+    dead.join(&join);
+    a.is_healthy();
+}
+
+#[test]
+fn a_node_joins_although_the_first_member_is_cut_off() {
+    let world = World::new();
+    let (([a, b, c], _), new) = (world.cluster(), world.node());
+    for other in [&b, &c] {
+        let (one, other) = (a.host.index(), other.host.index());
+        world.sim.links(|links| {
+            links.cut(one, other);
+            links.cut(other, one);
+        });
+    }
+    new.join(&a.name());
+    new.is_ready();
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
+    use corelog_cluster::{LEVEL, LEVEL_OF_SAFETY_RULES};
+    use corelog_simkafka::{Command, Terminal, planted};
+
+    let world = World::new();
+    planted::register_level(LEVEL_OF_SAFETY_RULES - 1);
+    let ([a], b) = (world.grown(), world.node());
+    a.stop();
+    planted::register_level(LEVEL);
+    a.start_alone();
+    b.join(&a.name());
+    b.is_unready("`corelog cluster upgrade finalize`");
+    assert_eq!(b.identity(), None);
+    a.says("is not finalized");
+    let command = finding(&a, "level_not_finalized").command;
+    assert_eq!(command.as_deref(), Some("corelog cluster upgrade finalize"));
+    let terminal = Terminal::new(
+        &world.sim.add_host().runtime(corelog_base::CoreId(0)),
+        a.address(),
+    );
+    let finalizing = async move { terminal.run(Command::Finalize(LEVEL)).await };
+    a.wait_for(finalizing).unwrap().unwrap();
+    b.is_ready();
+}
+
+/// Node 3 goes to another machine, as a pod does. Its name leads to its old address, then nowhere, then to the new one.
+fn check_late_name(bring_data: impl Fn(&Node, &Node)) {
+    let world = World::new();
+    let (([a, _, old], join), new) = (world.cluster(), world.node());
+    let (identity, host) = (old.identity(), old.name().replace(":9292", ""));
+    old.stop();
+    bring_data(&old, &new);
+    // No address is given on which it could listen meanwhile.
+    let line = format!(
+        "serve --data /data --cores 1 --insecure --security-dir off --listen-native off -s audit.file=off \
+         -s log.journal_file_bytes=4MiB --join {join}"
+    );
+    new.spawn(corelog_simkafka::SimNode::settings(line.split_whitespace()));
+    new.says("its own name");
+    world.sim.names(|names| names.addresses.remove(&host));
+    world.sim.run_for(Duration::from_secs(5));
+    new.is_unready("its own name");
+    let addresses = vec![new.host.address()];
+    world
+        .sim
+        .names(|names| names.addresses.insert(host, addresses));
+    new.is_ready();
+    assert_eq!(new.identity(), identity);
+    a.is_healthy();
+}
+
+#[test]
+fn a_member_waits_for_its_own_name() {
+    check_late_name(|old, new| drop(new.put_data(&old.backup())));
+}
+
+#[test]
+fn a_member_without_its_data_waits_for_its_own_name() {
+    check_late_name(|_, _| {});
+}
