@@ -32,6 +32,9 @@ enum Command {
     /// Let this directory take its place in the cluster again at its next start, after the node has run on another one,
     /// such as an empty mount point. Its replicas keep their records, and count as having lost their state.
     Reclaim(Reclaim),
+    /// Tell a node that another cluster, which lists the node's name, was given up. That cluster never stops its writes
+    /// again. The node may be running.
+    Dismiss(Dismiss),
 }
 
 #[derive(Args)]
@@ -78,6 +81,15 @@ struct Reclaim {
     dir: PathBuf,
 }
 
+#[derive(Args)]
+struct Dismiss {
+    /// The data directory.
+    dir: PathBuf,
+    /// The id of the other cluster, as 'corelog cluster health' names it.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster: String,
+}
+
 impl Log {
     pub(crate) fn run(self) -> ExitCode {
         run_command(async {
@@ -87,6 +99,7 @@ impl Log {
                 Command::Salvage(salvage) => salvage.run(),
                 Command::Recover(recover) => recover.run(),
                 Command::Reclaim(reclaim) => reclaim.run(),
+                Command::Dismiss(dismiss) => dismiss.run(),
             }
         })
     }
@@ -175,6 +188,16 @@ impl Reclaim {
         print(&format!(
             "At its next start, this directory takes the place of node {node} in cluster {cluster}; all other members \
              must run then. They repair its replicas. 'corelog cluster recover' shows the partitions that only it has.\n"
+        ))
+    }
+}
+
+impl Dismiss {
+    fn run(self) -> Result<(), Failure> {
+        log_tools::dismiss(&self.dir, self.cluster.clone()).map_err(Failure::refused)?;
+        print(&format!(
+            "Cluster {} is dismissed on this node. 'corelog cluster health' names the nodes that still need this.\n",
+            self.cluster
         ))
     }
 }

@@ -112,7 +112,7 @@ async fn scrub_and_sweep(here: Rc<Core>) {
     kept::sweep(&here).await;
 }
 
-/// Logs once that the feature level is not finalized: at the start, or when a single node gets a second one.
+/// Logs once that the feature level is not finalized.
 async fn warn_of_level(here: Rc<Core>) {
     while here.view(|view| view.image.level()) < LEVEL_OF_SAFETY_RULES {
         if let Some(warning) = here.view(level_warning) {

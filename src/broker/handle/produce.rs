@@ -32,9 +32,9 @@ struct Visit {
 }
 
 impl Broker {
-    /// From now on this core refuses all batches of its clients. They and the cluster's health are told why.
-    pub fn refuse_writes(&self, why: &str) {
-        self.put_finding(TAKES_NO_WRITES, Subject::Node, Some(Finding::new(why)));
+    /// This core refuses all batches of its clients while there is a reason. They and the cluster's health are told why.
+    pub fn refuse_writes(&self, why: Option<Finding>) {
+        self.put_finding(TAKES_NO_WRITES, Subject::Node, why);
     }
 
     /// Sends every batch to the core that owns its partition. When this returns, the batches are

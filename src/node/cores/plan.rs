@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
 
 use corelog_base::Member;
 use corelog_cluster::{ClusterId, Local, Node};
@@ -16,6 +16,7 @@ use crate::cores::findings::Reporter;
 use crate::logins::Logins;
 use crate::membership::metadata_link::CoreEnd;
 use crate::membership::monitor::Context;
+use crate::membership::split_brain::SplitBrain;
 use crate::membership::staleness::Staleness;
 use crate::membership::transport::TransportPlan;
 use crate::security::anonymous::AnonymousAcls;
@@ -38,7 +39,7 @@ pub(crate) struct Plan {
     /// None if the node has no certificate, or no port for peers.
     pub(crate) anonymous_acls: Option<AnonymousAcls>,
     /// Why this node takes no writes: see [`crate::membership::split_brain`].
-    pub(crate) split_brain: OnceLock<String>,
+    pub(crate) split_brain: SplitBrain,
     pub(crate) findings: Reporter,
     pub(crate) local: Arc<Local>,
     pub(crate) log: corelog_log::Options,

@@ -408,18 +408,14 @@ fn is_delisted(broker: &Broker, plan: &Plan) -> bool {
     })
 }
 
-/// Makes this core refuse writes, now or once the node has a rival.
+/// Makes this core refuse writes while the node has a rival.
 fn fence_on_split_brain(broker: &Broker, plan: &Arc<Plan>) {
-    if let Some(why) = plan.split_brain.get() {
-        return broker.refuse_writes(why);
-    }
+    plan.split_brain.apply(broker);
     let (core, plan) = (broker.clone(), Arc::clone(plan));
     broker.runtime().spawn(async move {
         loop {
             core.runtime().sleep(SPLIT_BRAIN_LOOK_EVERY).await;
-            if let Some(why) = plan.split_brain.get() {
-                return core.refuse_writes(why);
-            }
+            plan.split_brain.apply(&core);
         }
     });
 }

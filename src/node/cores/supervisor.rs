@@ -278,7 +278,7 @@ impl<'a> Supervisor<'a> {
         let repairs = (replicas > 0).then(|| {
             format!("repairing: replicas that still have to get their records back from other nodes: {replicas}")
         });
-        self.plan.split_brain.get().cloned().or(repairs)
+        self.plan.split_brain.refusal().or(repairs)
     }
 
     /// What the cores measure while they serve.

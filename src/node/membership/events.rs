@@ -36,8 +36,8 @@ pub(super) enum Event {
     Removed,
     /// The member has left for a cluster of its own, and has everything that it had.
     WentOn(ClusterId),
-    /// A node with the member's name has formed a cluster of its own, or is about to.
-    Alone,
+    /// A node with the member's name belongs to another cluster, or may be about to form one.
+    Stranger,
 }
 
 /// Metadata from before this node was let in lacks it too. But its replica's id was not given out then. A later
@@ -85,12 +85,8 @@ pub(super) fn news(identity: Identity, member: &Member, heard: &Heard) -> Event 
     }
     let is_here = says.agreed == cluster || says.founded.as_ref().map(|f| f.cluster) == cluster;
     let known = member.all().find(|peer| peer.replica.node == *node);
-    let is_alone = match &says.founded {
-        Some(founded) => founded.members.len() == 1,
-        None => says.join.len() == 1,
-    };
-    if is_alone && !is_here && known.is_some_and(|known| known.name == says.name) {
-        return Event::Alone;
+    if !is_here && known.is_some_and(|known| known.name == says.name) {
+        return Event::Stranger;
     }
     // It may have become a new member, because its old directory was given up.
     let founded = says.founded.as_ref();

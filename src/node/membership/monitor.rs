@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::NodeId;
@@ -22,7 +22,7 @@ use crate::membership::events::{Event, Heard, is_removed, news, standing};
 use crate::membership::metadata_link::MetadataLink;
 use crate::membership::query::{ASKERS_MAX, ask, call};
 use crate::membership::sightings::{Sighted, Sightings, misses};
-use crate::membership::split_brain;
+use crate::membership::split_brain::SplitBrain;
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -36,8 +36,8 @@ pub(crate) struct Context<'a> {
     pub(crate) name: Option<String>,
     /// None in a cluster of one that other nodes can't join.
     pub(crate) peers: Option<(&'a Credentials, &'a Directories)>,
-    /// Gets the reason why this node takes no more writes.
-    pub(crate) split_brain: &'a OnceLock<String>,
+    /// Hears the callers that belong to a cluster.
+    pub(crate) split_brain: &'a SplitBrain,
 }
 
 /// What nodes have said of themselves outside of the monitor's own polls.
@@ -137,7 +137,7 @@ impl Monitor<'_> {
         mut heard: mpsc::Receiver<Heard>,
         mut introductions: mpsc::Receiver<Introduction>,
         link: &MetadataLink,
-        split_brain: &OnceLock<String>,
+        split_brain: &SplitBrain,
     ) -> End {
         let (mut member_list, mut next_look) = (link.member_list.clone(), self.rt.now());
         self.tell();
@@ -152,7 +152,7 @@ impl Monitor<'_> {
                 }
                 () = self.rt.sleep(next_look.since(self.rt.now())) => None,
                 Some(heard) = heard.recv() => self.hear(heard).await,
-                Some(says) = introductions.recv() => self.introduced(&says, split_brain).await,
+                Some(says) = introductions.recv() => self.introduced(&says, split_brain),
             };
             if let Some(end) = out {
                 return end;
@@ -250,7 +250,7 @@ impl Monitor<'_> {
                 None
             }
             Event::Out => Some(self.replaced()),
-            Event::Alone => {
+            Event::Stranger => {
                 self.call(heard.says.name);
                 None
             }
@@ -281,9 +281,8 @@ impl Monitor<'_> {
         }
     }
 
-    /// A member of some cluster has called, or was found by the start. `noted` gets why this node takes no more writes,
-    /// if that follows. Gives why this directory is out, if it is.
-    async fn introduced(&mut self, says: &Introduction, noted: &OnceLock<String>) -> Option<End> {
+    /// A member of some cluster has called, or was found by the start. Gives why this directory is out, if it is.
+    fn introduced(&mut self, says: &Introduction, split_brain: &SplitBrain) -> Option<End> {
         if says.incarnation == self.member.incarnation {
             tracing::warn!(
                 "another process has called under the name of this node. If it was started on a copy of this data \
@@ -296,13 +295,8 @@ impl Monitor<'_> {
             Some(_) => return Some(self.replaced()),
             None => self.meet(says),
         }
-        let me = (self.identity, &self.member);
-        let name = self.name.as_deref();
-        if let Some(why) = name.and_then(|name| split_brain::judge(self.dir, me, name, says))
-            && noted.set(why.clone()).is_ok()
-        {
-            tracing::error!("{why}");
-            split_brain::note(self.rt, self.dir, why).await;
+        if let Some(name) = &self.name {
+            split_brain.hear((self.identity, &self.member), name, says, self.rt.now());
         }
         None
     }

@@ -170,7 +170,7 @@ async fn check_removal(is_in_own_metadata: bool) {
         dir: node.dir.path(),
         name: None,
         peers: Some((&node.credentials, &node.directories)),
-        split_brain: &OnceLock::new(),
+        split_brain: &SplitBrain::default(),
     };
     let hung = Hung::at(node.dir.path().join("member.json.tmp"));
     let mut running = pin!(monitor(

@@ -203,7 +203,10 @@ pub(crate) fn rejoin(
     let silent = others.silent.iter().map(|(name, why)| (*name, &**why));
     if let Some(waits) = waits_for(silent) {
         return Decision::Wait(format!(
-            "{waits}: all members must know that this node comes back without its data"
+            "{waits}: all members must know that this node comes back without its data. If one stays away, \
+             `corelog cluster remove {}` lets this node join as a new one, without --node-id. If the controller quorum \
+             is lost for good, a member that has its data can go on alone with `corelog log recover`",
+            mine.node
         ));
     }
     let is_later = me.incarnation == mine.incarnation || succeeds(me.incarnation, mine.incarnation);

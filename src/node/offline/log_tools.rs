@@ -94,6 +94,16 @@ pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), String> {
     on_core(dir, reclamation::reclaim)
 }
 
+/// Runs [`crate::dismiss`].
+///
+/// # Errors
+/// As that function.
+pub fn dismiss(dir: &Path, cluster: String) -> Result<(), String> {
+    on_core(dir, async move |rt, dir| {
+        crate::dismiss(rt, dir, &cluster).await
+    })
+}
+
 /// The node could not read files that another user has made.
 fn is_own(dir: &Path) -> Result<(), String> {
     let owner = |path: &Path| fs::metadata(path).map(|found| found.uid());

@@ -17,10 +17,11 @@ use corelog_log::{Options, scan};
 use corelog_peers::{Credentials, Introduction};
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::data_dir::identity::{Identity, known, new_cluster, store_recovered};
+use crate::data_dir::identity::{Identity, known, store_recovered};
 use crate::data_dir::member::{Member, Peer};
 use crate::data_dir::placement::Placement;
 use crate::membership::query::{Unanswered, ask};
+use crate::membership::split_brain::recovered_cluster;
 
 /// Free space that each core's log needs, beside what is not in segments yet.
 const SPACE_BYTES: u64 = 64 << 20;
@@ -83,7 +84,7 @@ async fn list_or_recover(
     let mut alone = None;
     if lost.is_some() {
         has_space(rt, dir, found.unsettled_bytes, &placement).await?;
-        let cluster = *member.recovers.get_or_insert_with(|| new_cluster(rt));
+        let cluster = *member.recovers.get_or_insert_with(|| recovered_cluster(rt));
         member.save(rt, dir).await?;
         go_on_alone(rt, dir, found, (cluster, me.replica), placement).await?;
         let me = match is_copy {

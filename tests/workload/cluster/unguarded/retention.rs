@@ -110,7 +110,7 @@ pub(super) async fn consider_finalizing(scene: &Scene) {
         scene
             .ledger
             .with(|ledger| ledger.unfinalized.close(scene.rt.now()));
-    } else {
+    } else if scene.members().len() > 1 {
         scene
             .ledger
             .with(|ledger| ledger.unfinalized = Permit::Open);
