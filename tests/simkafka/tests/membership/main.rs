@@ -8,4 +8,6 @@ mod large_batches;
 mod offsets;
 mod replacing;
 mod restoring;
+mod rivals;
+mod waits;
 mod world;
