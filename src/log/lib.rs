@@ -53,6 +53,7 @@ pub use repair::blocks::Hole;
 pub use repair::kept_logs::{KeptLog, LogEnd};
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use settle::retention::Ages;
+pub use state::disk_status::Fill;
 pub use state::flush_times::FlushTimes;
 pub use state::handle::Log;
 pub use state::load::{DiskLoad, DiskUsers};

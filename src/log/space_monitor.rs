@@ -1,11 +1,14 @@
 //! The task that watches the free space of the disk, and how a start waits for space.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_rt::{Runtime, Space, timeout};
 
+use crate::disk::files::open_or_create;
+use crate::journal::file_io::write_zeros;
 use crate::state::core::Core;
 use crate::state::disk_status::Distance;
 use crate::{Error, JournalOptions, Kind, Log};
@@ -14,6 +17,9 @@ use crate::{Error, JournalOptions, Kind, Log};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The same while little is left above what is needed.
 const LOOK_EVERY_NEAR: Duration = Duration::from_millis(100);
+/// How often a disk that has refused a write is probed, and how much of a probe is written at a time.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_PIECE_BYTES: u64 = 1 << 20;
 /// All journals of a node together take at most one of so many parts of the file system.
 const JOURNALS_SHARE: u64 = 4;
 /// Journal files are no smaller than this, unless the options say so.
@@ -34,6 +40,14 @@ pub(crate) fn fitting_file_bytes(options: &JournalOptions, total_bytes: u64, cor
 }
 
 impl Core {
+    /// A disk that has refused a write must take as much as a new journal file needs. None if it has refused nothing, or
+    /// if its free space shows that it is still full.
+    fn probe_bytes(&self, space: Space) -> Option<u64> {
+        let bytes = self.journal.first_bytes();
+        let seems_free = space.free_bytes >= self.options.disk_reserve_bytes.min(2 * bytes);
+        (self.disk.is_exhausted() && seems_free).then_some(bytes)
+    }
+
     /// Why the journal cannot go on, if it cannot.
     fn waits_for(&self, free_bytes: u64) -> Option<String> {
         if !self.journal.is_blocked() {
@@ -53,6 +67,7 @@ impl Core {
 pub(crate) async fn monitor_space(log: Log) {
     let mut waits: Option<Monotonic> = None;
     let mut tried = Monotonic::default();
+    let mut probed = Monotonic::default();
     loop {
         if log.with(|c| c.journal.is_closed() || c.disk.is_fenced()) {
             return;
@@ -60,7 +75,16 @@ pub(crate) async fn monitor_space(log: Log) {
         let dir = log.with(|c| c.options.dir.clone());
         let mut every = LOOK_EVERY;
         match log.rt.space(&dir).await {
+            Ok(_) if log.with(|c| c.is_all_space_claimed()) => every = LOOK_EVERY_NEAR,
             Ok(space) => {
+                if log.rt.now().since(probed) >= PROBE_EVERY
+                    && let Some(bytes) = log.with(|c| c.probe_bytes(space))
+                {
+                    if probe(&log.rt, &dir, bytes).await.is_ok() {
+                        log.with(|c| c.disk.note_probed());
+                    }
+                    probed = log.rt.now();
+                }
                 // Work that finds no room wakes this task, which must not start it again at once.
                 let now = log.rt.now();
                 let again = now.since(tried) >= LOOK_EVERY_NEAR;
@@ -68,8 +92,6 @@ pub(crate) async fn monitor_space(log: Log) {
                     true => tried = now,
                     false => every = LOOK_EVERY_NEAR,
                 }
-                // Much may be free, and none of it for this process: a quota, or no inodes.
-                let is_refused = log.with(|c| c.disk.is_full());
                 let distance = log.with(|c| {
                     c.disk.note_space(space);
                     c.look_at(space.free_bytes, again)
@@ -77,12 +99,16 @@ pub(crate) async fn monitor_space(log: Log) {
                 if distance == Distance::Near {
                     every = LOOK_EVERY_NEAR;
                 }
-                if is_refused || log.with(|c| c.is_tight(space.free_bytes)) {
+                if log.with(|c| c.is_tight(space.free_bytes)) {
                     log.drop_formers();
                 }
                 waits = say_waits(&log, waits, space);
             }
             Err(error) => tracing::warn!("look at the free space: {error}"),
+        }
+        // A write may have been refused since the writer has looked at what waits.
+        if log.with(|c| c.journal.is_blocked() && c.overtake()) {
+            log.wake.write.notify();
         }
         log.wake.grow.notify();
         log.wake.settle.notify();
@@ -90,6 +116,14 @@ pub(crate) async fn monitor_space(log: Log) {
         // A notification only makes it look sooner.
         let _ = timeout(&log.rt, every, log.wake.monitor.notified()).await;
     }
+}
+
+/// Whether the disk takes a new file of this size. The file loses its name first, so a kill leaves an empty one at most.
+async fn probe(rt: &Runtime, dir: &Path, bytes: u64) -> io::Result<()> {
+    let path = dir.join(format!(".space-probe-{}", rt.core().0));
+    let file = open_or_create(rt, &path, true).await?;
+    rt.remove_file(&path).await?;
+    write_zeros(&file, 0..bytes, PROBE_PIECE_BYTES).await
 }
 
 /// Says what the journal waits for once that has lasted; returns since when.

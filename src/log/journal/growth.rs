@@ -55,6 +55,8 @@ pub(crate) struct Allowance {
     has_refused: bool,
     /// Files beyond the maximum, for what no release can move out of the journal.
     pub(super) held_files: u64,
+    /// A trim waits for a part of the headroom.
+    pub(super) is_asked_to_lend: bool,
     /// The grower is at work.
     pub(super) grows: bool,
 }
@@ -67,6 +69,7 @@ impl Allowance {
             is_short: false,
             has_refused: false,
             held_files: 0,
+            is_asked_to_lend: false,
             grows: false,
         }
     }
@@ -111,6 +114,11 @@ impl Journal {
         self.room.has_refused = false;
     }
 
+    /// The journal must do with the blocks that it has.
+    pub(crate) fn make_short(&mut self) {
+        self.room.is_short = true;
+    }
+
     /// The disk has no room: nothing is asked of it until it was looked at.
     pub(crate) fn refused(&mut self) {
         self.room.has_refused = true;
@@ -150,6 +158,10 @@ impl Journal {
     pub(crate) fn grow(&mut self, now: Monotonic) -> Grow {
         self.forget_sizes_if_idle(now);
         self.room.grows = false;
+        if let Some(shorten) = self.lend() {
+            self.room.grows = true;
+            return shorten;
+        }
         if self.room.has_refused {
             return Grow::Nothing;
         }
@@ -319,6 +331,11 @@ impl Journal {
 
     pub(crate) fn is_growing(&self) -> bool {
         self.room.grows
+    }
+
+    /// The files whose frames count.
+    pub(crate) fn written_files(&self) -> Vec<File> {
+        self.files.iter().map(|f| f.file.clone()).collect()
     }
 
     pub(crate) fn files_in_use(&self) -> usize {

@@ -23,6 +23,8 @@ pub(crate) enum Item {
     Record { group: GroupId, answer: bool },
     /// Answered when everything before is flushed.
     Barrier(Sender<()>),
+    /// Answered when everything of one group before it is flushed.
+    GroupBarrier(GroupId, Sender<()>),
 }
 
 /// An item that was taken from one of the two queues.
@@ -51,6 +53,11 @@ impl Journal {
             } => *id != group || !indexes.contains(index),
             _ => true,
         });
+    }
+
+    /// The caller enqueues again what has to wait.
+    pub(crate) fn take_backlog(&mut self) -> VecDeque<Item> {
+        std::mem::take(&mut self.backlog)
     }
 
     pub(crate) fn has_carried(&self) -> bool {

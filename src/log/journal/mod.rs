@@ -10,6 +10,7 @@ pub(crate) mod file_io;
 pub(crate) mod frame;
 pub(crate) mod group_record;
 pub(crate) mod growth;
+pub(crate) mod headroom;
 pub(crate) mod intake;
 pub(crate) mod last_directory;
 pub(crate) mod reader;

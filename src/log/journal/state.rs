@@ -208,6 +208,15 @@ impl Journal {
             .filter(|b| b.is_empty() || b.bytes_with(data) <= bytes_max)
     }
 
+    /// What the frame that is being filled takes of a file, with `data` more bytes.
+    pub(super) fn open_bytes_with(&self, data: u64) -> u64 {
+        self.open
+            .as_ref()
+            .map_or(0, |open| count(open.bytes_with(0)))
+            + data
+            + SLACK_BYTES
+    }
+
     fn open_frame(&mut self) {
         let buf = self
             .spare
@@ -278,8 +287,12 @@ impl Journal {
     fn make_room(&mut self, bytes: u64) -> bool {
         let file_bytes = self.file_bytes();
         let current = self.files.back();
+        let end = |f: &JournalFile| match self.is_short() {
+            true => file_bytes.min(f.prewritten),
+            false => file_bytes,
+        };
         // A frame that is larger than a file has one of its own.
-        let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > file_bytes)
+        let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
             || self.is_corrupt(current);
         if full && !self.free.is_empty() {
             let mut file = self.free.remove(0);

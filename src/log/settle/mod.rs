@@ -5,6 +5,7 @@
 
 mod cycle;
 pub(crate) mod journal_release;
+mod last_segment;
 mod missing_files;
 pub(crate) mod reflush;
 mod removal;

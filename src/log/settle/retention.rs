@@ -158,7 +158,7 @@ impl Log {
             if !c.move_start(group, start) {
                 return None;
             }
-            c.barrier()
+            c.group_barrier(group)
         });
         let Some(receiver) = flushed else {
             return;
@@ -232,7 +232,7 @@ impl Log {
         }
         // First what takes no room: on a full disk the next step needs some.
         self.unlink_below(id).await;
-        if self.replace_newest(hold).await {
+        if self.replace_newest(hold).await || self.replace_newest_on_loan(hold).await {
             self.unlink_below(id).await;
             return;
         }
@@ -270,7 +270,7 @@ impl Log {
     }
 
     /// If everything in the newest segment lies below the start, seals it and begins an empty one.
-    async fn replace_newest(&self, hold: &Hold) -> bool {
+    pub(super) async fn replace_newest(&self, hold: &Hold) -> bool {
         let id = hold.group();
         let seals = self.with(|c| {
             let Some(state) = c.groups.get_mut(&id) else {

@@ -213,7 +213,7 @@ impl Core {
     pub(crate) fn run_failed(&mut self, group: GroupId, error: &io::Error) {
         if is_full(error) {
             // The journal waits for space.
-            self.disk.note_full();
+            self.note_full("write entries to a segment", error);
         } else if error.kind() == io::ErrorKind::NotFound {
             // Whoever settles these entries puts another file there.
         } else {

@@ -2,15 +2,17 @@
 //!
 //! All cores of a node share the free space, so each tells the others how much it is going to need.
 
+use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use corelog_rt::Space;
 
 use super::core::Core;
+use super::group::{TailEntry, UNFRAMED};
 use super::load::Loads;
 use crate::codec::count;
-use crate::{Error, Event, Kind, Log};
+use crate::{Durability, Error, Event, Kind, Log};
 
 /// With less than this above what is needed, the monitor looks more often.
 const NEAR_BYTES: u64 = 2 << 30;
@@ -18,12 +20,27 @@ const NEAR_BYTES: u64 = 2 << 30;
 /// Less than one of so many parts of the file system is free: room is short.
 const SHORT_SHARE: u64 = 5;
 
+/// How full a disk is. Each step takes less than the one before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Fill {
+    #[default]
+    Free,
+    /// Only the reserve is left: no new records.
+    Reserve,
+    /// Less than half of the reserve is left: no markers and no catch-up either.
+    Low,
+    /// A write was refused for lack of space. Only a write that succeeds ends this, because under a quota or on a thin
+    /// volume the free space says nothing.
+    Exhausted,
+}
+
 #[derive(Default)]
 pub(crate) struct Disk {
     /// Why nothing is written any more.
     pub(super) fenced: Option<String>,
-    /// A write was refused for lack of space, or free space is below the reserve.
-    pub(super) full: bool,
+    /// The log was closed without what still waited for space. None of that was acknowledged.
+    pub(super) abandoned: bool,
+    fill: Fill,
     /// Little of the file system is free: what is only kept for others goes sooner.
     pub(super) short: bool,
     /// Settling stopped for lack of space; the monitor says when to go on.
@@ -49,7 +66,11 @@ impl Disk {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.full
+        self.fill > Fill::Free
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.fill == Fill::Exhausted
     }
 
     pub(crate) fn is_short(&self) -> bool {
@@ -60,9 +81,9 @@ impl Disk {
         self.settle_stalled
     }
 
-    /// A write was refused for lack of space. Appends are refused until the monitor finds room.
-    pub(crate) fn note_full(&mut self) {
-        self.full = true;
+    /// The disk has taken a probe. The next look goes by the free space again.
+    pub(crate) fn note_probed(&mut self) {
+        self.fill = self.fill.min(Fill::Low);
     }
 
     pub(crate) fn note_space(&mut self, space: Space) {
@@ -81,6 +102,8 @@ impl Disk {
 #[derive(Clone, Debug)]
 pub(crate) struct Claims {
     all: Arc<[AtomicU64]>,
+    /// A trim needs all that is free: see `settle/last_segment.rs`.
+    is_trimming: Arc<AtomicBool>,
     core: usize,
     pub(super) loads: Loads,
 }
@@ -89,8 +112,10 @@ impl Claims {
     /// One for each core.
     pub(crate) fn of(cores: usize) -> Vec<Self> {
         let all: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
+        let is_trimming = Arc::default();
         let claims = (0..).zip(Loads::of(cores)).map(|(core, loads)| Self {
             all: Arc::clone(&all),
+            is_trimming: Arc::clone(&is_trimming),
             core,
             loads,
         });
@@ -123,12 +148,22 @@ impl Core {
     pub(crate) fn look_at(&mut self, free_bytes: u64, again: bool) -> Distance {
         let claimed = self.claims.tell(self.memory.unsettled_bytes);
         let needed = self.options.disk_reserve_bytes + claimed;
-        let above = free_bytes.saturating_sub(needed);
+        let was_full = self.disk.is_full();
+        self.disk.fill = match self.disk.fill {
+            Fill::Exhausted => Fill::Exhausted,
+            _ if free_bytes >= needed => Fill::Free,
+            _ if free_bytes >= needed - self.options.disk_reserve_bytes / 2 => Fill::Reserve,
+            _ => Fill::Low,
+        };
+        let above = if self.disk.is_full() {
+            0
+        } else {
+            free_bytes - needed
+        };
         self.journal.set_room(above / self.claims.cores());
-        let was_full = std::mem::replace(&mut self.disk.full, free_bytes < needed);
-        if was_full != self.disk.full {
+        if was_full != self.disk.is_full() {
             let dir = self.options.dir.display();
-            if self.disk.full {
+            if self.disk.is_full() {
                 tracing::error!(
                     "{dir}: {free_bytes} bytes free, {needed} needed: appends are refused"
                 );
@@ -145,10 +180,49 @@ impl Core {
         }
     }
 
+    /// A write was refused for lack of space. Appends are refused until the disk takes a probe.
+    pub(crate) fn note_full(&mut self, what: &str, error: &dyn Display) {
+        if !self.disk.is_full() {
+            let dir = self.options.dir.display();
+            tracing::error!("{dir}: {what}: {error}: appends are refused");
+        }
+        self.disk.fill = Fill::Exhausted;
+        self.journal.make_short();
+    }
+
+    /// From now on no core takes up work that has stopped for lack of space. False if another trim has asked for that.
+    pub(crate) fn claim_all_space(&self) -> bool {
+        !self.claims.is_trimming.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn release_all_space(&self) {
+        self.claims.is_trimming.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_all_space_claimed(&self) -> bool {
+        self.claims.is_trimming.load(Ordering::Relaxed)
+    }
+
+    /// A log that closes gives up what still waits for space. All frames that were written are flushed.
+    pub(crate) fn abandon(&mut self) {
+        let why = "closed while the journal had no room".to_owned();
+        let flushed_through = self.journal.flushed_through();
+        let loses_acknowledged = self.groups.values().any(|group| {
+            let waits = |t: &TailEntry| t.sequence == UNFRAMED || t.sequence > flushed_through;
+            group.config.durability == Durability::Memory && group.tail.back().is_some_and(waits)
+        });
+        if !loses_acknowledged && !self.disk.is_fenced() {
+            // Nothing has failed, so the fence goes up without its event and its ERROR line.
+            (self.disk.fenced, self.disk.abandoned) = (Some(why.clone()), true);
+            self.stats.fenced = true;
+        }
+        self.fence(why);
+    }
+
     /// Appends are refused, or soon will be.
     pub(crate) fn is_tight(&self, free_bytes: u64) -> bool {
         let needed = 2 * self.options.disk_reserve_bytes + self.memory.unsettled_bytes;
-        self.disk.full || free_bytes < needed
+        self.disk.is_full() || free_bytes < needed
     }
 
     /// A write or flush failed: nothing is written any more.
@@ -164,11 +238,16 @@ impl Core {
 }
 
 impl Log {
+    /// How full the disk is.
+    pub fn fill(&self) -> Fill {
+        self.with(|c| c.disk.fill)
+    }
+
     /// What follows from a failed write: a wait for space, or the fence.
     pub(crate) fn failed(&self, what: &str, error: &Error) {
         self.with(|c| {
             if error.kind == Kind::DiskFull {
-                c.disk.full = true;
+                c.note_full(what, error);
                 c.disk.settle_stalled = true;
             } else {
                 c.fence(format!("{what}: {error}"));

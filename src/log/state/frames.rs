@@ -1,25 +1,54 @@
 //! Fills the journal's next frame from the groups in memory, and applies a frame that was written.
 
 use corelog_base::{Entry, EntryKind, GroupId, Key, LogIndex};
-use corelog_rt::local::Receiver;
+use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{AlignedBuf, oneshot};
 
 use super::core::Core;
 use super::group::{Group, UNFRAMED};
 use crate::codec::count;
 use crate::journal::frame::{EntryHead, Payload};
+use crate::journal::headroom::Purpose;
 use crate::journal::intake::{Item, Waiting};
-use crate::journal::state::Frame;
+use crate::journal::state::{Frame, Journal};
 use crate::{Durability, Event};
+
+/// How an item comes to its frame, which decides how much of the journal it may use.
+#[derive(Clone, Copy)]
+pub(super) enum Lane {
+    Backlog,
+    Carried,
+    /// See `overtaking.rs`.
+    Overtaking(Purpose),
+}
+
+impl Lane {
+    fn has_room(self, journal: &Journal, bytes: u64) -> bool {
+        match self {
+            Self::Backlog => journal.has_room(bytes),
+            Self::Carried => true,
+            Self::Overtaking(purpose) => journal.has_headroom(bytes, purpose),
+        }
+    }
+}
 
 impl Core {
     /// Answered when everything that waits now is flushed. None if nothing is flushed any more.
     pub(crate) fn barrier(&mut self) -> Option<Receiver<()>> {
+        self.barrier_of(Item::Barrier)
+    }
+
+    /// The same for what waits of one group.
+    pub(crate) fn group_barrier(&mut self, group: GroupId) -> Option<Receiver<()>> {
+        self.barrier_of(|sender| Item::GroupBarrier(group, sender))
+    }
+
+    fn barrier_of(&mut self, item: impl FnOnce(Sender<()>) -> Item) -> Option<Receiver<()>> {
         if self.disk.is_fenced() || self.journal.is_closed() {
             return None;
         }
         let (sender, receiver) = oneshot();
-        self.journal.enqueue(Item::Barrier(sender));
+        self.journal.enqueue(item(sender));
         self.fill();
         Some(receiver)
     }
@@ -46,7 +75,12 @@ impl Core {
     /// Moves what waits into the frame that is being filled, as far as it goes.
     pub(crate) fn fill(&mut self) {
         while let Some(Waiting { item, is_carried }) = self.journal.next_waiting() {
-            if let Err(item) = self.frame(item, is_carried) {
+            let lane = if is_carried {
+                Lane::Carried
+            } else {
+                Lane::Backlog
+            };
+            if let Err(item) = self.frame(item, lane) {
                 self.journal.put_back(Waiting { item, is_carried });
                 return;
             }
@@ -54,21 +88,19 @@ impl Core {
     }
 
     /// Gives the item back if the frame is full.
-    fn frame(&mut self, item: Item, carried: bool) -> Result<(), Item> {
+    pub(super) fn frame(&mut self, item: Item, lane: Lane) -> Result<(), Item> {
         match item {
             Item::Entry { group, index, term } => self
-                .frame_entry(group, index, term, carried)
+                .frame_entry(group, index, term, lane)
                 .then_some(())
                 .ok_or(item),
             Item::Record { group, answer } => self
-                .frame_record(group, answer, carried)
+                .frame_record(group, answer, lane)
                 .then_some(())
                 .ok_or(item),
-            Item::Barrier(sender) => {
-                // An empty frame would do, but there is always the frame before or this one.
-                if self.journal.frame_for(0).is_none() {
-                    return Err(Item::Barrier(sender));
-                }
+            // An empty frame would do, but there is always the frame before or this one.
+            _ if self.journal.frame_for(0).is_none() => Err(item),
+            Item::Barrier(sender) | Item::GroupBarrier(_, sender) => {
                 self.journal.attach_barrier(sender);
                 Ok(())
             }
@@ -80,8 +112,9 @@ impl Core {
         key: Key,
         index: LogIndex,
         term: corelog_base::Term,
-        carried: bool,
+        lane: Lane,
     ) -> bool {
+        let carried = matches!(lane, Lane::Carried);
         let found = self.groups.find_mut(key);
         let Some((group, state)) = found.filter(|(_, group)| !group.removed) else {
             return true;
@@ -99,7 +132,7 @@ impl Core {
         };
         let data = &tail.entry.data;
         let bytes = tail.place.map_or(data.len(), |place| place.bytes(data));
-        if !carried && !self.journal.has_room(count(bytes)) {
+        if !lane.has_room(&self.journal, count(bytes)) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(bytes) else {
@@ -143,13 +176,13 @@ impl Core {
         true
     }
 
-    fn frame_record(&mut self, group: GroupId, answer: bool, carried: bool) -> bool {
+    fn frame_record(&mut self, group: GroupId, answer: bool, lane: Lane) -> bool {
         let Some(state) = self.groups.get_mut(&group) else {
             return true;
         };
         let record = state.record();
         let data = record.encode();
-        if !carried && !self.journal.has_room(count(data.len())) {
+        if !lane.has_room(&self.journal, count(data.len())) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(data.len()) else {
@@ -163,7 +196,7 @@ impl Core {
             next_offset: record.start.offset,
             placement_epoch: self.placement_epoch,
             payload: Payload::GroupRecord,
-            carried,
+            carried: matches!(lane, Lane::Carried),
         };
         builder.put(&head, &data, &mut state.journaled.hint);
         state.journaled.record_sequence = builder.sequence();

@@ -115,8 +115,8 @@ impl Log {
     /// if need be, writes the closing seal, and stops the tasks. Appends are refused from the call on.
     ///
     /// # Errors
-    /// `Fenced` if a disk failed, or stays full: what was not written is lost, which for groups with
-    /// `Durability::Memory` may be acknowledged records.
+    /// `DiskFull` if entries found no room: they are lost, and all that was reported as persisted is flushed. `Fenced` if a
+    /// disk failed, or if such entries were acknowledged with `Durability::Memory`.
     pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.with(|c| c.disk.begin_close());
@@ -134,9 +134,10 @@ impl Log {
             self.wake.monitor.notify();
             self.journal_gate.close().await;
             self.with(|c| c.close_files());
-            match self.with(|c| c.disk.is_fenced()) {
-                true => Err(Error::new(Kind::Fenced, "close log")),
-                false => Ok(()),
+            match self.with(|c| (c.disk.is_fenced(), c.disk.abandoned)) {
+                (true, true) => Err(Error::new(Kind::DiskFull, "close log")),
+                (true, false) => Err(Error::new(Kind::Fenced, "close log")),
+                (false, _) => Ok(()),
             }
         })
     }

@@ -18,6 +18,7 @@ pub(crate) mod holds;
 pub(crate) mod load;
 mod loan;
 mod names;
+mod overtaking;
 mod reports;
 pub(crate) mod segments;
 mod settle_queue;

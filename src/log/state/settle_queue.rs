@@ -104,7 +104,7 @@ impl Core {
         let limit = self.options.settle_bytes;
         let groups = self.groups.iter();
         let mut due: Vec<GroupId> = groups
-            .filter(|(_, g)| g.settleable_bytes >= limit)
+            .filter(|(_, g)| g.settleable_bytes >= limit || g.segments.trim_due)
             .map(|(id, _)| *id)
             .collect();
         due.sort_unstable();

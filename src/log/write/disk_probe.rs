@@ -9,7 +9,8 @@ impl Log {
     pub fn is_stuck(&self) -> bool {
         let now = self.rt.now();
         let (is_stuck, asks) = self.with(|c| {
-            let asks = c.journal.is_unasked(now) && !c.disk.is_closing();
+            // On a full disk these frames would use up the journal's headroom.
+            let asks = c.journal.is_unasked(now) && !c.disk.is_closing() && !c.disk.is_full();
             // Nobody waits for the answer.
             let asks = asks && c.barrier().is_some();
             let run_hangs = |since| now.since(since) > HANGS_AFTER;

@@ -43,6 +43,7 @@ pub(crate) async fn write_frames(log: Log) {
                     log.wake.grow.notify();
                 }
             }
+            Next::Blocked if log.with(Core::overtake) => {}
             Next::Blocked => {
                 log.wake.grow.notify();
                 log.wake.release.notify();
@@ -88,12 +89,21 @@ async fn wait_for_room(log: &Log) {
         }
         let makes_room =
             |c: &mut Core| c.journal.is_growing() || c.is_any_held() && !c.disk.is_settle_stalled();
-        if !log.with(makes_room) {
-            log.with(|c| c.fence("closed while the journal had no room".into()));
-            log.wake.events.notify();
-            return;
+        if !log.with(|c| makes_room(c) && !c.disk.is_exhausted()) {
+            return abandon(log).await;
         }
     }
+}
+
+/// Ends a log that closes without room. Frames that were only written may hold acknowledged records.
+async fn abandon(log: &Log) {
+    for file in log.with(|c| c.journal.written_files()) {
+        if let Err(error) = file.sync_data().await {
+            log.with(|c| c.fence(format!("flush the journal: {error}")));
+        }
+    }
+    log.with(Core::abandon);
+    log.wake.events.notify();
 }
 
 async fn write(log: &Log, mut frame: Frame) {
@@ -102,11 +112,13 @@ async fn write(log: &Log, mut frame: Frame) {
         let (result, back) = write_once(&frame, buf).await;
         match result {
             Err(error) if is_full(&error) && relocate(log, &mut frame, count(back.len())).await => {
+                log.with(|c| c.note_full("extend the journal", &error));
                 buf = back;
             }
             // Prewritten blocks take room only where they are shared with a copy of the file. The same
             // bytes go to the same place once there is some.
             Err(error) if is_full(&error) && wait_for_disk(log, &error).await => buf = back,
+            Err(error) if is_full(&error) => return abandon(log).await,
             result => break (result, back),
         }
     };
@@ -133,10 +145,7 @@ async fn relocate(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
     let Some((left, length)) = log.with(|c| c.journal.relocate(frame, bytes)) else {
         return false;
     };
-    log.with(|c| {
-        c.disk.note_full();
-        c.journal.refused();
-    });
+    log.with(|c| c.journal.refused());
     log.wake.release.notify();
     // This only gives room back. A start passes over a part of a frame, and takes a whole one for the same frame.
     drop(left.set_len(length).await);
@@ -146,11 +155,7 @@ async fn relocate(log: &Log, frame: &mut Frame, bytes: u64) -> bool {
 /// A frame did not get its room on the disk: back-pressure. False if nobody should wait any longer.
 async fn wait_for_disk(log: &Log, error: &io::Error) -> bool {
     let closing = log.with(|c| {
-        if !c.disk.is_full() {
-            let dir = c.options.dir.display();
-            tracing::error!("{dir}: write journal frame: {error}: appends are refused");
-        }
-        c.disk.note_full();
+        c.note_full("write journal frame", error);
         // A wait for room says nothing of the disk's speed.
         c.flushes.running = None;
         c.disk.is_closing()
@@ -207,7 +212,7 @@ pub(crate) async fn grow_files(log: Log) {
             Err(error) if is_full(&error) => {
                 // Back-pressure: what waits for room keeps waiting, and the monitor says when.
                 log.with(|c| {
-                    c.disk.note_full();
+                    c.note_full("grow the journal", &error);
                     c.journal.refused();
                 });
             }

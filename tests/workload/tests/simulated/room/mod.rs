@@ -3,6 +3,7 @@
 mod anew;
 mod bulk;
 mod extension;
+mod headroom;
 mod sectors;
 mod stage;
 

@@ -1,0 +1,53 @@
+//! A disk without a free byte, and more accepted batches than the journal can hold.
+
+use corelog_log::Kind;
+
+use super::*;
+
+const OTHER: GroupId = GroupId(8);
+
+async fn blocked(stage: &Stage, durability: Durability) -> Life {
+    let life = open_segments(stage).await;
+    let config = GroupConfig {
+        durability,
+        ..GroupConfig::default()
+    };
+    life.log
+        .create_group(OTHER, TOPIC, PartitionIndex(1), config)
+        .unwrap();
+    stage.host.disk(|disk| disk.faults.capacity_bytes = Some(0));
+    life.append_to(OTHER, 1, 300, 20 * KIB);
+    stage.driver.sleep(Duration::from_secs(3)).await;
+    assert!(life.log.is_stalled());
+    life
+}
+
+#[test]
+fn a_log_start_overtakes_the_batches_of_other_groups() {
+    run(1, |stage, _| async move {
+        let life = blocked(&stage, Durability::Disk).await;
+        // This one is taken along, because the log start follows it.
+        life.append(1, 1, 10);
+        life.begin_at_end();
+        let emptied = stage.run(async move { life.emptied().await }).await;
+        assert!(emptied.is_some(), "old segments stay");
+        stage.host.power_loss();
+        let found = stage.scan(FIRST).await;
+        assert!(found.groups().iter().all(|g| g.corruption.is_empty()));
+        assert_eq!(found.groups()[0].start.offset, Offset(61));
+    });
+}
+
+#[test]
+fn closing_tells_whether_acknowledged_records_are_lost() {
+    for (durability, kind) in [
+        (Durability::Written, Kind::DiskFull),
+        (Durability::Memory, Kind::Fenced),
+    ] {
+        run(1, |stage, _| async move {
+            let log = blocked(&stage, durability).await.log;
+            let closed = stage.run(async move { log.close().await }).await;
+            assert_eq!(closed.expect("closing ends").unwrap_err().kind, kind);
+        });
+    }
+}
