@@ -63,7 +63,10 @@ impl Engine {
     /// Whether these entries were sent to a follower that is there, and has neither acknowledged nor refused them.
     pub(crate) fn are_underway(&self, entries: &Range<LogIndex>) -> bool {
         let (first, end) = (entries.start.0, entries.end.0);
-        let mut there = self.followers().filter(|(peer, _)| peer.is_there());
+        // A full follower may never get them, and its metadata must not wait for that.
+        let mut there = self
+            .followers()
+            .filter(|(peer, _)| peer.is_there() && !peer.status.is_full);
         there.any(|(_, progress)| match progress.state {
             ProgressState::Replicate => progress.matched + 1 < end && end <= progress.next_idx,
             // A probe is sent again until it is answered, so its first entry stays the next one.

@@ -379,6 +379,7 @@ impl Engine {
                     }
                     message.context = self.round_to_tell();
                 }
+                MessageType::MsgAppend => self.withhold_batches(&mut message),
                 MessageType::MsgHeartbeatResponse => message.index = log.last_index(),
                 MessageType::MsgAppendResponse if !message.reject => {
                     if let Some(discard) = &self.lost_state.discard {

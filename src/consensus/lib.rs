@@ -21,6 +21,7 @@
 //! | `force` | a forced configuration after the quorum is lost |
 //! | `snapshot`, `catch_up` | rebuilding a member; reads from disk for one that lags |
 //! | `lost_state`, `contradiction` | replicas that have lost votes or entries; leaders that disagree with a commit |
+//! | `full_disk` | followers whose disks take no records |
 //! | `quiesce` | idle groups |
 //! | `single_voter` | the fast path without replication |
 
@@ -36,6 +37,7 @@ mod election;
 mod engine;
 mod flow;
 mod force;
+mod full_disk;
 mod lease;
 mod lost_state;
 mod machine;

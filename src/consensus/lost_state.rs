@@ -207,6 +207,7 @@ impl Engine {
         let from = message.raft.from;
         let last = self.node.raft.raft_log.last_index();
         let round = self.members.round;
+        let is_fed = self.is_full(from) && self.needs_full_followers();
         let Some(peer) = self.members.get_mut(from) else {
             return false;
         };
@@ -214,7 +215,7 @@ impl Engine {
             return false;
         };
         peer.status = status;
-        let is_stuck = peer.status.is_stuck;
+        let is_stuck = peer.status.is_stuck && !is_fed;
         if let Some(answered) = round_of(&message.raft.context) {
             peer.lost_state.answered = answered;
         }

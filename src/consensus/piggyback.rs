@@ -71,6 +71,8 @@ pub(crate) struct Status {
     pub(crate) is_stuck: bool,
     /// Bit 6: producers wait for its node. Bit 7: they feel a repair.
     pub(crate) strain: Strain,
+    /// Bit 8: its disk is full up to its reserve. See `full_disk.rs`.
+    pub(crate) is_full: bool,
     /// The higher bits, in their places. They mean nothing to this version.
     pub(crate) unknown: u64,
 }
@@ -96,6 +98,7 @@ impl Status {
             is_corrupt: has(3),
             is_quiesced: has(4),
             is_stuck: has(5),
+            is_full: has(8),
             strain: match (has(6), has(7)) {
                 (false, _) => Strain::Idle,
                 (true, false) => Strain::Calm,
@@ -103,8 +106,8 @@ impl Status {
             },
             // Bit 7 means nothing without bit 6.
             unknown: match has(6) {
-                true => bits >> 8 << 8,
-                false => bits >> 7 << 7,
+                true => bits >> 9 << 9,
+                false => (bits >> 9 << 9) | (bits & (1 << 7)),
             },
         }
     }
@@ -119,6 +122,7 @@ impl Status {
             self.is_stuck,
             self.strain != Strain::Idle,
             self.strain == Strain::Strained,
+            self.is_full,
         ];
         let bits = (0..)
             .zip(all)
@@ -236,7 +240,7 @@ mod tests {
             [0, 0, u64::MAX, 5],
             member(none, Loss::State { life: 5 }),
         );
-        let flags: [fn(&mut Status); 8] = [
+        let flags: [fn(&mut Status); 9] = [
             |s| s.is_short = true,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
@@ -245,6 +249,7 @@ mod tests {
             |s| s.is_stuck = true,
             |s| s.strain = Strain::Calm,
             |s| s.unknown = 128,
+            |s| s.is_full = true,
         ];
         for (bit, set) in flags.into_iter().enumerate() {
             let mut status = none;
