@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use corelog_base::{
     CoreId, GroupId, Key, LogIndex, LogStart, Monotonic, NodeId, Offset, TimestampMs,
 };
-use corelog_log::{Ages, Error, Log, Read};
+use corelog_log::{Ages, Error, Fill, Log, Read};
 use corelog_rt::Runtime;
 
 use crate::replica::{Outside, ReadRange};
@@ -94,6 +94,10 @@ impl Outside for Site {
 
     fn settled_upto(&self, group: GroupId) -> Offset {
         self.log.settled_upto(group)
+    }
+
+    fn fill(&self) -> Fill {
+        self.log.fill()
     }
 
     fn is_short(&self) -> bool {

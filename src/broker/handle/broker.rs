@@ -1,12 +1,14 @@
 //! The broker as the listeners of one core see it: a handle that plans, asks the owning cores, and
 //! gathers. It lives on one core, like everything that it reaches.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{CoreId, Monotonic, NodeId};
 use corelog_cluster::Image;
+use corelog_log::{Fill, Kind};
 use corelog_rt::{BoxFuture, Runtime, timeout};
 
 use crate::api::{Leadership, PartitionKey};
@@ -18,6 +20,8 @@ use crate::status::{Behind, ClusterHealth};
 const READY_LOOK: Duration = Duration::from_millis(20);
 /// The same for a task that waits until a leader resigns.
 const LEADER_LOOK: Duration = Duration::from_millis(50);
+/// How long a stop waits for work on a disk that takes nothing.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A core's broker. Clones share it.
 pub struct Broker(pub(crate) Rc<Core>);
@@ -159,7 +163,13 @@ impl Broker {
     /// Refuses new requests, and waits for those in flight. Some of them need the other nodes. After
     /// [`Broker::hand_over`].
     pub async fn drain(&self) {
-        self.0.gate.close().await;
+        // Work that waits for space ends when the log closes.
+        let mut closed = pin!(self.0.gate.close());
+        while timeout(&self.0.rt, SPACE_WAIT_MAX, &mut closed)
+            .await
+            .is_err()
+            && self.0.log.fill() != Fill::Exhausted
+        {}
     }
 
     /// Waits until all that this core's log has taken is flushed. False if it takes nothing any more.
@@ -173,7 +183,13 @@ impl Broker {
     /// # Errors
     /// What the log says.
     pub async fn close(&self) -> Result<(), corelog_log::Error> {
-        self.0.log.close().await
+        match self.0.log.close().await {
+            Err(error) if error.kind == Kind::DiskFull => {
+                tracing::warn!("{error}: entries that this node has not acknowledged are dropped");
+                Ok(())
+            }
+            closed => closed,
+        }
     }
 
     /// What this core's log and shard have done.

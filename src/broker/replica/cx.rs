@@ -6,7 +6,7 @@ use corelog_base::{
 use corelog_cluster::Image;
 use corelog_consensus::{Consensus, In};
 use corelog_coordinator::Marker;
-use corelog_log::{Ages, Error as LogError, Read};
+use corelog_log::{Ages, Error as LogError, Fill, Read};
 
 use super::{Appender, Starts};
 use crate::api::{Counters, Isolation, Produced};
@@ -32,6 +32,7 @@ pub(crate) trait Outside {
     fn compacted_upto(&self, group: GroupId) -> Offset;
     fn settled_upto(&self, group: GroupId) -> Offset;
     fn is_short(&self) -> bool;
+    fn fill(&self) -> Fill;
 }
 
 /// Batches from the one that holds `from`, up to `upto` (exclusive).

@@ -10,7 +10,7 @@ use corelog_base::{
 };
 use corelog_cluster::{Image, Record};
 use corelog_consensus::{Consensus, In, Role};
-use corelog_log::{Ages, Error as LogError, Kind, Read};
+use corelog_log::{Ages, Error as LogError, Fill, Kind, Read};
 use corelog_partition::{Origin, Verified};
 use corelog_record::{BatchBuilder, BatchHeader, Codec, ProducerState};
 
@@ -94,6 +94,13 @@ impl Outside for Core {
 
     fn compacted_upto(&self, _group: GroupId) -> Offset {
         self.compacted.get().unwrap_or(Offset(0))
+    }
+
+    fn fill(&self) -> Fill {
+        match self.refuses.get() {
+            Some(Kind::DiskFull) => Fill::Reserve,
+            _ => Fill::Free,
+        }
     }
 
     fn is_short(&self) -> bool {

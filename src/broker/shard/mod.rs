@@ -18,6 +18,7 @@
 mod access;
 mod checkpoints;
 mod fetch_waits;
+pub(crate) mod full_disk;
 
 pub(crate) mod lifecycle;
 mod log_events;
