@@ -11,6 +11,7 @@ use super::{bulletin, health, witness};
 use crate::message::{METADATA_CORE, Message, Reply, ReplyTo, Request};
 use crate::remote::{Frame, LeaderNews};
 use crate::replication::follower;
+use crate::shard::full_disk;
 use crate::shard::lifecycle::{applied, apply_metadata};
 use crate::shard::requests::handle;
 use crate::status::Reached;
@@ -61,6 +62,7 @@ pub(super) fn raft_message(here: &Rc<Core>, message: PeerMessage) {
 
 fn step_raft(here: &Rc<Core>, message: PeerMessage) {
     here.run(|shard, fx| {
+        full_disk::hear(shard, &message, fx);
         let admitted = shard.replicate(fx, |cx| follower::admit(message, cx, &here.log));
         fx.inputs.extend(admitted);
     });

@@ -19,8 +19,8 @@ const CORRUPT_ONLY: FindingKind = FindingKind::problem("corrupt_only_replica");
 
 pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &mut Findings) {
     if log.disk_full {
-        let why = "its disk is full up to its reserve, so it takes no records: free space, delete records or shorten \
-                   retention";
+        let why = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
+                   shorten retention";
         found.set(DISK_FULL, Subject::Node, Finding::new(why));
     }
     for (group, range) in repairs.under_way() {

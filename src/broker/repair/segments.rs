@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, NodeId};
-use corelog_log::{Kind, Log, SegmentFile};
+use corelog_log::{Fill, Kind, Log, SegmentFile};
 use corelog_rt::timeout;
 
 use super::cx::Driver;
@@ -173,6 +173,9 @@ async fn fetch_segment(
     let map = ask_data(core, job, SegmentPart::Map(file)).await?;
     let mut copy = core.log().copy_segment(job.group, &map).await?;
     loop {
+        if core.log().fill() > Fill::Free {
+            return Err(corelog_log::Error::new(Kind::DiskFull, "copy a segment").into());
+        }
         let part = SegmentPart::Bytes(file, copy.position());
         let bytes = ask_data(core, job, part).await?;
         if bytes.is_empty() {

@@ -21,7 +21,7 @@ use crate::job::{InstallSnapshotJob, Job, SendSnapshotJob};
 /// After a try that failed. It takes twice as long each time, up to the last.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// While the disk stays full. The reserve may have room for the segments all the same.
+/// While the disk stays full. The snapshot may be outdated by then, and its segments take space.
 const STUCK_RETRY: Duration = Duration::from_secs(600);
 
 /// Sends a snapshot to a follower. If it gets lost, consensus asks for another one.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use corelog_base::{EntryKind, LogIndex, Offset, ProducerId, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
-use corelog_log::Kind;
+use corelog_log::{Fill, Kind};
 use corelog_partition::{Admission, CommitWaiters, Origin, Refusal};
 use corelog_record::{BatchHeader, stamp, stamp_append_time};
 
@@ -166,7 +166,12 @@ impl Replica {
         if self.is_transferring || self.batches.are_held() {
             return self.batches.held.push(append);
         }
-        match self.room(append.in_sync, append.batch.len() as u64, cx) {
+        let (in_sync, bytes) = (append.in_sync, append.batch.len() as u64);
+        let room = match append.origin {
+            Origin::Marker(..) => self.room_for_marker(in_sync, bytes, cx),
+            _ => self.room(in_sync, bytes, cx),
+        };
+        match room {
             Ok(Room::Some) => admit(self, append, Sure::Nothing, cx),
             Ok(Room::None) => {
                 // Connections that feed it stop reading once their requests in flight are many, so
@@ -207,6 +212,25 @@ impl Replica {
 
     /// What is refused before anything is appended.
     pub(crate) fn room(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+        let room = self.room_here(in_sync, bytes, cx)?;
+        // Full followers store what their quorum needs, so the leader must keep new records from their reserve.
+        match !self.assigned.is_lone() && cx.consensus.lacks_space(self.assigned.group) {
+            true => Err(Error::NotEnoughReplicas),
+            false => Ok(room),
+        }
+    }
+
+    /// A marker may use the reserve, because an open transaction holds back readers and compaction.
+    fn room_for_marker(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
+        match self.room_here(in_sync, bytes, cx) {
+            Err(Error::DiskFull) if cx.outside.fill() == Fill::Reserve => {
+                uncommitted::room(self, bytes, cx)
+            }
+            room => room,
+        }
+    }
+
+    fn room_here(&self, in_sync: bool, bytes: u64, cx: &Cx<'_>) -> Result<Room> {
         check_leads(self, cx.node)?;
         self.check_health()?;
         // Check the minimum ISR before the append. Otherwise each retry would add the record again.

@@ -85,6 +85,13 @@ pub(crate) fn say_start(replica: &Replica, cx: &mut Cx<'_>) {
     }
 }
 
+/// The leader has committed this log start, by an entry that this follower has no room to reach.
+pub(crate) fn follow_start(replica: &mut Replica, start: Offset, cx: &mut Cx<'_>) {
+    if replica.check_health().is_ok() {
+        start_moved(replica, start.min(replica.partition.high_watermark()), cx);
+    }
+}
+
 pub(super) fn tell_readers(replica: &Replica, isolation: Isolation, bytes: u64, cx: &mut Cx<'_>) {
     if !replica.readers.is_empty() {
         cx.tell(News::Readable(isolation, bytes));

@@ -1,9 +1,10 @@
 //! Carries out what consensus puts out: appends, commits, changes of leader and of members.
 
 use corelog_base::{Entry, GroupId, HardState, LeaderEpoch, Offset, ProducerId};
-use corelog_consensus::{Configuration, In, Out, Role};
+use corelog_consensus::{Configuration, In, Out, PeerMessage, Role};
 use corelog_log::{Error, Kind};
 
+use super::full_disk;
 use super::lifecycle::publish;
 use super::repairs::repair;
 use super::shard::Shard;
@@ -42,7 +43,7 @@ fn take_out(shard: &mut Shard, out: Out, fx: &mut Effects) {
             entries,
             hard_state,
         } => append(shard, group, entries, hard_state, fx),
-        Out::Send { to, message } => fx.peers.push((to, shard.replication.with_strain(message))),
+        Out::Send { to, message } => fx.peers.push((to, annotate(shard, message))),
         Out::Committed { group, entries, .. } if group == GroupId::METADATA => {
             metadata_committed(shard, &entries, fx);
         }
@@ -106,6 +107,12 @@ fn take_out(shard: &mut Shard, out: Out, fx: &mut Effects) {
     }
 }
 
+/// Adds what consensus doesn't know.
+fn annotate(shard: &Shard, mut message: PeerMessage) -> PeerMessage {
+    full_disk::tell(shard, &mut message);
+    shard.replication.with_strain(message)
+}
+
 fn append(
     shard: &mut Shard,
     group: GroupId,
@@ -146,6 +153,10 @@ fn take_repair_news(shard: &mut Shard, out: Out, fx: &mut Effects) {
             forgot,
             beginning,
         } => {
+            // The new log needs space before the old one goes.
+            if !forgot.is_state() {
+                full_disk::trim(shard, group, beginning.start.offset, fx);
+            }
             let job = InstallSnapshotJob {
                 group,
                 number,
