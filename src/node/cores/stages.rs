@@ -382,7 +382,9 @@ async fn register(broker: &Broker, plan: &Plan) -> Result<(), String> {
     let is_alone = plan.voters.iter().all(|voter| voter.node == plan.node.id);
     let done = loop {
         match broker.admin(request.clone(), REGISTER_WAIT_MAX).await {
-            Err(error @ (Error::TimedOut | Error::NotController { .. })) if !is_alone => {
+            Err(error @ (Error::TimedOut | Error::NotController { .. }))
+                if !is_alone || broker.stats().log.disk_full =>
+            {
                 tracing::info!("register this node again: {error}");
                 broker.runtime().sleep(REGISTER_EVERY).await;
             }
