@@ -29,6 +29,7 @@ use crate::data_dir::empty_folders::remove_empty_topic_folders;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::lock;
 use crate::data_dir::placement::unshare;
+use crate::data_dir::space::repeat_step;
 use crate::end::End;
 use crate::host::checks::{
     check_host, hold_if_free, hold_ports, place_cores, segment_files_max, wait_for_http_port,
@@ -62,14 +63,14 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
     let settings = &with_runtime(settings)?;
-    let descriptors = check_host(settings)?;
-    // Only the end of the process gives the lock back, because a write may still hang on another thread.
-    let _lock = ManuallyDrop::new(lock(&settings.data)?);
-    let _latency = LatencyHold::take(settings.latency)?;
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
+    let descriptors = runtime.block_on(repeat_step(|| check_host(settings)))?;
+    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    let _lock = ManuallyDrop::new(runtime.block_on(repeat_step(|| lock(&settings.data)))?);
+    let _latency = LatencyHold::take(settings.latency)?;
     let served = runtime.block_on(async {
         let (rt, process) = (
             Runtime::housekeeping(),

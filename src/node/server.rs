@@ -22,11 +22,11 @@ use crate::cores::findings::Reporter;
 use crate::cores::plan::Plan;
 use crate::cores::startup_status::tell_status;
 use crate::cores::supervisor::Supervisor;
-use crate::data_dir::identity::{DirState, Identity, is_placed, read_state};
+use crate::data_dir::identity::{DirState, Identity, read_state};
 use crate::data_dir::member::{Member, replicas};
-use crate::data_dir::removal;
+use crate::data_dir::{removal, space};
 use crate::end::End;
-use crate::host::checks::{check_space, core_ports};
+use crate::host::checks::core_ports;
 use crate::host::default_ports;
 use crate::host::machine::Machine;
 use crate::host::memory::Limits;
@@ -84,7 +84,7 @@ impl<'a> Server<'a> {
         })
     }
 
-    /// What comes of this part of the start, unless a signal ends the node first.
+    /// What comes of this part of the start, unless a signal ends the node first. A full disk is waited out.
     async fn unless_stopped<O>(
         &self,
         part: impl Future<Output = Result<O, End>>,
@@ -93,7 +93,25 @@ impl<'a> Server<'a> {
             self.machine.stop_signal().await;
             Err(End::Failed("stopped while starting".into()))
         };
+        let part = async {
+            match part.await {
+                Err(End::Failed(why)) if space::is_lack_of_space(&why) => {
+                    Err(self.start_again(&why).await)
+                }
+                done => done,
+            }
+        };
         or(part, stopped).await
+    }
+
+    /// A part of the start has met a full disk, and has not waited by itself. After a failed flush nobody knows what the
+    /// disk holds, so this process becomes a new one, as after a kill. Returns only if that fails.
+    async fn start_again(&self, why: &str) -> End {
+        space::pause(self.rt, self.board, why).await;
+        let error = self.machine.restart().await;
+        End::Failed(format!(
+            "{why}. The node could not start again by itself: {error}"
+        ))
     }
 
     /// All that happens before a core runs.
@@ -112,7 +130,7 @@ impl<'a> Server<'a> {
             cores,
             &vec![cores; bootstrap::others(settings, &past)],
         )?;
-        check_disk(rt, settings, cores).await?;
+        space::wait_for_first_start(rt, self.board, settings, cores).await?;
         if let Some(process) = self.process {
             process.probe_disk(settings).await?;
         }
@@ -327,16 +345,6 @@ async fn state_unless_removed(rt: &Runtime, settings: &Settings) -> Result<DirSt
         }
         past => Ok(past),
     }
-}
-
-/// Whether the disk has room for a first start.
-async fn check_disk(rt: &Runtime, settings: &Settings, cores: u16) -> Result<(), String> {
-    if is_placed(rt, &settings.data).await {
-        return Ok(());
-    }
-    let space = rt.space(&settings.data).await;
-    let space = space.map_err(|e| format!("look at the free space: {e}"))?;
-    check_space(settings, cores, space.free_bytes)
 }
 
 fn plan(

@@ -314,7 +314,13 @@ impl SimNode {
 /// The data directory is there before the node, as a mount point is.
 async fn mount(rt: &Runtime) -> io::Result<()> {
     rt.create_dir_all(DIR.as_ref()).await?;
-    rt.sync_dir("/".as_ref()).await
+    // A mount point takes no space of the disk that is mounted there.
+    loop {
+        match rt.sync_dir("/".as_ref()).await {
+            Err(error) if corelog_log::is_full(&error) => {}
+            flushed => return flushed,
+        }
+    }
 }
 
 /// One life of a node.

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId};
-use corelog_log::{JournalId, Scan, is_full};
+use corelog_log::{JournalId, Scan};
 use corelog_rt::Runtime;
 
 use crate::cores::plan::Plan;
@@ -14,6 +13,7 @@ use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
 use crate::data_dir::identity::RESTORE;
 use crate::data_dir::placement::{Placement, journals};
 use crate::data_dir::power_loss::Power;
+use crate::data_dir::space;
 use crate::figures::Sample;
 use crate::host::machine::Machine;
 use crate::membership::reclamation;
@@ -22,9 +22,6 @@ use crate::membership::reclamation;
 const CHANNEL_MAX: usize = 64;
 /// Samples under way, of each core: those of several seconds.
 const SAMPLES_MAX: usize = 16;
-
-/// Between two tries to write to a full disk.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The cores of a node that has been started.
 pub(crate) struct Supervisor<'a> {
@@ -132,7 +129,8 @@ impl<'a> Supervisor<'a> {
     }
 
     async fn commit(&self, placement: &Placement) -> Result<(), String> {
-        let committed = placement.commit(self.rt, &self.plan.dir).await;
+        let commit = async || placement.commit(self.rt, &self.plan.dir).await;
+        let committed = space::repeat(self.rt, "placement", commit).await;
         let path = self.plan.dir.join("placement");
         committed.map_err(|e| format!("write {}: {e}", path.display()))
     }
@@ -184,17 +182,10 @@ impl<'a> Supervisor<'a> {
 
     async fn open(&mut self, scan: Scan, placement: &Placement) -> Result<(), String> {
         let (dir, cores) = (&self.plan.dir, self.plan.node.cores);
-        let power = loop {
-            match Power::under(self.rt, &self.machine.boot_id(), dir).await {
-                // Without the note, nobody would hear of a loss of power.
-                Err(error) if is_full(&error) => {
-                    tracing::warn!("waits for space on the disk: {}: {error}", dir.display());
-                    self.rt.sleep(FULL_PAUSE).await;
-                }
-                Err(error) => return Err(format!("note the boot in {}: {error}", dir.display())),
-                Ok(power) => break power,
-            }
-        };
+        // Without the note, nobody would hear of a loss of power.
+        let note = async || Power::under(self.rt, &self.machine.boot_id(), dir).await;
+        let power = space::repeat(self.rt, "boot", note).await;
+        let power = power.map_err(|e| format!("note the boot in {}: {e}", dir.display()))?;
         let scanned = Scanned {
             incomplete: scan.is_incomplete(),
             is_known: placement.finished,

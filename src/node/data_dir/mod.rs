@@ -11,3 +11,4 @@ pub(crate) mod placement;
 pub(crate) mod power_loss;
 pub(crate) mod removal;
 pub(crate) mod sealed;
+pub(crate) mod space;

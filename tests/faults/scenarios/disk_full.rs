@@ -42,7 +42,7 @@ pub async fn disk_full(run: &mut Run) -> Result<(), String> {
     run.note("refusals", format!("{:?}", tally.refusals));
     run.note("rounds refused without inodes", tally.without_inodes);
     run.note("starts on a full disk", tally.starts);
-    run.note("starts refused without inodes", tally.refused_starts);
+    run.note("starts that waited for inodes", tally.waiting_starts);
     Ok(())
 }
 
@@ -52,7 +52,7 @@ struct Tally {
     refusals: BTreeMap<String, u64>,
     without_inodes: u64,
     starts: u64,
-    refused_starts: u64,
+    waiting_starts: u64,
 }
 
 async fn epoch(
@@ -132,19 +132,7 @@ async fn round(
     if killed {
         bench.fault("kill");
         broker.kill();
-        broker = match setup.serve().await {
-            Ok((broker, _)) => {
-                tally.starts += 1;
-                broker
-            }
-            // A start makes files: without an inode it is refused in so many words.
-            Err(why) if inodes == Inodes::Few && why.contains("No space left on device") => {
-                tally.refused_starts += 1;
-                give_back(&filler)?;
-                setup.serve().await?.0
-            }
-            Err(why) => return Err(why),
-        };
+        broker = start(setup, inodes, &filler, tally).await?;
         bench.read_whole().await.map_err(failed)?;
     }
     pause(run.between(Duration::ZERO, Duration::from_millis(500))).await;
@@ -159,6 +147,33 @@ async fn round(
     }
     bench.read_whole().await.map_err(failed)?;
     Ok(broker)
+}
+
+/// A start may have to make files. Without an inode it says so, and goes on by itself once there is one.
+async fn start(
+    setup: &Setup,
+    inodes: Inodes,
+    filler: &Path,
+    tally: &mut Tally,
+) -> Result<Broker, String> {
+    let waits = || {
+        let log = std::fs::read_to_string(&setup.log).unwrap_or_default();
+        log.matches("the start waits for space").count()
+    };
+    let before = waits();
+    let mut serving = std::pin::pin!(setup.serve());
+    tally.starts += 1;
+    while inodes == Inodes::Few {
+        if let Ok(served) = tokio::time::timeout(Duration::from_millis(100), &mut serving).await {
+            return Ok(served?.0);
+        }
+        if waits() > before {
+            tally.waiting_starts += 1;
+            give_back(filler)?;
+            break;
+        }
+    }
+    Ok(serving.await?.0)
 }
 
 fn give_back(filler: &Path) -> Result<(), String> {

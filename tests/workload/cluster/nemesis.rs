@@ -121,13 +121,11 @@ pub(super) fn inflict(bed: &dyn Checker, node: &Node, fault: Fault) {
         }
         Fault::FullDisk(least, most) => {
             let free_bytes = draw(least, most) << 19;
-            repeat(bed, node, 1000, move |node| {
-                node.host.disk(|disk| disk.shrink(free_bytes))
-            });
+            repeat(bed, node, 1000, move |node| take_space(node, free_bytes));
         }
         Fault::SmallDisk(least, most) => {
             let free_bytes = draw(least, most) << 10;
-            node.host.disk(|disk| disk.shrink(free_bytes));
+            take_space(node, free_bytes);
         }
         Fault::SlowNetwork(least, most) => {
             let (pace, own) = (draw(least, most) << 10, node.host.index());
@@ -149,6 +147,14 @@ pub(super) fn inflict(bed: &dyn Checker, node: &Node, fault: Fault) {
         | Fault::CutOffOneWay
         | Fault::CutOff => harm_links(bed, node, fault),
     }
+}
+
+/// Another program takes all but so many bytes. With its files, the file system is large enough for a node.
+fn take_space(node: &Node, free_bytes: u64) {
+    node.host.disk(|disk| {
+        disk.shrink(free_bytes);
+        disk.faults.foreign_bytes = disk.faults.foreign_bytes.max(2 << 20);
+    });
 }
 
 /// Ends a fault that lasts. That of a link heals all links.

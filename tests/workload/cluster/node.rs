@@ -80,12 +80,7 @@ impl Past {
     fn note_end(&mut self, host: &Host, stage: &Stage, is_guarded: bool) {
         match stage {
             Stage::Exited(Err(End::Failed(why))) => {
-                let is_full = host.disk(|disk| disk.faults.capacity_bytes.is_some());
-                assert!(
-                    !is_guarded || is_full && why.contains("No space left"),
-                    "node {} exits: {why}",
-                    host.index()
-                );
+                assert!(!is_guarded, "node {} exits: {why}", host.index());
                 self.failures.push(why.clone());
             }
             Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) => {

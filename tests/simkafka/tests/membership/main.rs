@@ -2,6 +2,7 @@
 
 mod addresses;
 mod forming;
+mod full_disk;
 mod joining;
 mod replacing;
 mod restoring;
