@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use corelog_base::{
-    EntryKind, GroupId, LeaderEpoch, Monotonic, NodeId, Offset, ProducerId, TimestampMs,
+    EntryKind, GroupId, LeaderEpoch, Monotonic, NodeId, Offset, ProducerEpoch, ProducerId,
+    TimestampMs,
 };
 use corelog_cluster::Record;
 use corelog_consensus::{In, Role};
 use corelog_log::Kind;
-use corelog_partition::{Aborted, Origin, Partition};
-use corelog_record::BatchHeader;
+use corelog_partition::{Aborted, MarkerEpoch, Origin, Partition};
+use corelog_record::{BatchHeader, EndMarker};
 
 use super::testing::{Bench, NODE, NOW, batch, transactional};
 use super::upkeep::Round;
@@ -22,6 +23,7 @@ use super::{
 use crate::Error;
 use crate::api::{Isolation, Leadership, Produced, Source};
 use crate::items::FetchItem;
+use crate::items::MarkerItem;
 use crate::job::{IdsJob, Job, Part};
 use crate::visits::ItemId;
 
@@ -486,4 +488,23 @@ fn a_partition_that_failed_keeps_no_start_waiting() {
     bench.lead();
     let answers = told(bench.append(batch(0, 5, 0)));
     assert_eq!(answers, [(item(0), Err(Error::Storage("a disk".into())))]);
+}
+
+#[test]
+fn a_marker_may_use_the_reserve() {
+    let mut bench = Bench::new(1);
+    bench.lead();
+    bench.core.refuses.set(Some(Kind::DiskFull));
+    let item = MarkerItem {
+        group: bench.replica.assigned.group,
+        producer: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        marker: EndMarker {
+            committed: false,
+            coordinator_epoch: 0,
+        },
+        rule: MarkerEpoch::AtLeast,
+    };
+    bench.step(|replica, cx| replica.end(&item, Appender::Nobody, cx));
+    assert_eq!(bench.proposed(), [EntryKind::Batch]);
 }
