@@ -28,6 +28,7 @@ mod process;
 mod security;
 mod server;
 mod service;
+mod space;
 
 pub use config::{
     CoreChoice, Explained, Flags, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources,

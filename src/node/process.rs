@@ -29,7 +29,6 @@ use crate::data_dir::empty_folders::remove_empty_topic_folders;
 use crate::data_dir::foreign::check_owner;
 use crate::data_dir::identity::lock;
 use crate::data_dir::placement::unshare;
-use crate::data_dir::space::repeat_step;
 use crate::end::End;
 use crate::host::checks::{
     check_host, hold_if_free, hold_ports, place_cores, segment_files_max, wait_for_http_port,
@@ -45,6 +44,7 @@ use crate::host::systemd::Systemd;
 use crate::metrics_listener::open_metrics;
 use crate::security::start::leave;
 use crate::server::Server;
+use crate::space::repeat_step;
 
 /// How long memory that was freed is kept for the next allocation.
 const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ use crate::cores::startup_status::tell_status;
 use crate::cores::supervisor::Supervisor;
 use crate::data_dir::identity::{DirState, Identity, read_state};
 use crate::data_dir::member::{Member, replicas};
-use crate::data_dir::{removal, space};
+use crate::data_dir::removal;
 use crate::end::End;
 use crate::host::checks::core_ports;
 use crate::host::default_ports;
@@ -41,6 +41,7 @@ use crate::membership::{bootstrap, discovery, duplicate, metadata_link, split_br
 use crate::process::Process;
 use crate::security::start::{self as security, Security};
 use crate::service::attend_cores;
+use crate::space;
 
 /// A drain that takes longer ends the process all the same: what is acknowledged is on disk.
 const DRAIN_MAX: Duration = Duration::from_secs(60);

@@ -13,10 +13,10 @@ use crate::cores::stages::{Channels, CoreStats, Order, Report, Scanned};
 use crate::data_dir::identity::RESTORE;
 use crate::data_dir::placement::{Placement, journals};
 use crate::data_dir::power_loss::Power;
-use crate::data_dir::space;
 use crate::figures::Sample;
 use crate::host::machine::Machine;
 use crate::membership::reclamation;
+use crate::space;
 
 /// Orders and reports under way; a core has one of each, and statistics once a second.
 const CHANNEL_MAX: usize = 64;

@@ -11,4 +11,3 @@ pub(crate) mod placement;
 pub(crate) mod power_loss;
 pub(crate) mod removal;
 pub(crate) mod sealed;
-pub(crate) mod space;

@@ -7,8 +7,8 @@ use corelog_front::http::Board;
 use corelog_log::is_full;
 use corelog_rt::Runtime;
 
-use super::identity::is_placed;
 use crate::config::Settings;
+use crate::data_dir::identity::is_placed;
 use crate::host::checks::check_space;
 
 /// Between two tries of one write, and of a whole start.
