@@ -44,6 +44,7 @@ use crate::host::systemd::Systemd;
 use crate::metrics_listener::open_metrics;
 use crate::security::start::leave;
 use crate::server::Server;
+use crate::space::repeat_step;
 
 /// How long memory that was freed is kept for the next allocation.
 const FREED_MEMORY_KEPT: Duration = Duration::from_secs(10);
@@ -62,14 +63,14 @@ pub fn serve(settings: &Settings) -> Result<(), End> {
     corelog_rt::keep_freed_memory(FREED_MEMORY_KEPT);
     check_owner(&settings.data)?;
     let settings = &with_runtime(settings)?;
-    let descriptors = check_host(settings)?;
-    // Only the end of the process gives the lock back, because a write may still hang on another thread.
-    let _lock = ManuallyDrop::new(lock(&settings.data)?);
-    let _latency = LatencyHold::take(settings.latency)?;
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default());
     let runtime = runtime.map_err(|e| format!("start the housekeeping thread: {e}"))?;
+    let descriptors = runtime.block_on(repeat_step(|| check_host(settings)))?;
+    // Only the end of the process gives the lock back, because a write may still hang on another thread.
+    let _lock = ManuallyDrop::new(runtime.block_on(repeat_step(|| lock(&settings.data)))?);
+    let _latency = LatencyHold::take(settings.latency)?;
     let served = runtime.block_on(async {
         let (rt, process) = (
             Runtime::housekeeping(),

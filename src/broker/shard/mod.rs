@@ -19,6 +19,7 @@ mod access;
 mod checkpoints;
 pub(crate) mod clocks;
 mod fetch_waits;
+pub(crate) mod full_disk;
 
 pub(crate) mod lifecycle;
 mod log_events;

@@ -3,6 +3,7 @@
 mod addresses;
 mod clocks;
 mod forming;
+mod full_disk;
 mod joining;
 mod large_batches;
 mod offsets;
