@@ -68,6 +68,14 @@ impl Error {
         self.source.as_ref().is_some_and(is_lost)
     }
 
+    /// Names the failure that has fenced the log.
+    pub(crate) fn fenced(context: &'static str, why: &str) -> Self {
+        Self {
+            source: Some(io::Error::other(format!("{}: {why}", Kind::Fenced))),
+            ..Self::new(Kind::Fenced, context)
+        }
+    }
+
     /// An I/O error; out of space becomes `DiskFull`.
     pub(crate) fn io(context: &'static str, path: &Path, source: io::Error) -> Self {
         let kind = if is_full(&source) {

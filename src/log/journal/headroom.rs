@@ -17,7 +17,7 @@ pub(crate) enum Purpose {
     Control = 1,
     /// See `settle/last_segment.rs`.
     Loan = 2,
-    /// Batches that were accepted, and behind which a log start or a vote waits.
+    /// Batches, whether new or taken along by a log start or a vote.
     Records = 3,
 }
 
@@ -28,6 +28,15 @@ impl Journal {
         self.files
             .back()
             .is_some_and(|f| f.used + bytes <= f.prewritten)
+    }
+
+    /// Whether a release can carry so many bytes without a new block.
+    pub(crate) fn can_carry(&self, bytes: u64) -> bool {
+        self.has_headroom(bytes, Purpose::Control)
+            || self
+                .free
+                .first()
+                .is_some_and(|f| self.open_bytes_with(bytes) <= f.prewritten)
     }
 
     fn bytes_left_by(&self, purpose: Purpose) -> u64 {

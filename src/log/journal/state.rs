@@ -15,6 +15,7 @@ use corelog_rt::{AlignedBuf, File};
 use super::extension::{Extension, FrameSizes};
 use super::frame::{Builder, FLAG_CLOSING, FLAG_SEAL, MetadataBefore, Row, Stamp};
 use super::growth::Allowance;
+use super::headroom::Purpose;
 use super::intake::Item;
 use super::last_directory::LastDirectory;
 use super::unflushed_frames::Unflushed;
@@ -190,11 +191,13 @@ impl Journal {
     /// carried, so that a file can always be released.
     pub(crate) fn has_room(&self, data: u64) -> bool {
         if !self.free.is_empty() {
-            return true;
+            // The frame may have to do with the start of the free file.
+            return self.open.is_none() || self.open_bytes_with(data) <= self.first_bytes() / 8 * 5;
         }
         let bytes = self.frame_bytes_max().max(data + SLACK_BYTES);
         let end = |f: &JournalFile| self.file_bytes().max(f.prewritten) / 8 * 5;
         self.files.back().is_some_and(|f| f.used + bytes <= end(f))
+            && self.has_headroom(data, Purpose::Records)
     }
 
     /// The frame that is being filled, if `data` more bytes fit into it.

@@ -94,6 +94,16 @@ impl Core {
         all
     }
 
+    /// At most so much is still needed from frames up to `sequence`.
+    fn bytes_to_carry(&self, sequence: u64) -> u64 {
+        let live = self
+            .groups
+            .values()
+            .filter(|g| !g.removed)
+            .flat_map(|group| live_upto(group, sequence));
+        count(self.groups.len()) * RECORD_BYTES + live.map(memory_of).sum::<u64>()
+    }
+
     /// Queues everything that is still needed from frames up to `sequence` to be written again.
     fn carry(&mut self, sequence: u64) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
@@ -166,6 +176,10 @@ async fn release(log: &Log, sequence: u64) {
     }
     if log.with(|c| c.disk.is_settle_stalled() || c.disk.is_fenced()) {
         return;
+    }
+    // A frame that waits for space would hold up whatever frees some.
+    if log.with(|c| c.disk.is_exhausted() && !c.journal.can_carry(c.bytes_to_carry(sequence))) {
+        return log.wake.release.notified().await;
     }
     let Some(flushed) = log.with(|c| {
         c.carry(sequence);

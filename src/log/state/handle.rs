@@ -134,10 +134,10 @@ impl Log {
             self.wake.monitor.notify();
             self.journal_gate.close().await;
             self.with(|c| c.close_files());
-            match self.with(|c| (c.disk.is_fenced(), c.disk.abandoned)) {
-                (true, true) => Err(Error::new(Kind::DiskFull, "close log")),
-                (true, false) => Err(Error::new(Kind::Fenced, "close log")),
-                (false, _) => Ok(()),
+            match self.with(|c| (c.disk.fenced.clone(), c.disk.abandoned)) {
+                (Some(_), true) => Err(Error::new(Kind::DiskFull, "close log")),
+                (Some(why), false) => Err(Error::fenced("close log", &why)),
+                (None, _) => Ok(()),
             }
         })
     }
