@@ -38,7 +38,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How long a request waits for a controller quorum. An election takes about a second.
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long failed reads for a lease are repeated.
-const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
+const LEASE_WAIT_MAX: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Whether the nodes that have not answered yet need not be waited for.

@@ -91,6 +91,7 @@ fn a_copy_that_a_damaged_journal_may_have_had_is_not_just_missing() {
         groups: BTreeMap::new(),
         is_incomplete: false,
         unsettled_bytes: 0,
+        is_forked: false,
     };
     let damaged = |remains: &Remains| {
         let left = remains.list().into_iter().map(|left| left.is_corrupt);
@@ -163,6 +164,7 @@ fn a_log_that_the_metadata_has_not_heard_of_is_kept_and_frees_its_group_id() {
             groups: BTreeMap::from([(GROUP, found())]),
             is_incomplete: false,
             unsettled_bytes: 0,
+            is_forked: false,
         };
         let logs = [log];
         let written = remains.write(&logs, (ClusterId([6; 16]), me), NOW).await;

@@ -163,7 +163,10 @@ async fn start(
     let before = waits();
     let mut serving = std::pin::pin!(setup.serve());
     tally.starts += 1;
-    while inodes == Inodes::Few {
+    if inodes != Inodes::Few {
+        return Ok(serving.await?.0);
+    }
+    loop {
         if let Ok(served) = tokio::time::timeout(Duration::from_millis(100), &mut serving).await {
             return Ok(served?.0);
         }
