@@ -57,6 +57,8 @@ pub(crate) struct Allowance {
     pub(super) held_files: u64,
     /// A trim waits for a part of the headroom.
     pub(super) is_asked_to_lend: bool,
+    /// How long the next frame needs the free file to be; 0 if any length will do.
+    pub(super) wanted_bytes: u64,
     /// The grower is at work.
     pub(super) grows: bool,
 }
@@ -69,6 +71,7 @@ impl Allowance {
             is_short: false,
             has_refused: false,
             held_files: 0,
+            wanted_bytes: 0,
             is_asked_to_lend: false,
             grows: false,
         }
@@ -191,7 +194,8 @@ impl Journal {
             let keep = (f.used + ahead).next_multiple_of(1 << 20);
             (keep.max(file_bytes), f)
         });
-        let free = self.free.iter_mut().map(|f| (file_bytes, f));
+        let free_bytes = file_bytes.max(self.room.wanted_bytes);
+        let free = self.free.iter_mut().map(|f| (free_bytes, f));
         let (to, file) = free
             .chain(current)
             .find(|(keep, file)| file.prewritten > *keep)?;
@@ -205,6 +209,10 @@ impl Journal {
 
     /// The file that is being filled, and the next one, are prewritten ahead of use. Large frames do without.
     fn extend(&self) -> Option<Grow> {
+        let wanted = self.room.wanted_bytes;
+        if let Some(free) = self.free.first().filter(|f| f.prewritten < wanted) {
+            return Some(self.extend_to(free, wanted));
+        }
         let waiting = self.waiting_bytes();
         if self.extension.is_some() || self.may_extend(waiting) {
             return None;

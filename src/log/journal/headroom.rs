@@ -30,6 +30,19 @@ impl Journal {
             .is_some_and(|f| f.used + bytes <= f.prewritten)
     }
 
+    /// Whether the free file has blocks for a large entry, and for the headroom behind it. If not, the grower adds them
+    /// while the entry waits in the backlog, where others can overtake it.
+    pub(super) fn prepare_for(&mut self, data: u64) -> bool {
+        let Some(free) = self.free.first() else {
+            return false;
+        };
+        let bytes = self.open_bytes_with(data) + self.first_bytes() / 8 * 3;
+        self.room.wanted_bytes = bytes
+            .next_multiple_of(u64::from(free.file.alignment()))
+            .min(self.options.file_bytes);
+        free.prewritten >= self.room.wanted_bytes
+    }
+
     /// Whether a release can carry so many bytes without a new block.
     pub(crate) fn can_carry(&self, bytes: u64) -> bool {
         self.has_headroom(bytes, Purpose::Control)

@@ -189,10 +189,11 @@ impl Journal {
     /// Whether a new entry of `data` bytes may go into the frame that is being filled; what is
     /// carried always may. New entries do not fill the last file: the rest of it is for what is
     /// carried, so that a file can always be released.
-    pub(crate) fn has_room(&self, data: u64) -> bool {
+    pub(crate) fn has_room(&mut self, data: u64) -> bool {
         if !self.free.is_empty() {
             // The frame may have to do with the start of the free file.
-            return self.open.is_none() || self.open_bytes_with(data) <= self.first_bytes() / 8 * 5;
+            return self.open_bytes_with(data) <= self.first_bytes() / 8 * 5
+                || self.open.is_none() && self.prepare_for(data);
         }
         let bytes = self.frame_bytes_max().max(data + SLACK_BYTES);
         let end = |f: &JournalFile| self.file_bytes().max(f.prewritten) / 8 * 5;
@@ -297,7 +298,12 @@ impl Journal {
         // A frame that is larger than a file has one of its own.
         let full = current.is_none_or(|f| f.used > 0 && f.used + bytes > end(f))
             || self.is_corrupt(current);
-        if full && !self.free.is_empty() {
+        // A short disk may have no blocks to make the free file long enough.
+        let stays = self.is_short()
+            && !self.is_corrupt(current)
+            && current.is_some_and(|f| f.used + bytes <= f.prewritten)
+            && self.free.first().is_some_and(|f| f.prewritten < bytes);
+        if full && !stays && !self.free.is_empty() {
             let mut file = self.free.remove(0);
             file.used = 0;
             file.first_sequence = 0;
@@ -348,6 +354,7 @@ impl Journal {
         file.last_sequence = sequence;
         let attached = std::mem::take(&mut self.attached);
         let handle = file.file.clone();
+        self.room.wanted_bytes = 0;
         self.sealed = is_seal;
         self.seal_now = false;
         self.in_flight = true;

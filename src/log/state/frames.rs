@@ -23,7 +23,7 @@ pub(super) enum Lane {
 }
 
 impl Lane {
-    fn has_room(self, journal: &Journal, bytes: u64) -> bool {
+    fn has_room(self, journal: &mut Journal, bytes: u64) -> bool {
         match self {
             Self::Backlog => journal.has_room(bytes),
             Self::Carried => true,
@@ -132,7 +132,7 @@ impl Core {
         };
         let data = &tail.entry.data;
         let bytes = tail.place.map_or(data.len(), |place| place.bytes(data));
-        if !lane.has_room(&self.journal, count(bytes)) {
+        if !lane.has_room(&mut self.journal, count(bytes)) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(bytes) else {
@@ -182,7 +182,7 @@ impl Core {
         };
         let record = state.record();
         let data = record.encode();
-        if !lane.has_room(&self.journal, count(data.len())) {
+        if !lane.has_room(&mut self.journal, count(data.len())) {
             return false;
         }
         let Some(builder) = self.journal.frame_for(data.len()) else {
