@@ -37,7 +37,9 @@ impl Consensus {
         // The log of a replica without its state may be of another history, until the leader has matched it.
         let log = &raft.raft_log;
         let is_matched = m.commit >= log.committed && log.match_term(m.commit, m.commit_term);
-        let is_same = is_matched || !engine.lost_state.forgot.is_state();
+        let lost = &engine.lost_state;
+        let may_match = !lost.is_forked && lost.forgot != crate::StateLoss::Everything;
+        let is_same = is_matched && may_match || !lost.forgot.is_state();
         (follows && is_same && !engine.contradiction.refuses(m.from)).then_some(start)
     }
 

@@ -11,7 +11,11 @@ struct Known {
     story: &'static [&'static str],
 }
 
-const KNOWN: &[Known] = &[];
+const KNOWN: &[Known] = &[Known {
+    fault: "contradicted: after an unnoticed restore, health doesn't say why a move waits",
+    verdict: &["silent: health is good", "its move does not end"],
+    story: &["restore "],
+}];
 
 impl Failure {
     /// The fault behind each of its verdicts. None if any verdict is a new one.

@@ -75,7 +75,8 @@ pub(crate) async fn run(core: &impl Driver, job: &RepairBatchesJob) {
             core.repair(|cx| restore(cx, job, fetched.into_values().collect()));
             break;
         }
-        if job.is_only_voter {
+        // A learner may have them, and may not answer while this node starts.
+        if job.is_only_voter && (job.others.is_empty() || tries >= 3 * TRIES_MAX) {
             give_up(core, job, &partition).await;
             break;
         }

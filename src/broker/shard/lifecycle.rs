@@ -321,7 +321,9 @@ fn start_placed(
     }
     if let Some(found) = found.as_ref().filter(|_| case == Case::Corrupt) {
         // The only replica of a coordinator's partition gets a new log instead.
-        let is_intact = shard.boot.directory(placed.me.id, topic) == Directory::Intact;
+        let directory = shard.boot.directory(placed.me.id, topic);
+        let is_intact = directory == Directory::Intact
+            || directory == Directory::Unflushed && placed.others.is_empty();
         let may_go_on = is_intact && !(is_coordinated && copies == 1);
         repair(shard, fx, |cx| batches::start(cx, placed, found, may_go_on));
     }

@@ -19,6 +19,7 @@ pub(super) fn take_corrupt_batches(group: &mut RestoredGroup, kept: &mut Scanned
         .filter_map(|(_, p)| p.as_ref())
         .any(is_lost)
     {
+        forget_sealed_places(kept);
         return;
     }
     let is_repairable = group.corruption.is_empty() && follows_map(group, kept);
@@ -53,6 +54,19 @@ pub(super) fn take_corrupt_batches(group: &mut RestoredGroup, kept: &mut Scanned
     // Where entries are lost, nobody knows what a file without a map holds.
     kept.orphans.clear();
     kept.replaced.clear();
+}
+
+/// A segment whose file was lost is sealed before the entries that were placed in it. Those whose data the journal has go
+/// to the next one.
+fn forget_sealed_places(kept: &mut ScannedGroup) {
+    let Some(map) = kept.newest.as_deref() else {
+        return;
+    };
+    for (_, place) in &mut kept.places {
+        place.take_if(|at| {
+            at.base_offset < map.base_offset || at.base_offset == map.base_offset && map.sealed
+        });
+    }
 }
 
 /// Whether all placed entries lie back to back behind the end of the newest map.
