@@ -89,11 +89,13 @@ impl Opened {
         let metadata = setup.share.group(GroupId::METADATA);
         let metadata = metadata.map(|found| Box::new(found.clone()));
         let (dir, disk_reserve_bytes) = (setup.log.dir.clone(), setup.log.disk_reserve_bytes);
+        let clock = clock_file::load(&rt, &dir).await;
         let source = CheckpointSource::default();
         let checkpoints = Box::new(source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
+        // Nothing may be awaited from here to `attach`, because the log starts to settle at the first await.
         let site = Site {
-            clock: clock_file::load(&rt, &dir).await,
+            clock,
             rt: rt.clone(),
             log: log.clone(),
             node: setup.node,
@@ -348,3 +350,7 @@ async fn run(plan: EntriesPlan, log: &Log) -> Result<Vec<corelog_base::Entry>, U
     let read = plan.run(log).await;
     read.map_err(|error| Unread::Corrupt(error.to_string()))
 }
+
+#[cfg(test)]
+#[path = "start_test.rs"]
+mod tests;

@@ -36,7 +36,11 @@ impl Clone for CheckpointSource {
 
 impl Checkpoints for CheckpointSource {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
-        let shard = self.0.with(|shard| shard.clone())?.upgrade()?;
+        // Without an answer the log settles new entries under its old checkpoint. The next start would not know their
+        // transactions, and would serve their records as committed.
+        let shard = self.0.with(|shard| shard.clone());
+        let shard = shard.expect("the shard is attached before the log settles");
+        let shard = shard.upgrade()?;
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
             Err(_) => shard.boot.checkpoint(group, shard.site.log.stamp()),

@@ -1,0 +1,110 @@
+//! The log settles while its core starts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use corelog_base::{
+    CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Offset, PartitionIndex,
+    ProducerEpoch, ProducerId, Term, TimestampMs,
+};
+use corelog_cluster::Local;
+use corelog_log::{GroupConfig, JournalId, Log, NoCheckpoints, Options, Share, scan};
+use corelog_partition::Producers;
+use corelog_record::{BatchBuilder, Codec, ProducerState};
+use corelog_sim::{Options as SimOptions, Sim};
+
+use crate::core::testing::{NODE, TOPIC, member};
+use crate::core::{NoPeers, Opened, Setup, lanes};
+
+const GROUP: GroupId = GroupId(100);
+const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
+
+/// Leaves the first record of a transaction in the journal, as a committed entry.
+async fn write_open_transaction(log: Log) {
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.stamp(Offset(0), LeaderEpoch(1));
+    batch.transactional().producer(ProducerState {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        base_sequence: 0,
+    });
+    batch.push(NOW, None, None, &[]).unwrap();
+    let entry = Entry {
+        index: LogIndex(1),
+        term: Term(1),
+        kind: EntryKind::Batch,
+        base_offset: Offset(0),
+        next_offset: Offset(1),
+        data: batch.finish().freeze(),
+    };
+    let hard_state = HardState {
+        term: entry.term,
+        vote: 0,
+        commit: entry.index,
+    };
+    let made = log.create_group(GROUP, TOPIC, PartitionIndex(0), GroupConfig::default());
+    made.unwrap();
+    log.append(GROUP, vec![entry], Some(hard_state)).unwrap();
+    assert!(log.flush().await);
+    log.close().await.unwrap();
+}
+
+/// The log settles each committed entry at once.
+fn setup(options: Options, share: Share) -> Setup {
+    Setup {
+        node: NODE,
+        cores: 1,
+        seed: 5,
+        log: Options {
+            settle_bytes: 1,
+            ..options
+        },
+        share,
+        mesh: lanes(1, 1).remove(0),
+        peers: Box::new(NoPeers),
+        local: Arc::new(Local::new(NODE)),
+        metadata_voters: vec![member(1)],
+        metadata_learners: Vec::new(),
+        is_replaced: false,
+        lost_power: false,
+        scan_incomplete: false,
+        metadata_expected: false,
+    }
+}
+
+#[test]
+fn a_transaction_that_is_settled_during_a_start_stays_open() {
+    let sim = Sim::new(7, SimOptions::default());
+    let host = sim.add_host();
+    let rt = host.runtime(CoreId(0));
+    sim.block_on(&host, async move {
+        let options = Options {
+            disk_reserve_bytes: 0,
+            ..Options::default()
+        };
+        rt.create_dir_all(&options.dir).await.unwrap();
+        let journals = [JournalId(1)];
+        let share = async |before: &[JournalId], epoch: u32| {
+            let scanned = scan(&rt, &options.dir, before).await.unwrap();
+            scanned.share_out(&journals, epoch, |_| CoreId(0)).remove(0)
+        };
+        let empty = share(&[], 1).await;
+        let log = Log::open(rt.clone(), options.clone(), empty, Box::new(NoCheckpoints));
+        write_open_transaction(log.await.unwrap()).await;
+
+        let before = share(&journals, 2).await;
+        assert_eq!(before.group(GROUP).unwrap().settled.index, LogIndex(0));
+        let opened = Opened::open(rt.clone(), setup(options.clone(), before));
+        let opened = opened.await.unwrap();
+        rt.sleep(Duration::from_secs(1)).await;
+        opened.here.log.close().await.unwrap();
+
+        let after = share(&journals, 3).await;
+        let found = after.group(GROUP).unwrap();
+        assert_eq!(found.settled.index, LogIndex(1));
+        let checkpoint = found.checkpoint.as_ref().unwrap();
+        let producers = Producers::restore(&checkpoint.data, NOW).unwrap();
+        assert_eq!(producers.first_unstable(), Some(Offset(0)));
+    });
+    sim.shut_down();
+}
