@@ -114,10 +114,17 @@ impl Leaders {
     }
 
     /// A node cannot be reached, and may come back as a follower. Its groups have no leader until one is announced,
-    /// except those that are `local`: consensus on this core knows their leaders.
-    pub(crate) fn lose_node(&mut self, node: NodeId, is_local: impl Fn(GroupId) -> bool) {
+    /// unless consensus on this core follows that leadership, and so will report its end.
+    ///
+    /// A replica on this core is not enough. It may have heard of the leader only by an announcement. If that leader
+    /// then restarts and nobody is elected, consensus has no change to report.
+    pub(crate) fn lose_node(
+        &mut self,
+        node: NodeId,
+        is_followed: impl Fn(GroupId, Leadership) -> bool,
+    ) {
         for (group, known) in &mut self.known {
-            if known.leader == Some(node) && !is_local(*group) {
+            if known.leader == Some(node) && !is_followed(*group, *known) {
                 known.leader = None;
                 self.changes.note();
             }

@@ -4,6 +4,8 @@
 //! `repair`. Start with `loops.rs` and `inbox.rs`, where all events come in, and `effects.rs`, where all results go out.
 
 mod announce;
+#[cfg(test)]
+mod announce_test;
 mod answer;
 pub(crate) mod bulletin;
 mod clock_file;

@@ -39,7 +39,7 @@ pub(crate) use leadership::suspend;
 pub(crate) use offsets::judge_offsets;
 pub(crate) use patience::{Patience, Starts};
 pub(crate) use read::{Named, ReadAside, Reader, Share};
-pub(crate) use replica::{Assignment, Replica, Replicas, followed, overhear};
+pub(crate) use replica::{Assignment, Replica, Replicas, elected, followed, overhear};
 pub(crate) use restore::{
     Kept, Restored, bound_producers, checkpoint_without, lead_read_only, lose_end,
 };

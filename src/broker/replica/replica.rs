@@ -30,6 +30,11 @@ impl Assignment {
     }
 }
 
+/// The leadership that consensus last reported to a replica. Announcements don't change it.
+pub(crate) fn elected(replica: &Replica) -> Leadership {
+    replica.leadership
+}
+
 /// The last leadership with a leader that a replica has heard of.
 pub(crate) fn followed(replica: &Replica) -> Leadership {
     replica.followed

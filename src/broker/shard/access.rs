@@ -15,6 +15,7 @@ use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted, Lease};
 #[cfg(test)]
 use crate::replica::condition::Conditions;
+use crate::replica::elected;
 use crate::report::{DiskReport, Report};
 use crate::site::Site;
 use crate::status::{ClusterStatus, IsrNews, Reached};
@@ -49,8 +50,9 @@ impl Shard {
                 .hear_reach(node, self.status.lost_since(node).is_none());
         }
         if !reached.is_reachable {
-            self.leaders.lose_node(node, |group| {
-                self.replicas.contains_key(&group)
+            self.leaders.lose_node(node, |group, known| {
+                let replica = self.replicas.get(&group);
+                replica.is_some_and(|replica| elected(replica) == known)
                     || group == GroupId::METADATA && self.controller.is_some()
             });
         }

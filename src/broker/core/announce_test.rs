@@ -1,0 +1,30 @@
+//! How long a core believes the announcement of a leader.
+
+use corelog_base::{LeaderEpoch, NodeId};
+
+use super::inbox;
+use super::testing::check;
+use crate::api::Leadership;
+use crate::remote::{Frame, LeaderNews};
+
+#[test]
+fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
+    check(3, |bench| async move {
+        let (_, spec) = bench.create_replicated("t");
+        let (here, group, node) = (&bench.here, spec.group, NodeId(2));
+        let leader = || here.view(|view| view.leadership(group).leader);
+        let leadership = Leadership {
+            leader: Some(node),
+            epoch: LeaderEpoch(4),
+        };
+        let news = Frame::Leaders(vec![LeaderNews { group, leadership }]);
+        let announce = || inbox::peer_frame(here, node, news.encode().concat().into());
+        announce();
+        assert_eq!(leader(), Some(node));
+        inbox::peer_changed(here, node, false);
+        inbox::peer_changed(here, node, true);
+        assert_eq!(leader(), None, "the node may be back without its state");
+        announce();
+        assert_eq!(leader(), Some(node));
+    });
+}
