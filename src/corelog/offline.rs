@@ -210,7 +210,7 @@ fn remains_text(remains: &Remains) -> String {
         "node {node} of cluster {}; the others are {}\n",
         remains.cluster,
         if others.is_empty() {
-            "not known to this copy".into()
+            "not known to this backup".into()
         } else {
             others.join(", ")
         }

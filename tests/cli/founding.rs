@@ -19,6 +19,8 @@ pub(super) struct Node {
     dir: TempDir,
     /// Of its log and of what it prints.
     lines: Receiver<String>,
+    /// The banner was passed over. It goes to another stream than the log, so it may overtake any line.
+    has_banner: std::cell::Cell<bool>,
 }
 
 impl Node {
@@ -28,6 +30,7 @@ impl Node {
             dir: scratch(),
             process: None,
             lines: channel().1,
+            has_banner: false.into(),
         }
     }
 
@@ -72,6 +75,7 @@ impl Node {
             });
         }
         self.lines = lines;
+        self.has_banner.set(false);
         self.process = Some(process);
     }
 
@@ -89,6 +93,9 @@ impl Node {
             if line.contains(words) {
                 return line;
             }
+            if line.contains("Try:") {
+                self.has_banner.set(true);
+            }
             all.push(line);
         }
         panic!("{} never says {words:?}:\n{}", self.name(), all.join("\n"));
@@ -96,7 +103,9 @@ impl Node {
 
     #[track_caller]
     pub(super) fn is_ready(&self) {
-        self.says("Try:");
+        if !self.has_banner.take() {
+            self.says("Try:");
+        }
         let until = Instant::now() + WAIT_MAX;
         let mut ready = self.ready();
         while ready.1.starts_with("repairing") && Instant::now() < until {

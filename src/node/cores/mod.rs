@@ -4,6 +4,7 @@
 pub(crate) mod findings;
 pub(crate) mod metrics;
 pub(crate) mod plan;
+mod registration;
 pub(crate) mod stages;
 pub(crate) mod startup_status;
 pub(crate) mod supervisor;
