@@ -1,7 +1,6 @@
 //! The log settles while its core starts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use corelog_base::{
     CoreId, Entry, EntryKind, GroupId, HardState, LeaderEpoch, LogIndex, Offset, PartitionIndex,
@@ -49,16 +48,12 @@ async fn write_open_transaction(log: Log) {
     log.close().await.unwrap();
 }
 
-/// The log settles each committed entry at once.
 fn setup(options: Options, share: Share) -> Setup {
     Setup {
         node: NODE,
         cores: 1,
         seed: 5,
-        log: Options {
-            settle_bytes: 1,
-            ..options
-        },
+        log: options,
         share,
         mesh: lanes(1, 1).remove(0),
         peers: Box::new(NoPeers),
@@ -96,7 +91,7 @@ fn a_transaction_that_is_settled_during_a_start_stays_open() {
         assert_eq!(before.group(GROUP).unwrap().settled.index, LogIndex(0));
         let opened = Opened::open(rt.clone(), setup(options.clone(), before));
         let opened = opened.await.unwrap();
-        rt.sleep(Duration::from_secs(1)).await;
+        opened.here.log.settle_all(GROUP).await.unwrap();
         opened.here.log.close().await.unwrap();
 
         let after = share(&journals, 3).await;

@@ -170,7 +170,8 @@ fn take_repair_news(shard: &mut Shard, out: Out, fx: &mut Effects) {
             repair(shard, fx, |cx| snapshot::receive(cx, job));
         }
         Out::StateLost { group, forgot, why } => {
-            if forgot.is_state() {
+            // A replica that gets its corrupt batches back has lost nothing. A snapshot notes the loss itself.
+            if forgot.is_state() && shard.site.log.corrupt_batches(group).is_empty() {
                 shard.site.log.set_lost_state(group, true);
             }
             shard.conditions.note(group, condition::Event::Lost(forgot));
