@@ -11,11 +11,26 @@ struct Known {
     story: &'static [&'static str],
 }
 
-const KNOWN: &[Known] = &[Known {
-    fault: "contradicted: after an unnoticed restore, health doesn't say why a move waits",
-    verdict: &["silent: health is good", "its move does not end"],
-    story: &["restore "],
-}];
+const KNOWN: &[Known] = &[
+    Known {
+        fault: "contradicted: after an unnoticed restore, health doesn't say why a move waits",
+        verdict: &["silent: health is good", "its move does not end"],
+        story: &["restore "],
+    },
+    Known {
+        fault: "removed fork: nothing names the records of a restored single node that is removed before it notices",
+        verdict: &["destroyed:", "are on no disk"],
+        story: &[
+            "restore 0, from a cluster of 1",
+            "SetNode(NodeId(0), Removed)",
+        ],
+    },
+    Known {
+        fault: "full: deleting waits for a journal without room",
+        verdict: &["full: a full disk keeps"],
+        story: &["SmallDisk"],
+    },
+];
 
 impl Failure {
     /// The fault behind each of its verdicts. None if any verdict is a new one.
