@@ -45,6 +45,13 @@ async fn write_open_transaction(log: Log) {
     made.unwrap();
     log.append(GROUP, vec![entry], Some(hard_state)).unwrap();
     assert!(log.flush().await);
+    // A record names no commit beyond what was written before it.
+    let voted = HardState {
+        vote: 1,
+        ..hard_state
+    };
+    log.append(GROUP, Vec::new(), Some(voted)).unwrap();
+    assert!(log.flush().await);
     log.close().await.unwrap();
 }
 
