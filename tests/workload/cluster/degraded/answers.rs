@@ -172,7 +172,12 @@ impl Questions<'_> {
 /// The nodes that have a partition, by the metadata of this node.
 fn replicas(of: &Node, load: &Load, key: Key) -> Vec<Node> {
     let key = load.cx.keys[key.0 as usize];
-    let broker = of.broker(0).expect("it has just answered");
+    // One core may answer while another one still starts.
+    let broker = of
+        .brokers()
+        .into_iter()
+        .next()
+        .expect("it has just answered");
     broker.image(|image| {
         let partition = image
             .topic(key.topic)
