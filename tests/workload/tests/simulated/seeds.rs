@@ -45,7 +45,12 @@ fn check_cluster(name: &str, nodes: usize) {
     println!("{bulk:?}");
     assert!(bulk.bytes > SEEDS << 16, "{bulk:?}");
     assert!(bulk.catch_ups > SEEDS, "{bulk:?}");
-    assert!(nodes == 1 || bulk.truncations > 0, "by a new leader");
+    // About one seed in twenty has that, so more of them run if these had none.
+    let truncates = |seed| cluster::run(seed, &setting).bulk.truncations > 0;
+    assert!(
+        nodes == 1 || bulk.truncations > 0 || (SEEDS..3 * SEEDS).any(truncates),
+        "by a new leader"
+    );
     // A lone node has nobody to wait for: the run ends before it compacts anything.
     assert!(nodes == 1 || sum(|r| r.passes) > SEEDS);
 }
