@@ -146,6 +146,16 @@ impl Engine {
         leader.is_some_and(|leader| leader.node == node)
     }
 
+    /// The election timeout may end before a node is known to be gone. A candidate that has lost that round would wait
+    /// for another timeout.
+    pub(crate) fn asks_for_vote_of(&self, node: NodeId) -> bool {
+        matches!(
+            self.node.raft.state,
+            StateRole::PreCandidate | StateRole::Candidate
+        ) && self.election.early.is_none()
+            && self.members.on(node).next().is_some()
+    }
+
     /// The leader's node is gone, and with it the leaders of so many groups. The voters stand one after the other, the
     /// preferred one first, so that they do not take each other's votes.
     pub(crate) fn lose_leader(

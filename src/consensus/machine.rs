@@ -343,7 +343,7 @@ impl Consensus {
                 if std::mem::take(&mut engine.turn.is_changed) && engine.needs_clock() {
                     self.ticking.insert(group);
                 }
-            } else if engine.is_led_by(node) {
+            } else if engine.is_led_by(node) || engine.asks_for_vote_of(node) {
                 led.push(group);
             }
         }

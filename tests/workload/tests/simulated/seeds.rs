@@ -226,19 +226,9 @@ fn a_node_that_is_lost_is_felt_for_a_moment() {
         ("stop", Loss::Hang, 2_000),
         ("split", Loss::Cut, 2_000),
     ] {
-        let mut all = figures(name, 4, |seed| cluster::pause(seed, loss));
-        all.sort_by_key(|felt| std::cmp::Reverse(felt.longest));
-        for (rank, felt) in all.iter().enumerate() {
-            // After a cut, a rare run takes up to a second longer.
-            let more_ms = if rank == 0 && loss == Loss::Cut {
-                500
-            } else {
-                0
-            };
-            assert!(
-                felt.longest < Duration::from_millis(ms_max + more_ms),
-                "{loss:?}: {felt:?}"
-            );
+        for felt in figures(name, 4, |seed| cluster::pause(seed, loss)) {
+            let longest_max = Duration::from_millis(ms_max);
+            assert!(felt.longest < longest_max, "{loss:?}: {felt:?}");
         }
     }
 }
