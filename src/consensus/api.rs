@@ -39,6 +39,8 @@ pub struct Restored {
     pub forgot: StateLoss,
     /// A restored copy may have continued this log alone. It is never matched with a leader's by index and term.
     pub is_forked: bool,
+    /// The log may be a backup that nobody has noticed: see `contradiction.rs`.
+    pub may_be_outdated: bool,
 }
 
 /// What a replica may have lost of what it has told the others.

@@ -123,6 +123,7 @@ impl Engine {
         };
         let mut lost_state = LostState::new(restored.forgot, life);
         lost_state.is_forked = restored.is_forked && restored.forgot == StateLoss::Votes;
+        let contradiction = Contradiction::new(restored.may_be_outdated);
         let store = Store::new(conf, restored)?;
         let durable = Durable::new(store.last().0, store.hard_state());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -139,7 +140,7 @@ impl Engine {
             life,
             begun: 0,
             lost_state,
-            contradiction: Contradiction::default(),
+            contradiction,
             election: Election::default(),
             elected_for: ElectionReason::Start,
             quiescence: Quiescence::default(),
@@ -171,6 +172,7 @@ impl Engine {
         if self.alone.is_some() {
             return;
         }
+        self.skip_terms(random);
         let role = self.said_now();
         if role != self.timeout.0 {
             self.turn.is_changed = true;

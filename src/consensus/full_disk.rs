@@ -69,7 +69,7 @@ impl Engine {
                 .is_some_and(|peer| peer.is_voter)
         };
         if self.is_full(append.to) && !(may_be_needed() && self.needs_full_followers()) {
-            drop_batches(append);
+            limit_batches(append, 0);
         }
     }
 
@@ -108,19 +108,24 @@ impl PeerMessage {
         }
     }
 
-    /// Ends an append before its first batch.
-    pub fn drop_batches(&mut self) {
-        drop_batches(&mut self.raft);
+    /// Ends an append once its batches have reached this size. So it keeps none for 0, and otherwise at least one.
+    pub fn limit_batches(&mut self, bytes: u64) {
+        limit_batches(&mut self.raft, bytes);
     }
 }
 
-fn drop_batches(append: &mut Message) {
+fn limit_batches(append: &mut Message, mut bytes: u64) {
     let is_batch = |entry: &Entry| {
         entry.get_entry_type() == EntryType::EntryNormal
             && entry.context.is_empty()
             && !entry.data.is_empty()
     };
-    if let Some(first) = append.entries.iter().position(is_batch) {
+    let is_beyond = |entry: &Entry| {
+        let is_reached = bytes == 0;
+        bytes = bytes.saturating_sub(entry.data.len() as u64);
+        is_reached && is_batch(entry)
+    };
+    if let Some(first) = append.entries.iter().position(is_beyond) {
         append.entries.truncate(first);
     }
 }

@@ -77,6 +77,7 @@ mod validation;
 
 pub use api::{In, Limits, LogSnapshot, Out, Restored, Role, Spec, Standing, StateLoss};
 pub use configuration::Configuration;
+pub use contradiction::SKIPPED_TERMS_MAX;
 pub use machine::Consensus;
 pub use message::{MessageError, PeerMessage};
 pub use observation::{ElectionReason, FollowerLag};

@@ -95,6 +95,7 @@ impl Disk {
             members: self.members.clone(),
             forgot: self.forgot,
             is_forked: false,
+            may_be_outdated: false,
         }
     }
 }

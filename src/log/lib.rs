@@ -51,7 +51,7 @@ pub use read::plans::{Entries, EntriesPlan, Read, ReadPlan};
 pub use recovery::retired_journals::retire;
 pub use recovery::scan::{Scan, Share, scan, scan_reporting};
 pub use repair::blocks::Hole;
-pub use repair::kept_logs::{KeptLog, LogEnd};
+pub use repair::kept_logs::{KeptLog, LogEnd, has_unconfirmed_logs};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use settle::retention::Ages;

@@ -255,6 +255,8 @@ pub struct CoreStats {
     pub scrub: ScrubStats,
     pub fenced: bool,
     pub disk_full: bool,
+    /// Not even the metadata finds room in the journal.
+    pub lacks_headroom: bool,
     /// Of the file system. 0 until it has been looked at.
     pub disk_bytes: u64,
     pub disk_free_bytes: u64,

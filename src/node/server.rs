@@ -83,8 +83,14 @@ impl<'a> Server<'a> {
     /// Why it has ended by itself, or what failed.
     pub fn run(self, mut settings: Settings) -> BoxFuture<'a, Result<(), End>> {
         Box::pin(async move {
-            let entered = self.unless_stopped(self.enter(&mut settings)).await?;
-            self.serve(&settings, entered).await
+            let mut ended = match self.unless_stopped(self.enter(&mut settings)).await {
+                Ok(entered) => self.serve(&settings, entered).await,
+                Err(end) => Err(end),
+            };
+            if let Err(End::Removed(words) | End::StaysRemoved(words)) = &mut ended {
+                words.extend(removal::warning(self.rt, &settings.data).await);
+            }
+            ended
         })
     }
 

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use corelog_base::{NodeId, crc32c};
 
 use crate::head::{HEAD_BYTES, field};
-use crate::hello::Hello;
+use crate::hello::{Hello, Side};
 use crate::question::History;
 use crate::refusal::Refusal;
 
@@ -156,8 +156,8 @@ impl Age {
         (*incarnation == hello.incarnation).then_some(*stamp)
     }
 
-    /// A peer has proven that it knows the secret, and claims this.
-    pub(crate) fn compare(&mut self, hello: &Hello, claim: Option<Claim>) {
+    /// The peer on that `side` of a connection has proven that it knows the secret, and claims this.
+    pub(crate) fn compare(&mut self, hello: &Hello, claim: Option<Claim>, side: Side) {
         self.compared.insert(hello.node, claim.is_some());
         let Some(claim) = claim else {
             return;
@@ -165,7 +165,14 @@ impl Age {
         let is_current = self
             .heard_of(hello)
             .is_none_or(|heard| heard.counter <= claim.counter);
-        self.hear(hello, claim.counter);
+        // A caller speaks first. Its counter must not replace the stamp that is about to show it outdated.
+        if matches!(side, Side::Listens)
+            || self
+                .heard_of(hello)
+                .is_none_or(|heard| heard.process == hello.process)
+        {
+            self.hear(hello, claim.counter);
+        }
         if !self.is_proven && is_current {
             // The cluster may have shrunk while this node was away.
             self.quorum.voters = self.quorum.voters.min(usize::from(claim.voters));

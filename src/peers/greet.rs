@@ -122,9 +122,9 @@ impl Inner {
     }
 
     /// Compares the ages in a proof that was checked. No frame travels if that shows the running replicas outdated.
-    fn compare(&self, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
+    fn compare(&self, side: Side, hello: &Hello, proof: &[u8; HEAD_BYTES]) -> Result<(), Refusal> {
         let claim = Claim::read(proof)?;
-        self.age(|age| age.compare(hello, claim));
+        self.age(|age| age.compare(hello, claim, side));
         match self.is_overtaken() {
             true => Err(Refusal::Starting),
             false => Ok(()),
@@ -178,7 +178,7 @@ impl Inner {
         send(stream, self.prove(&greeting, Side::Connects, &hello)).await?;
         let proof = receive(stream).await?;
         let proven = greeting.check(&self.me.secret, Side::Listens, &proof);
-        let proven = proven.and_then(|()| self.compare(&hello, &proof));
+        let proven = proven.and_then(|()| self.compare(Side::Listens, &hello, &proof));
         proven.map_err(|why| Failed::Refused(node, why))?;
         Ok(hello)
     }
@@ -236,7 +236,7 @@ impl Inner {
         let proven = greeting.check(&self.me.secret, Side::Connects, &proof);
         let welcome = proven
             .and_then(|()| self.judge(&hello, None))
-            .and_then(|()| self.compare(&hello, &proof))
+            .and_then(|()| self.compare(Side::Connects, &hello, &proof))
             .and_then(|()| self.receiver().map(drop).ok_or(Refusal::Starting));
         if let Err(why) = welcome {
             return Err(refuse(stream, node, why).await);

@@ -95,3 +95,32 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
         log.close().await.unwrap();
     });
 }
+
+/// With its journal lost, a log is set aside as it lies.
+#[test]
+fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
+    const SIZE: usize = 20_000;
+    in_folder(|rt, path| async move {
+        let mut options = options(&path);
+        options.bulk.entry_bytes_min = 1 << 10;
+        options.bulk.bytes_ahead_min = 1 << 16;
+        let log = create(&rt, options, 1 << 20).await;
+        write_ahead(&log, 1..=1, SIZE).await;
+        log.settle_all(GROUP).await.unwrap();
+        let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
+        log.append(GROUP, entries, None).unwrap();
+        let is_last = |e: &Event| matches!(e, Event::Persisted { index, .. } if index.0 == 6);
+        while !log.events().await.iter().any(is_last) {}
+        let segment = crate::mend::segments(&path).pop().unwrap().1;
+        let kept = corelog_log::KeptLog {
+            topic: TOPIC,
+            partition: PARTITION,
+            path: segment.parent().unwrap().into(),
+        };
+        assert_eq!(
+            log.kept_end(&kept).await.unwrap().unwrap().offset,
+            Offset(6 * RECORDS)
+        );
+        log.close().await.unwrap();
+    });
+}

@@ -7,7 +7,6 @@ mod batch;
 mod bulk_counts;
 pub mod cluster;
 pub mod compact;
-mod known_losses;
 pub mod log;
 mod placement;
 mod seeds;

@@ -37,10 +37,7 @@ pub fn seeds<T: Send>(
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let work = || {
         while let Some(seed) = next() {
-            let is_new = |failure: &&Failure| failure.known_causes().is_none();
-            let failed = done
-                .lock()
-                .map_or(0, |done| done.1.iter().filter(is_new).count());
+            let failed = done.lock().map_or(0, |done| done.1.len());
             if failed >= failures_max {
                 return;
             }

@@ -18,7 +18,7 @@ pub(super) fn answer(shard: &Shard, reply: Reply) -> Option<(Answer, Traffic)> {
             applied: shard.metadata_applied(),
             reply,
         },
-        Reply::Quorum(found) => Answer::Quorum(found, Some(shard.clock())),
+        Reply::Quorum(found) => Answer::Quorum(found, Some(shard.told_time())),
         Reply::Produce(outcomes) => Answer::Produced(outcomes),
         // The coordinator has the request: its answer follows.
         Reply::Coordinating => return None,

@@ -171,7 +171,7 @@ async fn ask_all(here: &Rc<Core>, is_enough: Enough) -> Vec<Witness> {
     let mut witnesses = Vec::new();
     let own = here.ask_within(METADATA_CORE, Request::Quorum, ANSWER_MAX);
     if let Ok(Reply::Quorum(found)) = own.await {
-        let clock = here.shard.with(|shard| shard.clock());
+        let clock = here.shard.with(|shard| shard.told_time());
         witnesses.push(Witness::new(here.node, &found, Some(clock)));
     }
     let answers = poll_fn(|cx| {

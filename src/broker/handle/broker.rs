@@ -1,6 +1,7 @@
 //! The broker as the listeners of one core see it: a handle that plans, asks the owning cores, and
 //! gathers. It lives on one core, like everything that it reaches.
 
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -74,6 +75,15 @@ impl Broker {
     /// What ages are judged by: the wall clock without its jumps ahead.
     pub fn steady_time(&self) -> TimestampMs {
         self.0.shard.with(|shard| shard.clock())
+    }
+
+    /// What time it may be: from [`Broker::steady_time`] to what this node stamps with.
+    pub fn time_range(&self) -> RangeInclusive<TimestampMs> {
+        let (now, wall) = (self.0.rt.now(), self.0.rt.wall());
+        self.0.shard.with(|shard| {
+            let clock = &shard.site().clock;
+            clock.read(now, wall)..=clock.stamp(now, wall)
+        })
     }
 
     /// Looks at this core's image of the metadata.

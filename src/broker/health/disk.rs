@@ -18,7 +18,11 @@ const CORRUPT: FindingKind = FindingKind::problem("corrupt_replica");
 const CORRUPT_ONLY: FindingKind = FindingKind::problem("corrupt_only_replica");
 
 pub(super) fn find(view: &View<'_>, log: &CoreStats, repairs: &Repairs, found: &mut Findings) {
-    if log.disk_full {
+    if log.lacks_headroom {
+        let why = "its disk is full and the journal's headroom is used up, so it can't delete records either: free space \
+                   by other means";
+        found.set(DISK_FULL, Subject::Node, Finding::new(why));
+    } else if log.disk_full {
         let why = "its disk is full up to its reserve or a quota, so it takes no records: free space, delete records or \
                    shorten retention";
         found.set(DISK_FULL, Subject::Node, Finding::new(why));

@@ -27,10 +27,26 @@ pub(super) fn find(view: &View<'_>, found: &mut Findings) {
         };
         let why = format!(
             "node {} has led with other records than the replica here has committed, so this one keeps its log and \
-             refuses it. Move the replica of node {odd} away: its files then stay for `corelog log salvage`",
+             refuses it",
             refused.node
         );
-        let finding = Finding::new(why).with_command(format!("corelog cluster drain {odd}"));
-        found.set(CONTRADICTED, Subject::Group(group), finding);
+        // A node with other metadata than the cluster hears of no drain.
+        let finding = match group {
+            GroupId::METADATA => Finding::new(format!(
+                "in the metadata, {why}. First give an empty data directory to node {odd}, and keep its present one \
+                 for `corelog log salvage`"
+            )),
+            _ => Finding::new(format!(
+                "{why}. Move the replica of node {odd} away: its files then stay for `corelog log salvage`. If no other \
+                 node can take it, undrain one or lower the topic's replicas meanwhile"
+            )).with_command(format!("corelog cluster drain {odd}")),
+        };
+        // The metadata gets a line of its own, because it comes first.
+        let subject = if group == GroupId::METADATA {
+            Subject::Node
+        } else {
+            Subject::Group(group)
+        };
+        found.set(CONTRADICTED, subject, finding);
     }
 }

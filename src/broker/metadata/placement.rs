@@ -187,7 +187,7 @@ pub(crate) fn open_replica(
 /// Above any term that a group has reached, whatever is left of it: a group has fewer elections than there are seconds,
 /// also since its last recovery. Seconds count from 2024, so that they fit a leader epoch. Version 0.1.0 counted the
 /// minutes since 1970, which are fewer by now.
-pub(crate) fn term_by_clock(now: TimestampMs) -> Term {
+fn term_by_clock(now: TimestampMs) -> Term {
     const SECONDS_UNTIL_2024: i64 = 1_704_067_200;
     /// A clock that is decades ahead leaves terms for later elections.
     const TERM_MAX: i64 = i32::MAX as i64 - (1 << 24);
@@ -198,6 +198,11 @@ pub(crate) fn term_by_clock(now: TimestampMs) -> Term {
             .clamp(0, TERM_MAX)
             .unsigned_abs(),
     )
+}
+
+/// The term in which a group goes on without its lost replicas. They may have skipped terms since the one that is `known`.
+pub(crate) fn term_of_recovery(now: TimestampMs, known: Term) -> Term {
+    term_by_clock(now).max(Term(known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
 }
 
 /// The log of a group that has nothing but a term.
@@ -247,6 +252,7 @@ pub(crate) fn join(
     let restored = RestoredMember {
         forgot,
         is_forked: boot.forked.remove(&group),
+        may_be_outdated: restored.is_some(),
         ..restored.unwrap_or_default()
     };
     let is_preferred = spec.voters.first().is_some_and(|first| first.id == me);

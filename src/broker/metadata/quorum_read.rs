@@ -7,7 +7,7 @@ use corelog_base::{NodeId, TimestampMs};
 use corelog_cluster::Image;
 
 use crate::api::Quorum;
-use crate::replica::Compared;
+use crate::replica::{Compared, Told};
 use crate::{Error, Result};
 
 /// A clock that differs from the majority by more than this gets a warning.
@@ -18,11 +18,11 @@ pub(crate) struct Witness {
     node: NodeId,
     controller: Option<NodeId>,
     /// None from a version that doesn't tell it.
-    clock: Option<TimestampMs>,
+    clock: Option<Told>,
 }
 
 impl Witness {
-    pub(crate) fn new(node: NodeId, found: &Result<Quorum>, clock: Option<TimestampMs>) -> Self {
+    pub(crate) fn new(node: NodeId, found: &Result<Quorum>, clock: Option<Told>) -> Self {
         let controller = match found {
             Ok(quorum) => Some(quorum.leader),
             Err(Error::NotController { leader }) => *leader,
@@ -59,8 +59,10 @@ pub(crate) fn has_one_controller(image: &Image, witnesses: &[Witness]) -> bool {
 
 /// Whether a majority of the clocks agrees, so that the others don't matter.
 pub(crate) fn has_one_time(image: &Image, witnesses: &[Witness]) -> bool {
-    compare(&members(image), witnesses).is_some_and(|Compared { reached, latest }| {
-        reached.is_some_and(|reached| latest.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
+    compare(&members(image), witnesses).is_some_and(|compared| {
+        compared
+            .reached
+            .is_some_and(|reached| compared.latest_wall.0.saturating_sub(reached.0) <= SKEW_MS_MAX)
     })
 }
 
@@ -77,13 +79,18 @@ pub(crate) fn compare(members: &BTreeSet<NodeId>, witnesses: &[Witness]) -> Opti
             .iter()
             .filter(|witness| members.contains(&witness.node))
     };
-    let mut clocks: Vec<TimestampMs> = answers().filter_map(|witness| witness.clock).collect();
-    clocks.sort_unstable();
+    let sorted = |time: fn(Told) -> TimestampMs| {
+        let mut times = Vec::from_iter(answers().filter_map(|witness| witness.clock.map(time)));
+        times.sort_unstable();
+        times
+    };
+    let (clocks, walls) = (sorted(|told| told.steady), sorted(|told| told.wall));
     let silent = members.len() - answers().count();
     let half = usize::midpoint(clocks.len(), silent);
     Some(Compared {
         reached: clocks.iter().rev().nth(half).copied(),
         latest: *clocks.get(half).or(clocks.last())?,
+        latest_wall: *walls.get(half).or(walls.last())?,
     })
 }
 
@@ -99,12 +106,24 @@ mod tests {
             let witness = |(node, clock): (i32, &i64)| Witness {
                 node: NodeId(node),
                 controller: None,
-                clock: (*clock >= 0).then_some(TimestampMs(*clock)),
+                clock: (*clock >= 0).then_some(Told {
+                    steady: TimestampMs(*clock),
+                    wall: TimestampMs(*clock + 1),
+                }),
             };
             let witnesses: Vec<Witness> = (0..).zip(clocks).map(witness).collect();
             let (reached, latest) = (reached.map(TimestampMs), TimestampMs(latest));
             let compared = compare(&(0..count).map(NodeId).collect(), &witnesses);
-            assert_eq!(compared, Some(Compared { reached, latest }), "{clocks:?}");
+            let latest_wall = TimestampMs(latest.0 + 1);
+            assert_eq!(
+                compared,
+                Some(Compared {
+                    reached,
+                    latest,
+                    latest_wall
+                }),
+                "{clocks:?}"
+            );
         };
         check(1, &[7, 900], Some(7), 7);
         check(2, &[900, 7], Some(7), 900);

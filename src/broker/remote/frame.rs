@@ -8,6 +8,9 @@
 //! | 8 | slot of the question at its asker; 0 for other kinds |
 //! | n | a [`PeerMessage`], or an archive of `v1`, `v2` or `v3` |
 //!
+//! Before the archive of an answer about the quorum stand `WALL_MARK` and the node's wall clock, as an i64. Versions before
+//! 0.3.0 send neither, and don't see them, because an archive is read from its end.
+//!
 //! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer. Kind 21 asks the controller to
 //! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
 
@@ -34,6 +37,7 @@ use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Inspected, Inspection, Leadership, Produced, Quorum, RemainingReplica};
 use crate::items::MarkerItem;
+use crate::replica::Told;
 use crate::report::{DiskReport, Report};
 use crate::status::IsrNews;
 use crate::testimony::Testimony;
@@ -43,6 +47,8 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 16;
 /// Of the field that has an asker's core, or a clock.
 const SENDER_BYTES: usize = 6;
+/// No archive starts with this: it is neither text nor an id.
+const WALL_MARK: [u8; 8] = *b"\xff\xfe\xff\xfeWALL";
 const RAFT: u8 = 1;
 const RAFT_HEADER: [u8; HEADER_BYTES] = [VERSION, RAFT, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 const QUESTION: u8 = 2;
@@ -128,8 +134,8 @@ pub(crate) enum Answer {
         applied: LogIndex,
         reply: Result<AdminReply>,
     },
-    /// With the clock of the node that answers, which doesn't follow jumps ahead.
-    Quorum(Result<Quorum>, Option<TimestampMs>),
+    /// With the time of the node that answers.
+    Quorum(Result<Quorum>, Option<Told>),
     Produced(Outcomes<Produced>),
     /// Also what a coordinator of share groups refuses.
     Transaction(corelog_coordinator::Result<transactions::Reply>),
@@ -204,9 +210,10 @@ impl Frame {
             Frame::Answer { slot, answer } => {
                 if let Answer::Quorum(_, Some(clock)) = answer {
                     let latest = (1 << (8 * SENDER_BYTES)) - 1;
-                    sender = clock.0.clamp(1, latest).unsigned_abs();
-                }
-                if let Some(answer) = AnswerV3::of(answer) {
+                    sender = clock.steady.0.clamp(1, latest).unsigned_abs();
+                    let wall = [WALL_MARK, clock.wall.0.to_le_bytes()].concat().into();
+                    (ANSWER, *slot, vec![wall, archive(&AnswerV1::from(answer))])
+                } else if let Some(answer) = AnswerV3::of(answer) {
                     (ANSWER_3, *slot, vec![archive(&answer)])
                 } else if let Answer::Records(read) = answer {
                     (RECORDS, *slot, vec![archive(&RecordsV1::new(read))])
@@ -284,7 +291,7 @@ impl Frame {
             ANSWER => {
                 let mut answer = Answer::try_from(read::<AnswerV1>(&bytes)?)?;
                 if let Answer::Quorum(_, told) = &mut answer {
-                    *told = (clock > 0).then_some(TimestampMs(clock));
+                    *told = (clock > 0).then(|| told_time(TimestampMs(clock), &bytes));
                 }
                 Ok(Frame::Answer { slot, answer })
             }
@@ -316,6 +323,14 @@ impl Frame {
             }
             _ => Bulletin::decode(kind, core, slot, &bytes),
         }
+    }
+}
+
+fn told_time(steady: TimestampMs, body: &[u8]) -> Told {
+    let wall = body.strip_prefix(&WALL_MARK).and_then(<[u8]>::first_chunk);
+    Told {
+        steady,
+        wall: wall.map_or(steady, |wall| TimestampMs(i64::from_le_bytes(*wall))),
     }
 }
 

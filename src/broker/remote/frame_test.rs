@@ -355,7 +355,10 @@ fn answers_arrive_with_every_error() {
         log_end: 91,
         voters: vec![NodeId(1), NodeId(2)],
     };
-    let clock = TimestampMs(1_700_000_000_123);
+    let clock = crate::replica::Told {
+        steady: TimestampMs(1_700_000_000_123),
+        wall: TimestampMs(1_800_000_000_456),
+    };
     check_answer(Answer::Quorum(Ok(quorum), Some(clock)));
     check_answer(Answer::Produced(vec![Ok(Produced {
         base: Offset(9),

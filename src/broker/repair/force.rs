@@ -5,7 +5,7 @@ use corelog_consensus::In;
 use corelog_log::Log;
 
 use crate::api::RemainingReplica;
-use crate::metadata::{Placed, term_by_clock};
+use crate::metadata::{Placed, term_of_recovery};
 use crate::replica::Replica;
 use crate::site::Site;
 use crate::view::View;
@@ -31,7 +31,7 @@ pub(crate) fn reconfigure(
     site.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
     let known = Term(u64::try_from(known.0).unwrap_or(0));
-    let term = term_by_clock(site.rt.wall()).max(known);
+    let term = term_of_recovery(site.rt.wall(), known);
     Some(In::Force { group, me, term })
 }
 

@@ -20,7 +20,7 @@ use corelog_log::{
 };
 use corelog_rt::{BoxFuture, Runtime};
 
-use crate::metadata::{Deleted, apply_entry, term_by_clock};
+use crate::metadata::{Deleted, apply_entry, term_of_recovery};
 use crate::replica::{Kept, Restored};
 
 /// Of the metadata's log, at once.
@@ -168,7 +168,7 @@ impl Remains {
         let alone = Alone {
             logs,
             groups: &self.groups,
-            term: Term(terms.max().unwrap_or(0).max(term_by_clock(now).0) + 1),
+            term: Term(term_of_recovery(now, Term(terms.max().unwrap_or(0))).0 + 1),
             epoch: image.members_epoch(),
         };
         alone.set_unknown_aside(&image).await?;

@@ -15,6 +15,8 @@ const SLACK_MS: i64 = 1_000;
 /// Of one core. Each time in it is kept as its difference to the monotonic clock, in ms.
 pub(crate) struct SteadyClock {
     believed: i64,
+    /// When the process started, in ms of the monotonic clock.
+    started: i64,
     /// When this window began, in ms of the monotonic clock.
     since: i64,
     /// The least and the most that the wall clock has said in this window.
@@ -36,6 +38,14 @@ pub(crate) struct StoredTime {
     pub(crate) ahead_ms_max: i64,
 }
 
+/// What a node tells others of its time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Told {
+    /// See [`SteadyClock::read`].
+    pub(crate) steady: TimestampMs,
+    pub(crate) wall: TimestampMs,
+}
+
 /// What the clocks of a cluster say together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Compared {
@@ -43,6 +53,8 @@ pub(crate) struct Compared {
     pub(crate) reached: Option<TimestampMs>,
     /// A majority has not passed this time. If no majority has answered, it is the latest answer.
     pub(crate) latest: TimestampMs,
+    /// The same of the wall clocks.
+    pub(crate) latest_wall: TimestampMs,
 }
 
 impl SteadyClock {
@@ -51,6 +63,7 @@ impl SteadyClock {
         let difference = difference(now, wall);
         Self {
             believed: difference,
+            started: millis(now),
             since: millis(now),
             least: difference,
             most: difference,
@@ -99,7 +112,14 @@ impl SteadyClock {
 
     /// The wall clock is believed at once as far as a majority confirms it. A minority can only make stamps later.
     pub(crate) fn hear(&mut self, compared: Compared, now: Monotonic, wall: TimestampMs) {
-        let latest = Some(difference(now, compared.latest));
+        // After a long stop of all nodes, none believes its clock yet, and only those clocks show that this one is behind.
+        let is_new = millis(now) - self.started < 2 * WINDOW_MS;
+        let latest = if is_new {
+            compared.latest_wall
+        } else {
+            compared.latest
+        };
+        let latest = Some(difference(now, latest));
         let Some(reached) = compared.reached else {
             self.latest = self.latest.max(latest);
             return;
@@ -219,6 +239,7 @@ mod tests {
                 Compared {
                     reached,
                     latest: wall,
+                    latest_wall: wall,
                 },
                 now,
                 wall,

@@ -5,7 +5,7 @@
 
 use corelog_base::GroupId;
 use corelog_consensus::{In, PeerMessage};
-use corelog_log::{Fill, Log};
+use corelog_log::Log;
 
 use super::cx::Cx;
 
@@ -34,8 +34,8 @@ pub(crate) fn admit(mut message: PeerMessage, cx: &mut Cx<'_>, log: &Log) -> Opt
             message.drop_entries();
         }
         // A leader sends a full follower only what a quorum needs. A long catch-up must still leave room for settling.
-        if message.is_committed() && log.fill() >= Fill::Low {
-            message.drop_batches();
+        if message.is_committed() {
+            message.limit_batches(log.bytes_until_low());
         }
     }
     Some(In::Peer(message))

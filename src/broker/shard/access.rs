@@ -13,6 +13,7 @@ use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
 use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted, Lease};
+use crate::replica::Told;
 #[cfg(test)]
 use crate::replica::condition::Conditions;
 use crate::replica::elected;
@@ -108,6 +109,13 @@ impl Shard {
     /// The wall clock without its jumps ahead.
     pub(crate) fn clock(&self) -> TimestampMs {
         self.site.steady()
+    }
+
+    pub(crate) fn told_time(&self) -> Told {
+        Told {
+            steady: self.clock(),
+            wall: self.site.rt.wall(),
+        }
     }
 
     pub(crate) fn site(&self) -> &Site {

@@ -69,6 +69,9 @@ pub(crate) fn upkeep(shard: &mut Shard, fx: &mut Effects) -> Vec<(GroupId, Delet
     let next_producer = ProducerId(shard.image.next_producer());
     let next_producer = shard.boot.is_complete().then_some(next_producer);
     clocks::look(shard);
+    if shard.view().has_peers() {
+        shard.site.log.journal_commits();
+    }
     let permit = permit_alone(shard);
     check_permit(shard);
     let settings = shard.image.broker_settings();

@@ -1,5 +1,6 @@
 //! What a topic asks of a batch before it is submitted.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -92,7 +93,7 @@ impl Rules {
     ) -> Result<Rules, Refusal> {
         rights.topic_ref(topic).map_err(Fault::from)?;
         let broker = rights.broker;
-        let now = broker.runtime().wall();
+        let now = broker.time_range();
         let cap = decompressed_bytes_max as usize;
         broker.image(|image| {
             let topic = match topic {
@@ -116,7 +117,7 @@ impl Rules {
         topic: TopicId,
         settings: &TopicSettings,
         zstd: Zstd,
-        now: TimestampMs,
+        now: RangeInclusive<TimestampMs>,
         decompressed_bytes_max: usize,
     ) -> Rules {
         let millis = |bound: Duration| i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
@@ -133,8 +134,12 @@ impl Rules {
             policy: Policy {
                 walk: true,
                 keys_required: settings.cleanup.compact,
-                timestamp_min: TimestampMs(before.map_or(i64::MIN, |ms| now.0.saturating_sub(ms))),
-                timestamp_max: TimestampMs(after.map_or(i64::MAX, |ms| now.0.saturating_add(ms))),
+                timestamp_min: TimestampMs(
+                    before.map_or(i64::MIN, |ms| now.start().0.saturating_sub(ms)),
+                ),
+                timestamp_max: TimestampMs(
+                    after.map_or(i64::MAX, |ms| now.end().0.saturating_add(ms)),
+                ),
                 decompressed_bytes_max: decompressed_bytes_max
                     .min(settings.decompressed_bytes_max as usize),
             },

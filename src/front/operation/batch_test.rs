@@ -18,7 +18,7 @@ fn rules(settings: &TopicSettings, version: i16) -> Rules {
         7.. => Zstd::Taken,
         _ => Zstd::Refused,
     };
-    Rules::new(TOPIC, settings, zstd, NOW, 1 << 20)
+    Rules::new(TOPIC, settings, zstd, NOW..=NOW, 1 << 20)
 }
 
 /// A batch of two records.

@@ -439,6 +439,7 @@ impl Scan {
                 groups: Vec::new(),
                 kept: Vec::new(),
                 dead: Vec::new(),
+                unknown: Vec::new(),
                 found: self.journals.get(id).cloned(),
             })
             .collect();
@@ -450,6 +451,7 @@ impl Scan {
         }
         if let Some(first) = shares.first_mut() {
             first.dead = self.dead;
+            first.unknown = self.unknown;
         }
         shares
     }
@@ -462,6 +464,7 @@ pub struct Share {
     pub(crate) groups: Vec<RestoredGroup>,
     pub(crate) kept: Vec<ScannedGroup>,
     pub(crate) dead: Vec<PathBuf>,
+    pub(crate) unknown: Vec<KeptLog>,
     pub(crate) found: Option<ScannedJournal>,
     pub(crate) claims: Box<Claims>,
 }

@@ -14,6 +14,7 @@ use crate::disk::folders::remove_folder;
 use crate::disk::layout::folder;
 use crate::journal::intake::Item;
 use crate::journal::reference::Place;
+use crate::repair::kept_logs::set_forks_aside;
 use crate::repair::snapshot::take_place_again;
 use crate::settle::journal_release::release_files;
 use crate::settle::reflush::flush_newest;
@@ -84,6 +85,7 @@ async fn open(
     remove_orphans(&rt, orphans).await?;
     remove_replaced(&rt, replaced).await?;
     remove_dead(&rt, share.dead).await?;
+    set_forks_aside(&rt, share.unknown).await?;
     let log = Log::new(rt.clone(), core, checkpoints);
     // What follows may wait for space.
     log.start_journal(monitor_space(log.clone()));
@@ -181,7 +183,12 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
     let is_new = moved || is_behind || kept.start_is_cut || kept.has_replaced;
     let write_record = is_new || !group.corruption.is_empty();
     // A checkpoint would pass over the producers of corrupt batches that may still come back.
-    let commit = (!group.has_corrupt_batches()).then_some(group.hard_state.commit);
+    // And nothing is settled behind a map that is lost.
+    let has_gap = group
+        .corruption
+        .iter()
+        .any(|range| range.first <= group.settled.index);
+    let commit = (!group.has_corrupt_batches() && !has_gap).then_some(group.hard_state.commit);
     core.insert_restored(id, group);
     core.commit(id.into(), commit.unwrap_or_default());
     if write_record {

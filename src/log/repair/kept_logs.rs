@@ -12,7 +12,7 @@ use corelog_base::{EntryKind, GroupId, LogIndex, Offset, PartitionIndex, Term, T
 use corelog_rt::Runtime;
 
 use super::forked;
-use super::unmapped::end_of_batches;
+use super::unmapped::{end_behind_map, end_of_batches};
 use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
 use crate::disk::layout::{FORMER, KEPT, folder, former, named, newest, segment_path};
 use crate::segment::map_file::read_map;
@@ -189,14 +189,20 @@ impl Log {
         else {
             return Ok(Some(LogEnd::default()));
         };
+        let path = segment_path(&kept.path, *base, *generation);
         if let Ok(Some(map)) = read_map(&self.rt, &kept.path, *base).await {
+            if !map.sealed
+                && let Some(end) = end_behind_map(self, &path, &map).await?
+            {
+                return Ok(Some(end));
+            }
             let end = map.settled.next_offset;
             return Ok(Some(match end == *first {
                 true => LogEnd::default(),
                 false => LogEnd::at(end, &map.terms),
             }));
         }
-        end_of_batches(self, &segment_path(&kept.path, *base, *generation)).await
+        end_of_batches(self, &path).await
     }
 
     /// Deletes a kept log of a group, if it still ends there: its name may be another log's by now. Without an end, it
@@ -240,6 +246,25 @@ pub(crate) async fn set_aside(rt: &Runtime, from: &Path, folder: &Path) -> Resul
     let renamed = rt.rename(from, &kept).await;
     renamed.map_err(|e| Error::io("set log aside", from, e))?;
     flush_name(rt, folder).await
+}
+
+/// For folders that have neither a map nor a record. No group would take a forked one out of its partition's way.
+pub(crate) async fn set_forks_aside(rt: &Runtime, unknown: Vec<KeptLog>) -> Result<(), Error> {
+    for KeptLog { path, .. } in unknown {
+        if forked::is_marked(rt, &path).await? {
+            set_aside(rt, &path, &path).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a data directory has logs whose records no quorum has confirmed.
+///
+/// # Errors
+/// `Io` if a folder cannot be listed.
+pub async fn has_unconfirmed_logs(rt: &Runtime, dir: &Path) -> Result<bool, Error> {
+    let metadata = folder(dir, TopicId::METADATA, PartitionIndex(0));
+    Ok(forked::is_marked(rt, &metadata).await? || !earlier_logs(rt, dir, None).await?.is_empty())
 }
 
 /// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.

@@ -87,12 +87,40 @@ pub(crate) async fn end_of_batches(log: &Log, path: &Path) -> Result<Option<LogE
             return Ok(end.filter(|_| header.iter().all(|byte| *byte == 0)));
         };
         at += u64::from(header.batch_bytes);
-        end = Some(LogEnd {
-            offset: header.next_offset(),
-            term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
-        });
+        end = Some(end_of(&header));
     }
     Ok(end)
+}
+
+/// The last of the large batches that lie behind the end of their segment's map. None if there is none.
+pub(crate) async fn end_behind_map(
+    log: &Log,
+    path: &Path,
+    map: &SegmentMap,
+) -> Result<Option<LogEnd>, Error> {
+    let failed = |e| Error::io("read segment", path, e);
+    let opened = log.rt.open(path, OpenMode::Read).await.map_err(failed)?;
+    let bytes_max = log.with(|c| c.options.journal.entry_bytes_max());
+    let mut walk = Walk::new(opened, None, bytes_max).await.map_err(failed)?;
+    let (mut at, mut next, mut end) = (map.whole, map.settled.next_offset, None);
+    while let Some(header) = walk
+        .bytes(at, count(BatchHeader::BYTES))
+        .await
+        .map_err(failed)?
+        && let Ok(header) = BatchHeader::parse(&header)
+        && header.base_offset == next
+    {
+        at += u64::from(header.batch_bytes);
+        (next, end) = (header.next_offset(), Some(end_of(&header)));
+    }
+    Ok(end)
+}
+
+fn end_of(header: &BatchHeader) -> LogEnd {
+    LogEnd {
+        offset: header.next_offset(),
+        term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
+    }
 }
 
 /// A segment's bytes, without their sums.

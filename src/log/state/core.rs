@@ -10,6 +10,7 @@ use corelog_rt::Credits;
 use corelog_rt::local::Sender;
 
 use super::bulk_queue::BulkQueue;
+use super::commits::MovedCommits;
 use super::compaction_queue::CompactionQueue;
 use super::disk_status::{Claims, Disk};
 use super::flush_times::{FlushTimes, RecentFlushes};
@@ -47,6 +48,7 @@ pub(crate) struct Core {
     pub disk: Disk,
     pub(super) claims: Claims,
     pub(super) events: Vec<Event>,
+    pub(super) moved_commits: MovedCommits,
     /// Groups with enough to settle, each once, in the order in which they got there.
     pub(super) due: VecDeque<GroupId>,
     /// Groups whose files a task works on, and who waits for them.
@@ -83,6 +85,7 @@ impl Core {
             disk: Disk::default(),
             claims,
             events: Vec::new(),
+            moved_commits: None,
             due: VecDeque::new(),
             busy: IdMap::default(),
             bulk: BulkQueue::default(),
@@ -123,6 +126,11 @@ impl Core {
             .settle_bytes
             .min(state.config.segment_bytes_max);
         let due = state.commit(group, index) >= least || state.is_bulk_blocked();
+        if let Some(moved) = &mut self.moved_commits
+            && !std::mem::replace(&mut state.journaled.has_commit_moved, true)
+        {
+            moved.insert(group);
+        }
         if due {
             self.ask(group);
         }

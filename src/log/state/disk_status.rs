@@ -16,6 +16,8 @@ use crate::{Durability, Error, Event, Kind, Log};
 
 /// With less than this above what is needed, the monitor looks more often.
 const NEAR_BYTES: u64 = 2 << 30;
+/// At least so much is appended between two looks that appends cause.
+const STEP_BYTES_MIN: u64 = 128 << 10;
 
 /// Less than one of so many parts of the file system is free: room is short.
 const SHORT_SHARE: u64 = 5;
@@ -41,6 +43,8 @@ pub(crate) struct Disk {
     /// The log was closed without what still waited for space. None of that was acknowledged.
     pub(super) abandoned: bool,
     fill: Fill,
+    /// None before the first look.
+    estimate: Option<Estimate>,
     /// Little of the file system is free: what is only kept for others goes sooner.
     pub(super) short: bool,
     /// Settling stopped for lack of space; the monitor says when to go on.
@@ -48,6 +52,15 @@ pub(crate) struct Disk {
     pub(super) closing: bool,
     /// At the last look.
     pub(super) space: Option<Space>,
+}
+
+/// The free space between two looks. A fast disk takes more than its reserve in that time.
+#[derive(Clone, Copy)]
+struct Estimate {
+    /// What is left once all that was accepted is in segments.
+    unclaimed_bytes: u64,
+    /// With less than this, the monitor looks again at once.
+    look_below_bytes: u64,
 }
 
 impl Disk {
@@ -147,6 +160,34 @@ impl Core {
     /// may take. `again` takes up work that stopped for lack of space.
     pub(crate) fn look_at(&mut self, free_bytes: u64, again: bool) -> Distance {
         let claimed = self.claims.tell(self.memory.unsettled_bytes);
+        let above = self.judge_space(free_bytes, claimed);
+        self.journal.set_room(above / self.claims.cores());
+        if again && std::mem::take(&mut self.disk.settle_stalled) {
+            self.ask_large();
+        }
+        match above < NEAR_BYTES {
+            true => Distance::Near,
+            false => Distance::Far,
+        }
+    }
+
+    /// Counts what was appended against the free space. True if the monitor should look again.
+    pub(crate) fn claim_space(&mut self, bytes: u64) -> bool {
+        let Some(estimate) = &mut self.disk.estimate else {
+            return false;
+        };
+        estimate.unclaimed_bytes = estimate.unclaimed_bytes.saturating_sub(bytes);
+        let is_due = estimate.unclaimed_bytes < estimate.look_below_bytes;
+        if is_due {
+            let claimed = self.claims.tell(self.memory.unsettled_bytes);
+            let free_bytes = estimate.unclaimed_bytes + claimed;
+            self.judge_space(free_bytes, claimed);
+        }
+        is_due
+    }
+
+    /// Decides whether appends are taken. Gives what is free above the reserve and the claims.
+    fn judge_space(&mut self, free_bytes: u64, claimed: u64) -> u64 {
         let needed = self.options.disk_reserve_bytes + claimed;
         let was_full = self.disk.is_full();
         self.disk.fill = match self.disk.fill {
@@ -160,7 +201,13 @@ impl Core {
         } else {
             free_bytes - needed
         };
-        self.journal.set_room(above / self.claims.cores());
+        // Another program may take all above the reserve at any time.
+        let step = (self.options.disk_reserve_bytes / 4 / self.claims.cores()).max(STEP_BYTES_MIN);
+        let unclaimed_bytes = free_bytes.saturating_sub(claimed);
+        self.disk.estimate = Some(Estimate {
+            unclaimed_bytes,
+            look_below_bytes: unclaimed_bytes.saturating_sub(step),
+        });
         if was_full != self.disk.is_full() {
             let dir = self.options.dir.display();
             if self.disk.is_full() {
@@ -171,13 +218,7 @@ impl Core {
                 tracing::info!("{dir}: {free_bytes} bytes free: appends are taken again");
             }
         }
-        if again && std::mem::take(&mut self.disk.settle_stalled) {
-            self.ask_large();
-        }
-        match above < NEAR_BYTES {
-            true => Distance::Near,
-            false => Distance::Far,
-        }
+        above
     }
 
     /// A write was refused for lack of space. Appends are refused until the disk takes a probe.
@@ -241,6 +282,17 @@ impl Log {
     /// How full the disk is.
     pub fn fill(&self) -> Fill {
         self.with(|c| c.disk.fill)
+    }
+
+    /// How much more may be appended before the disk is [`Fill::Low`].
+    pub fn bytes_until_low(&self) -> u64 {
+        self.with(|c| match c.disk.estimate {
+            _ if c.disk.fill >= Fill::Low => 0,
+            Some(estimate) => estimate
+                .unclaimed_bytes
+                .saturating_sub(c.options.disk_reserve_bytes / 2),
+            None => u64::MAX,
+        })
     }
 
     /// What follows from a failed write: a wait for space, or the fence.

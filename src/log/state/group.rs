@@ -51,6 +51,8 @@ pub(crate) struct Journaled {
     pub record_settled: LogIndex,
     /// A record waits to be framed.
     pub record_queued: bool,
+    /// See `commits.rs`.
+    pub has_commit_moved: bool,
     pub hint: RowHint,
 }
 

@@ -139,6 +139,7 @@ impl Log {
     /// disk failed, or if such entries were acknowledged with `Durability::Memory`.
     pub fn close(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
+            self.with(Core::journal_commits);
             self.with(|c| c.disk.begin_close());
             self.wake.bulk.notify();
             self.wake.settle.notify();

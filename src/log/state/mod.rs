@@ -7,6 +7,7 @@ mod admission;
 pub(crate) mod bulk;
 pub(crate) mod bulk_queue;
 mod bulk_rate;
+mod commits;
 pub(crate) mod compaction_queue;
 pub(crate) mod core;
 pub(crate) mod disk_status;

@@ -44,6 +44,17 @@ impl Core {
         has_moved
     }
 
+    /// Whether even what frees space waits for space.
+    pub(super) fn lacks_headroom(&self) -> bool {
+        let last = self
+            .groups
+            .get(&GroupId::METADATA)
+            .and_then(|state| state.tail.back());
+        let waits = self.journal.waiting_bytes() > 0
+            || last.is_some_and(|t| t.sequence == super::group::UNFRAMED);
+        self.disk.is_exhausted() && self.journal.is_blocked() && waits
+    }
+
     /// None for an item that belongs to no group.
     fn purpose(&self, item: &Item) -> Option<(GroupId, Purpose)> {
         let (group, is_batch) = match item {

@@ -88,6 +88,7 @@ impl Log {
             block_cache_bytes: c.cache.block_bytes(),
             journal_files: count_u32(c.journal.file_count()),
             disk_full: c.disk.is_full(),
+            lacks_headroom: c.lacks_headroom(),
             disk_bytes: c.disk.space.map_or(0, |space| space.total_bytes),
             disk_free_bytes: c.disk.space.map_or(0, |space| space.free_bytes),
             disk_reserve_bytes: c.options.disk_reserve_bytes,

@@ -38,11 +38,15 @@ impl Log {
         hard_state: Option<HardState>,
     ) -> Result<(), Error> {
         own(&mut entries);
-        let (has_runs, has_events) = self.with(|c| {
+        let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
+        let (has_runs, has_events, is_to_look) = self.with(|c| {
             let clock = || (self.rt.now(), self.stamp());
             c.append(group, entries, hard_state, clock)?;
-            Ok((c.bulk.has_waiting(), c.has_events()))
+            Ok((c.bulk.has_waiting(), c.has_events(), c.claim_space(bytes)))
         })?;
+        if is_to_look {
+            self.wake.monitor.notify();
+        }
         if has_runs {
             self.wake.bulk.notify();
         }

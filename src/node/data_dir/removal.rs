@@ -10,13 +10,14 @@ use std::time::Duration;
 use corelog_rt::{Runtime, timeout};
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir::identity::Identity;
+use crate::data_dir::identity::{DirState, Identity, read_state};
 use crate::data_dir::sealed::{unseal_at, write};
 
 const NAME: &str = "removed";
 const VERSION: u32 = 1;
 /// A node may have been removed because its disk hangs. It ends all the same.
 const WRITE_MAX: Duration = Duration::from_secs(5);
+const READ_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize, PartialEq)]
 struct Stored {
@@ -53,6 +54,25 @@ pub(crate) async fn note(rt: &Runtime, dir: &Path, identity: Identity) {
 pub(crate) async fn is_noted(rt: &Runtime, dir: &Path, identity: Identity) -> bool {
     let bytes = rt.read_small(&dir.join(NAME)).await.unwrap_or_default();
     unseal_at::<Stored>(&bytes, VERSION).is_ok_and(|stored| stored == Stored::of(identity))
+}
+
+/// What to add to [`words`] if the directory may have the only copy of some records.
+pub(crate) async fn warning(rt: &Runtime, dir: &Path) -> Option<String> {
+    let may_have = async {
+        // Only a restored copy is removed while it is its own quorum, and it may have served until then.
+        let is_own_quorum = match read_state(rt, dir, None).await {
+            Ok(DirState::Member(identity, member)) => member
+                .voters
+                .iter()
+                .all(|voter| voter.replica.node == identity.node),
+            _ => false,
+        };
+        is_own_quorum || !matches!(corelog_log::has_unconfirmed_logs(rt, dir).await, Ok(false))
+    };
+    let dir = dir.display();
+    timeout(rt, READ_MAX, may_have).await.unwrap_or(true).then(|| {
+        format!(". Keep {dir}: it may hold records that the cluster lacks. `corelog log salvage` takes them out")
+    })
 }
 
 /// As people are told.

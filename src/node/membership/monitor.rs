@@ -22,7 +22,7 @@ use crate::membership::events::{Event, Heard, is_removed, news, standing};
 use crate::membership::metadata_link::MetadataLink;
 use crate::membership::query::{ASKERS_MAX, ask, call};
 use crate::membership::sightings::{Sighted, Sightings, misses};
-use crate::membership::split_brain::SplitBrain;
+use crate::membership::split_brain::{SplitBrain, is_recovered};
 
 /// Between two questions to a node that is not heard.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -262,6 +262,13 @@ impl Monitor<'_> {
             }
             Event::Removed if self.directories.is_succeeded_by(&heard.says) => Some(self.removed()),
             Event::Removed => None,
+            // It runs on a backup from before the recovery, and must hear of that.
+            Event::WentOn(cluster)
+                if is_recovered(self.identity.cluster) && !is_recovered(cluster) =>
+            {
+                self.call(heard.says.name);
+                None
+            }
             Event::WentOn(cluster) => {
                 if self.seceded_to.insert(heard.node) {
                     let (node, name) = (heard.node.0, heard.says.name);

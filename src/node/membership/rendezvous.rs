@@ -19,6 +19,8 @@ use crate::membership::secession::{SAVE, seceded_to};
 use crate::membership::sightings::misses;
 
 const NOT_ASKED: &str = "not asked yet";
+const UNKNOWN: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
+                       directory, and join with an empty one";
 /// How often a member is called that doesn't know this node under its name.
 const CALL_EVERY: Duration = Duration::from_millis(500);
 /// How often any other one is called. It asks back, and so tells whether it can reach this node.
@@ -180,6 +182,7 @@ fn words(identity: Identity, member: &Member, others: &[Heard]) -> String {
             Err(why) => why.clone(),
             Ok(says) => match seceded_to(identity, member, says) {
                 Some(cluster) => format!("went on without this node as cluster {cluster}: {SAVE}"),
+                None if is_unknown_to(identity, says) => UNKNOWN.to_owned(),
                 None => says.refuses.clone()?,
             },
         };
@@ -188,6 +191,14 @@ fn words(identity: Identity, member: &Member, others: &[Heard]) -> String {
     let missing: Vec<_> = missing.collect();
     let silent = missing.iter().map(|(name, why)| (*name, &**why));
     waits_for(silent).unwrap_or_else(|| "waits for the cluster's metadata".into())
+}
+
+fn is_unknown_to(identity: Identity, says: &Introduction) -> bool {
+    let founded = says
+        .founded
+        .as_ref()
+        .filter(|of| of.cluster == identity.cluster.0);
+    founded.is_some_and(|of| of.members.iter().all(|one| one.node != identity.node.0))
 }
 
 /// So many of this cluster's members belong to another cluster that the rest is no majority: whoever copied a

@@ -3,6 +3,7 @@
 //! | the rival lists under other directories | what has happened | this node |
 //! |---|---|---|
 //! | all members of this cluster | nodes without their disks have formed one of the two, and only a person knows which | takes no records, and serves those that it has |
+//! | none, but it was recovered from this node's directory | this directory is a backup from before the recovery | the same |
 //! | only some; or this cluster was recovered | names were used again | warns |
 //!
 //! `rival` in the data directory has a sentence per rival that stops this node, so a restart changes nothing. An empty
@@ -103,13 +104,19 @@ impl SplitBrain {
         }
         let (caller, node, dismiss) = (&says.name, known.node, self.command(&id));
         let knows = format!("{caller} knows {name} as node {node} of cluster {id}");
+        let is_backup =
+            is_recovered(ClusterId(theirs.cluster)) && known.incarnation == member.incarnation;
+        let cause = match is_backup {
+            true => "This data directory is a copy from before `corelog log recover`",
+            false => "One of the two was formed on empty data directories",
+        };
         if !is_recovered(ours)
-            && lists_all(theirs, member, name)
+            && (is_backup || lists_all(theirs, member, name))
             && rivals.fencing.len() < RIVALS_MAX
         {
             let why = format!(
-                "this node takes no writes: it belongs to cluster {ours}, but {knows}. One of the two was formed on empty \
-                 data directories. To keep this cluster, stop the other one and run `{dismiss}` on this machine. To keep \
+                "this node takes no writes: it belongs to cluster {ours}, but {knows}. {cause}. \
+                 To keep this cluster, stop the other one and run `{dismiss}` on this machine. To keep \
                  the other one, copy the records that you need from here, then start each node of this cluster with a new \
                  --data DIR and --join {caller}"
             );
@@ -220,7 +227,7 @@ pub(crate) fn recovered_cluster(rt: &Runtime) -> ClusterId {
     ClusterId(id)
 }
 
-fn is_recovered(cluster: ClusterId) -> bool {
+pub(super) fn is_recovered(cluster: ClusterId) -> bool {
     cluster.0.ends_with(&RECOVERED)
 }
 

@@ -27,6 +27,8 @@ REBALANCE = {
     "STALE_MEMBER_EPOCH",
     # Java's name for the last three.
     "CommitFailedException",
+    # The answer to a join that waits while its coordinator moves. franz-go reports it, and joins again.
+    "NOT_COORDINATOR at a join",
 }
 # A coordinator's broker has died, and the client has given up before the next one was there.
 COORDINATOR = {"NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"}
@@ -54,6 +56,8 @@ def report(error):
 
 def name_of(line):
     """franz-go keeps only the text of a failed dial when it commits a transaction's offsets."""
+    if line.startswith("error NOT_COORDINATOR unable to join group session"):
+        return "NOT_COORDINATOR at a join"
     return "net.OpError" if "unable to dial: dial tcp" in line else line.split()[1]
 
 

@@ -62,6 +62,8 @@ struct Past {
     turns: u32,
     /// The operator has asked to remove it.
     may_leave: bool,
+    /// It was removed, and has said to keep its directory.
+    is_to_be_kept: bool,
     bulk: BulkCounts,
     /// The last words of the processes that have failed.
     failures: Vec<String>,
@@ -83,13 +85,16 @@ impl Past {
                 assert!(!is_guarded, "node {} exits: {why}", host.index());
                 self.failures.push(why.clone());
             }
-            Stage::Exited(Err(End::Removed(_) | End::StaysRemoved(_))) => {
+            Stage::Exited(Err(End::Removed(words) | End::StaysRemoved(words))) => {
                 assert!(
                     self.may_leave,
                     "expelled: nobody has removed node {}",
                     host.index()
                 );
-                host.disk(|disk| disk.replace());
+                self.is_to_be_kept = !is_guarded && words.contains("corelog log salvage");
+                if !self.is_to_be_kept {
+                    host.disk(|disk| disk.replace());
+                }
                 (self.place, self.is_wounded) = (None, false);
                 self.turns += 1;
             }
@@ -144,6 +149,12 @@ impl Node {
     /// The last words of the processes that have failed since the last call.
     pub(super) fn take_failures(&self) -> Vec<String> {
         self.past.with(|past| std::mem::take(&mut past.failures))
+    }
+
+    /// True once after a removed node has said to keep its directory. The caller takes its disk out.
+    pub(super) fn take_warning(&self) -> bool {
+        self.past
+            .with(|past| std::mem::take(&mut past.is_to_be_kept))
     }
 
     /// Tells its data directory from the ones before.

@@ -232,21 +232,10 @@ fn main() -> ExitCode {
             println!("seed {seed}: {report}");
         }
     }
-    let mut failed = 0;
     for failure in &failures {
-        match failure.known_causes() {
-            Some(causes) => {
-                println!("seed {} shows known faults: {causes:?}", failure.seed);
-                if arguments.seeds == 1 {
-                    println!("{}", failure.message);
-                }
-            }
-            None => {
-                println!("seed {} FAILED: {}", failure.seed, failure.message);
-                failed += 1;
-            }
-        }
+        println!("seed {} FAILED: {}", failure.seed, failure.message);
     }
+    let failed = failures.len();
     let seconds = begin.elapsed().as_secs_f64();
     let sound = reports.len();
     let totals = totals.lock().map(|t| t.to_string()).unwrap_or_default();

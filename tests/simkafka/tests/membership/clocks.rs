@@ -106,6 +106,42 @@ fn a_member_that_has_never_had_the_right_time_stamps_by_the_others() {
 }
 
 #[test]
+fn after_a_long_stop_of_all_a_member_with_the_old_time_stamps_by_the_others() {
+    let world = World::new();
+    let (nodes, join) = world.nodes::<3>();
+    for node in &nodes {
+        start(node, &join, -EIGHT_DAYS_MS);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    let partition = create(&nodes[0], 3, ("message.timestamp.type", "LogAppendTime"));
+    nodes.iter().for_each(|node| node.kill());
+    start(&nodes[1], &join, 0);
+    restart(&nodes[0], &join, -EIGHT_DAYS_MS);
+    nodes[0].produce("orders", partition.index, 10);
+    // Without their stored times, all believe their clocks at once.
+    for node in &nodes {
+        node.kill();
+        node.host
+            .disk(|disk| disk.delete("/data/clock".as_ref()))
+            .unwrap();
+        start(node, &join, 0);
+    }
+    nodes.iter().for_each(Node::is_ready);
+    world.sim.run_for(ROUNDS);
+    assert_eq!(log_start(&nodes[0], partition), Offset(0));
+}
+
+#[test]
+fn a_leader_whose_clock_is_behind_takes_records_with_the_right_time() {
+    let world = World::new();
+    let node = world.node();
+    restart(&node, "", 0);
+    create(&node, 1, ("message.timestamp.type", "CreateTime"));
+    restart(&node, "", -EIGHT_DAYS_MS);
+    assert!(node.send("orders", 0, 10));
+}
+
+#[test]
 fn most_of_the_clocks_that_answer_are_not_enough() {
     let world = World::new();
     let (nodes, join) = world.nodes::<5>();

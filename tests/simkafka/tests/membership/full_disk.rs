@@ -112,6 +112,28 @@ fn a_follower_stops_at_its_reserve_and_still_learns_of_trims() {
 }
 
 #[test]
+fn a_catch_up_stops_within_the_reserve_however_fast_it_is() {
+    let world = World::new();
+    let (nodes, names) = world.nodes();
+    nodes.iter().for_each(|node| join(node, &names));
+    nodes.iter().for_each(Node::is_ready);
+    let [large, _, small] = &nodes;
+    large.create("orders", 1, 3);
+    large.is_healthy();
+    small.stop();
+    (0..40).for_each(|_| large.produce("orders", 0, 400));
+    small.host.disk(|disk| disk.shrink(RESERVE_BYTES + 2 * MIB));
+    join(small, &names);
+    small.says("appends are refused");
+    world.sim.run_for(Duration::from_secs(5));
+    assert!(
+        free_bytes(small) > RESERVE_BYTES / 4,
+        "{} bytes are free",
+        free_bytes(small)
+    );
+}
+
+#[test]
 fn a_quorum_of_full_followers_takes_no_records_and_commits_a_trim() {
     for small in [2, 3] {
         let world = World::new();

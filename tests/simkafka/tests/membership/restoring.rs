@@ -73,6 +73,34 @@ fn a_node_that_is_found_outdated_while_it_runs_starts_again() {
 }
 
 #[test]
+fn a_replica_keeps_what_an_unnoticed_backup_has_voted_away() {
+    for seed in 0..4 {
+        let world = World::with_seed(seed);
+        let ([restored, lagging, whole], join) = three(&world);
+        [&restored, &lagging, &whole]
+            .into_iter()
+            .for_each(|node| node.kill());
+        let old = restored.backup();
+        // Both histories go on from the same term, with batches of the same size.
+        for other in [&whole, &lagging] {
+            restored.put_data(&old);
+            restored.join(&join);
+            other.join(&join);
+            other.produce("orders", 0, 20);
+            world.sim.run_for(Duration::from_secs(3));
+            whole.kill();
+        }
+        // Without this file, the last witness of the backup is gone.
+        whole
+            .host
+            .disk(|disk| disk.delete("/data/age".as_ref()))
+            .unwrap();
+        whole.join(&join);
+        whole.says("keeps its log, and refuses its leader");
+    }
+}
+
+#[test]
 fn a_cluster_that_is_restored_as_a_whole_goes_on() {
     let world = World::new();
     let (nodes, join) = three(&world);
@@ -152,6 +180,19 @@ fn a_single_node_that_is_restored_after_it_has_grown_is_rebuilt_and_keeps_its_lo
 }
 
 #[test]
+fn a_removed_node_says_to_keep_a_directory_with_unconfirmed_records() {
+    let world = World::new();
+    let [first, b, _c] = forked(&world);
+    first.says(OUTDATED);
+    b.is_healthy();
+    b.command(|| Command::SetReplicas(vec!["orders".into(), "later".into()], 2));
+    b.remove(first.id());
+    first.exits(0, "Keep /data");
+    first.start_alone();
+    first.exits(2, "Keep /data");
+}
+
+#[test]
 fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
     let world = World::new();
     let [first, b, c] = forked(&world);
@@ -172,6 +213,31 @@ fn a_restored_single_node_waits_for_log_recover_if_the_others_are_gone() {
     first.start_alone();
     first.is_ready();
     assert_eq!(first.consume("orders", 0), 25);
+}
+
+#[test]
+fn a_backup_from_before_a_recovery_takes_no_writes() {
+    let world = World::new();
+    let ([first, lost, new], _) = world.nodes();
+    first.start_alone();
+    first.create("orders", 1, 1);
+    let old = first.backup();
+    lost.join(&first.name());
+    lost.is_ready();
+    lost.kill();
+    first.kill();
+    first
+        .wait_for(first.recover(Some(vec![2])))
+        .unwrap()
+        .unwrap();
+    first.start_alone();
+    new.join(&first.name());
+    new.is_ready();
+    first.put_data(&old);
+    first.start_alone();
+    first.is_unready("a copy from before `corelog log recover`");
+    world.sim.run_for(Duration::from_secs(1));
+    assert!(!first.send("orders", 0, 1));
 }
 
 #[test]

@@ -137,6 +137,21 @@ pub(super) fn destroy(scene: &Scene, machine: &Node, harm: impl FnOnce()) {
     weaken(scene, &Topic::ALL, &disks);
 }
 
+/// The operator stores the disk of a removed node elsewhere. That meets the claims of records that only have to be kept.
+pub(super) fn archive(scene: &Scene, machine: &Node) {
+    scene.tell(format!("keep the disk of {}", machine.id));
+    let holdings = Holdings::of(scene, machine);
+    scene.ledger.with(|ledger| {
+        for id in 0..ledger.records.len() as RecordId {
+            if holdings.has(id) && ledger.claim(id) == Claim::Kept {
+                ledger.weaken(id, Claim::Nothing);
+            }
+        }
+    });
+    machine.kill();
+    machine.host.disk(|disk| disk.replace());
+}
+
 /// An operator names nodes as lost: what only they have of a partition is not owed any more. Those that are `away` may
 /// go on with the partition until they hear of that.
 pub(super) fn give_up(scene: &Scene, topic: Topic, lost: &Nodes, away: &Nodes) {

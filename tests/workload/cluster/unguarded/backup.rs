@@ -1,5 +1,5 @@
 //! Backups, and the two excuses that they have in `docs/reliability.md`: a restored one "is not noticed if no peer that
-//! can be reached has heard a later value of its counter".
+//! it knows and reaches has heard a later value of its counter".
 //! And a restored single node "serves until a peer dials it, so offsets may be given twice".
 
 use std::path::Path;
@@ -27,6 +27,9 @@ pub(super) struct Backup {
     taken: Monotonic,
     /// How many voters the directory knows.
     voters: usize,
+    cluster: String,
+    /// The members that it knows, and so dials.
+    known: Vec<NodeId>,
 }
 
 /// A backup that was put back, and doesn't know that yet.
@@ -35,15 +38,18 @@ pub(super) struct Unnoticed {
     directory: u64,
     taken: Monotonic,
     counter: u64,
-    /// The peers that have a later value on disk, each with that value.
+    /// The peers that have a later value on disk, each with the process that has told it.
     witnesses: Vec<(NodeId, u64)>,
+    /// Those of them that it dials at its start. None for a single node, which is rebuilt once it is dialled.
+    known: Option<Vec<NodeId>>,
 }
 
 /// The file `age`, as `src/peers/age_file.rs` describes it.
 #[derive(Default)]
 struct Age {
     counter: u64,
-    heard: Vec<(NodeId, u64)>,
+    /// Of each peer: the counter, and the process that has told it.
+    heard: Vec<(NodeId, u64, u64)>,
 }
 
 impl Age {
@@ -55,6 +61,7 @@ impl Age {
             (
                 NodeId((&peer[..4]).get_i32_le()),
                 (&peer[12..]).get_u64_le(),
+                (&peer[20..]).get_uint_le(3),
             )
         };
         bytes.map_or_else(Self::default, |bytes| Self {
@@ -67,21 +74,31 @@ impl Age {
 impl Backup {
     /// Of a running node, this is the snapshot of a virtual machine's disk.
     pub(super) fn take(scene: &Scene, node: &Node) -> Option<Self> {
-        node.cluster()?;
+        let (cluster, stored) = (node.cluster()?, node.stored("member.json")?);
+        let lists =
+            ["voters", "learners"].map(|list| stored[list].as_array().cloned().unwrap_or_default());
+        let known = lists
+            .iter()
+            .flatten()
+            .map(|member| NodeId(member["node"].as_i64().expect("an id") as i32));
         scene.tell(format!("back up {}", node.id));
         Some(Self {
             node: node.clone(),
             snapshot: node.host.disk(|disk| disk.snapshot()),
             directory: node.directory(),
             taken: scene.rt.now(),
-            voters: node.stored("member.json")?["voters"].as_array()?.len(),
+            voters: lists[0].len(),
+            cluster,
+            known: known.collect(),
         })
     }
 
-    /// Puts it in the place of the node's data directory, unless the cluster knows the node by another one since.
+    /// Puts it in the place of the node's data directory, unless the node has another directory or cluster since.
     pub(super) fn put_back(&self, scene: &Scene) {
         let node = &self.node;
-        if node.directory() != self.directory {
+        if node.directory() != self.directory
+            || node.cluster().is_some_and(|now| now != self.cluster)
+        {
             return;
         }
         scene.tell(format!(
@@ -99,14 +116,15 @@ impl Backup {
         let counter = Age::of(node).counter;
         let witness = |peer: &Node| {
             let mut heard = Age::of(peer).heard.into_iter();
-            let (_, later) = heard.find(|(of, heard)| *of == node.id && *heard > counter)?;
-            Some((peer.id, later))
+            let (.., process) = heard.find(|(of, heard, _)| *of == node.id && *heard > counter)?;
+            Some((peer.id, process))
         };
         let unnoticed = Unnoticed {
             node: node.id,
             directory: self.directory,
             taken: self.taken,
             counter,
+            known: (self.voters > 1).then(|| self.known.clone()),
             witnesses: scene.others(node).iter().filter_map(witness).collect(),
         };
         scene.notes.with(|notes| notes.unnoticed.push(unnoticed));
@@ -131,12 +149,16 @@ impl Unnoticed {
             return node.is_serving()
                 && scene.ledger.with(|ledger| ledger.forks.contains(&node.id));
         }
-        self.witnesses.retain(|(peer, later)| {
+        self.witnesses.retain(|(peer, process)| {
             Age::of(scene.node(*peer))
                 .heard
-                .contains(&(node.id, *later))
+                .iter()
+                .any(|(of, heard, by)| (*of, by) == (node.id, process) && *heard > self.counter)
         });
-        let is_in_reach = |(peer, _): &(NodeId, u64)| scene.are_in_reach(node, scene.node(*peer));
+        let is_in_reach = |(peer, _): &(NodeId, u64)| {
+            self.known.as_ref().is_none_or(|known| known.contains(peer))
+                && scene.are_in_reach(node, scene.node(*peer))
+        };
         let takes_part = !node.brokers().is_empty();
         if self.witnesses.is_empty() || takes_part && !self.witnesses.iter().any(is_in_reach) {
             // All that was decided since the backup may be decided otherwise.
@@ -145,6 +167,7 @@ impl Unnoticed {
                 ledger.metadata.may_wait = true;
             });
             scene.metadata_went_back();
+            scene.notes.with(|notes| notes.may_be_forked = true);
         }
         !self.witnesses.is_empty()
     }

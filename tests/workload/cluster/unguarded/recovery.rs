@@ -1,6 +1,7 @@
 //! What health tells an operator, and the commands that it names.
 
 use corelog_base::{NodeId, Offset};
+use corelog_simkafka::NodeWish;
 use corelog_simkafka::{Command, Finding, Prospect, Remains};
 
 use super::ledger::Nodes;
@@ -44,7 +45,27 @@ impl Advice {
     }
 
     pub(super) fn names(&self, command: &str) -> bool {
-        self.words.contains(&format!("corelog {command}"))
+        self.says(&format!("corelog {command}"))
+    }
+
+    pub(super) fn says(&self, words: &str) -> bool {
+        self.words.contains(words)
+    }
+
+    /// Gives a new disk to a node whose metadata health calls contradicted. False if there is none.
+    pub(super) fn replace_contradicted(&self, scene: &Scene) -> bool {
+        let named = self
+            .words
+            .split_once("give an empty data directory to node ");
+        let id = named.and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
+        id.inspect(|id| {
+            assert!(
+                scene.ledger.with(|ledger| ledger.metadata.may_wait),
+                "contradicted: the metadata of node {id}"
+            );
+            inflict(scene, scene.node(NodeId(*id)), Fault::LoseDisk);
+        })
+        .is_some()
     }
 
     /// The kinds of the problems that are about this topic.
@@ -79,13 +100,19 @@ impl Advice {
 
     /// Runs the commands that the problems name for a running cluster.
     pub(super) async fn follow(&self, scene: &Scene) {
+        let mut has_drained = false;
         for found in &self.problems {
             let command = found.command.as_deref().unwrap_or_default();
             match Vec::from_iter(command.split(' ').skip(1))[..] {
                 [] | ["cluster", "recover"] => {}
                 ["cluster", "remove", node] => give_up_directory(scene, node).await,
+                ["cluster", "drain", _] if has_drained => {}
                 ["cluster", "drain", node] => {
+                    has_drained = true;
                     let node = NodeId(node.parse().expect("an id"));
+                    for other in scene.members().iter().filter(|other| other.id != node) {
+                        operator::run(scene, Command::SetNode(other.id, NodeWish::Active)).await;
+                    }
                     operator::drain(scene, node, scene.members().len() - 1).await;
                 }
                 ["cluster", "moves", "--cancel", partition] => {

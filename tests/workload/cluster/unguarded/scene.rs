@@ -40,8 +40,12 @@ pub(super) struct Notes {
     /// Of the nodes that were given one. The others have [`File::Keeps`].
     pub files: BTreeMap<NodeId, File>,
     pub unnoticed: Vec<Unnoticed>,
+    /// A backup has taken part unnoticed, so the metadata may have two histories.
+    pub may_be_forked: bool,
     /// Of the image that the ledger goes by.
     pub recency: Recency,
+    /// The metadata may have gone back, so that image may be gone for good.
+    has_gone_back: bool,
     /// A member was restarted with a changed file.
     pub is_file_edited: bool,
     /// The `retention.bytes` that tells each change of [`Topic::Altered`] which got no answer, and may still commit.
@@ -174,7 +178,8 @@ impl Scene {
     /// The cluster goes on from an earlier state of its metadata.
     pub(super) fn metadata_went_back(&self) {
         self.ledger.with(Ledger::reopen_permits);
-        self.notes.with(|notes| notes.recency = Recency::default());
+        self.notes
+            .with(|notes| (notes.recency, notes.has_gone_back) = (Recency::default(), true));
     }
 
     pub(super) fn members(&self) -> Vec<Node> {
@@ -225,6 +230,9 @@ impl Scene {
         loop {
             self.rt.sleep(LOOK_EVERY).await;
             for machine in self.nodes.iter() {
+                if machine.take_warning() {
+                    super::audit::archive(&self, machine);
+                }
                 // Its records are owed as before: a node that is removed has none that others lack.
                 if !machine.is_member() {
                     self.ledger.with(|ledger| ledger.forget_disk(machine.id));
@@ -271,8 +279,13 @@ impl Scene {
             .with(|notes| std::mem::take(&mut notes.unnoticed));
         unnoticed.retain_mut(|restored| restored.follow(self));
         self.notes.with(|notes| notes.unnoticed = unnoticed);
+        let is_forked = self.forget_lost_image();
         // A node that is starting may lead the metadata, and what it has applied is committed.
-        for machine in self.nodes.iter() {
+        for machine in self
+            .nodes
+            .iter()
+            .filter(|node| !is_forked || node.is_serving())
+        {
             if let Some(broker) = machine.brokers().first() {
                 broker.image(|image| self.read(image));
             }
@@ -338,10 +351,29 @@ impl Scene {
         })
     }
 
+    /// True if the metadata may have gone back, and some node serves. One that doesn't may have another history then.
+    fn forget_lost_image(&self) -> bool {
+        let images = self
+            .nodes
+            .iter()
+            .filter_map(|node| Some(node.broker(0)?.image(recency)));
+        let latest = self
+            .notes
+            .with(|notes| notes.has_gone_back)
+            .then(|| images.max())
+            .flatten();
+        latest
+            .inspect(|latest| {
+                self.notes
+                    .with(|notes| notes.recency = notes.recency.min(*latest))
+            })
+            .is_some()
+    }
+
     fn read(&self, image: &Image) {
         let altered = image.topic(self.key(Topic::Altered).topic);
         let serial = altered.and_then(|topic| topic.configs().get("retention.bytes"));
-        let recency = (image.changes(), Reverse(image.moves().count()));
+        let recency = recency(image);
         let (is_late, is_latest) = self.notes.with(|notes| {
             let count = notes.unanswered.len();
             notes.unanswered.retain(|asked| Some(asked) != serial);
@@ -358,6 +390,10 @@ impl Scene {
             self.ledger.with(|ledger| assign(ledger, image));
         }
     }
+}
+
+fn recency(image: &Image) -> Recency {
+    (image.changes(), Reverse(image.moves().count()))
 }
 
 /// A flush that has failed is never repeated, so it may end a process.

@@ -65,7 +65,12 @@ async fn heal(scene: &Scene) -> Ending {
         scene.tell(format!("waits: {why}"));
         ending = ending.max(Ending::Recovered);
         let advice = Advice::ask(scene).await;
-        if !has_controller(scene).await {
+        if advice.replace_contradicted(scene) {
+            continue;
+        }
+        let is_forked = scene.notes.with(|notes| notes.may_be_forked)
+            && advice.says("the metadata was restored from a backup");
+        if is_forked || !has_controller(scene).await {
             let may_wait = scene.ledger.with(|ledger| ledger.metadata.may_wait);
             assert!(
                 may_wait,
@@ -126,7 +131,8 @@ async fn has_controller(scene: &Scene) -> bool {
     false
 }
 
-/// A disk that is too small stays so. Health says to delete records, and that must free their space.
+/// A disk that is too small stays so. Health says to delete records, and that must free their space. The residual: "the
+/// journal's headroom is finite", and health says when it is used up.
 async fn make_room(scene: &Scene) {
     let is_small = |node: &Node| node.host.disk(|disk| disk.faults.capacity_bytes.is_some());
     if !scene.nodes.iter().any(is_small) {
@@ -146,6 +152,7 @@ async fn make_room(scene: &Scene) {
         if !scene
             .wait_until(2 * COMMAND_AFTER, || !scene.nodes.iter().any(keeps))
             .await
+            && !Advice::ask(scene).await.says("headroom is used up")
         {
             scene.fail("full: a full disk keeps the files of a deleted topic".into());
         }

@@ -12,12 +12,7 @@ fn check_caught<T: Send>(name: &str, words: &[&str], run: impl Fn(u64) -> T + Sy
     let mut said = Vec::new();
     for first in (0..SEEDS).step_by(AT_A_TIME as usize) {
         let (_, failures) = seeds(name, first..first + AT_A_TIME, 2, &run);
-        said.extend(
-            failures
-                .into_iter()
-                .filter(|failure| failure.known_causes().is_none())
-                .map(|failure| failure.message),
-        );
+        said.extend(failures.into_iter().map(|failure| failure.message));
         let sees = |message: &String| words.iter().any(|word| message.contains(word));
         if said.iter().any(sees) {
             return;

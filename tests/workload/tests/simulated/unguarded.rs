@@ -5,8 +5,7 @@ use corelog_workload::seeds;
 
 #[test]
 fn nothing_that_is_owed_is_destroyed() {
-    let (reports, mut failures) = seeds("unguarded", 0..20, 1, unguarded);
-    failures.retain(|failure| failure.known_causes().is_none());
+    let (reports, failures) = seeds("unguarded", 0..20, 1, unguarded);
     assert_eq!(failures, []);
     let ends_with = |ending| reports.iter().any(|(_, report)| report.ending == ending);
     assert!(ends_with(Ending::Healed) && ends_with(Ending::Recovered));

@@ -1,0 +1,60 @@
+//! Journals commit indexes, which appends don't carry.
+//!
+//! Raft needs none of them after a restart. But a replica defends only committed entries against a leader that contradicts
+//! them, as one does that a restored backup has helped to elect.
+
+use std::collections::BTreeSet;
+
+use corelog_base::{EntryKind, GroupId};
+
+use super::core::Core;
+use super::handle::Log;
+
+/// The groups that have committed more than their records say. None on a node that has never had a peer.
+pub(super) type MovedCommits = Option<BTreeSet<GroupId>>;
+
+impl Core {
+    pub(super) fn journal_commits(&mut self) {
+        // On a full disk these records would use up the journal's headroom.
+        if self.disk.is_full() || self.disk.is_stopping() || self.journal.has_carried() {
+            return;
+        }
+        for group in self
+            .moved_commits
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+        {
+            let Some(state) = self.groups.get_mut(&group).filter(|state| !state.removed) else {
+                continue;
+            };
+            state.journaled.has_commit_moved = false;
+            // Two histories that differ only in their elections are no reason to wait for a person.
+            let committed = state.tail.range(..state.place(state.committed.next()));
+            let last = committed
+                .map(|t| &t.entry)
+                .rfind(|entry| entry.kind != EntryKind::Opening);
+            if let Some(last) =
+                last.filter(|last| last.index > state.hard_state.commit.max(state.settled.index))
+            {
+                state.hard_state.commit = last.index;
+                self.queue_record(group);
+            }
+        }
+    }
+}
+
+impl Log {
+    /// To be called once a second while the node has peers. From the first call on, [`Log::close`] does it too.
+    pub fn journal_commits(&self) {
+        let has_work = self.with(|c| {
+            c.moved_commits
+                .get_or_insert_with(|| c.groups.keys().copied().collect());
+            c.journal_commits();
+            c.journal.has_carried()
+        });
+        if has_work {
+            self.wake.write.notify();
+        }
+    }
+}
