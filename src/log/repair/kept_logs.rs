@@ -258,13 +258,24 @@ pub(crate) async fn set_forks_aside(rt: &Runtime, unknown: Vec<KeptLog>) -> Resu
     Ok(())
 }
 
-/// Whether a data directory has logs whose records no quorum has confirmed.
+/// Whether the directory of a removed node still has logs. It has deleted those that a quorum has confirmed.
 ///
 /// # Errors
 /// `Io` if a folder cannot be listed.
 pub async fn has_unconfirmed_logs(rt: &Runtime, dir: &Path) -> Result<bool, Error> {
+    let topics = dir.join("topics");
+    for topic in list(rt, &topics).await? {
+        if topic.name != Path::new(&TopicId::METADATA.to_string())
+            && !list(rt, &topics.join(&topic.name)).await?.is_empty()
+        {
+            return Ok(true);
+        }
+    }
     let metadata = folder(dir, TopicId::METADATA, PartitionIndex(0));
-    Ok(forked::is_marked(rt, &metadata).await? || !earlier_logs(rt, dir, None).await?.is_empty())
+    Ok(forked::is_marked(rt, &metadata).await?
+        || !earlier_logs(rt, dir, Some(TopicId::METADATA))
+            .await?
+            .is_empty())
 }
 
 /// Every earlier log that is still there, of one topic or of all, also of partitions that have moved to other nodes.

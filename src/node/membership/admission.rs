@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::membership::metadata_link::{JoinRequest, MetadataLink};
 use crate::membership::query::{ANSWER_MAX, ask};
+use crate::membership::split_brain::SplitBrain;
 
 /// Calls that wait. Whoever is not heard calls again.
 const CALLS_MAX: usize = 16;
@@ -32,7 +33,7 @@ pub(crate) async fn attend(
     rt: &Runtime,
     directories: &Directories,
     credentials: &Credentials,
-    link: &MetadataLink,
+    (link, split_brain): (&MetadataLink, &SplitBrain),
     members: impl Fn(Introduction),
 ) {
     let state = Arc::new(Mutex::new(Calls::default()));
@@ -46,7 +47,7 @@ pub(crate) async fn attend(
         state.refused.get(name).cloned()
     });
     while let Some(name) = calls.recv().await {
-        let answer = admit_caller(rt, &name, credentials, link, &members).await;
+        let answer = admit_caller(rt, &name, credentials, (link, split_brain), &members).await;
         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
         state.waiting.remove(&name);
         state.refused.remove(&name);
@@ -69,7 +70,7 @@ async fn admit_caller(
     rt: &Runtime,
     name: &str,
     credentials: &Credentials,
-    link: &MetadataLink,
+    (link, split_brain): (&MetadataLink, &SplitBrain),
     members: impl Fn(Introduction),
 ) -> Result<(), String> {
     let says = ask(rt, name, credentials).await;
@@ -89,6 +90,10 @@ async fn admit_caller(
         // It is a member that has moved or is new to this node, or it belongs to another cluster.
         members(says);
         return Ok(());
+    }
+    // The new member would take writes, because no rival knows its name.
+    if let Some(why) = split_brain.refusal() {
+        return Err(format!("it lets no node in, and says: {why}"));
     }
     // Before this node has the metadata, it can't let anybody in. It may need the next caller to get it.
     let mut member_list = link.member_list.clone();
@@ -153,6 +158,7 @@ mod tests {
             join_requests,
         };
         let _answering = answer_all(rt, listener, credentials.clone(), about, drop);
+        let alone = SplitBrain::default();
         tokio::select! {
             _ = async {
                 // The call comes before this node has the metadata.
@@ -162,7 +168,7 @@ mod tests {
                 request.answer.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
             } => unreachable!("it is pending"),
-            answer = admit_caller(rt, &name, &credentials, &link, drop) => answer,
+            answer = admit_caller(rt, &name, &credentials, (&link, &alone), drop) => answer,
         }
     }
 

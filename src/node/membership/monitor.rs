@@ -66,9 +66,13 @@ pub(crate) async fn monitor(
     };
     let Introductions { sender, receiver } = introductions;
     // A member that is not heard calls again.
-    let attending = attend(rt, directories, credentials, &link, |says| {
-        drop(sender.try_send(says))
-    });
+    let attending = attend(
+        rt,
+        directories,
+        credentials,
+        (&link, context.split_brain),
+        |says| drop(sender.try_send(says)),
+    );
     let (told, heard) = mpsc::channel(1);
     let removed = Arc::new(Notify::new());
     // The monitor may wait for the disk, and a node is often removed because its disk hangs. So a removal doesn't wait

@@ -168,6 +168,18 @@ impl Unnoticed {
             });
             scene.metadata_went_back();
             scene.notes.with(|notes| notes.may_be_forked = true);
+            // That history may never have had the nodes that joined since.
+            let is_new = |other: &Node| {
+                !other.is_blank()
+                    && self
+                        .known
+                        .as_ref()
+                        .is_some_and(|known| !known.contains(&other.id))
+            };
+            scene
+                .nodes_that(is_new)
+                .iter()
+                .for_each(Node::allow_to_leave);
         }
         !self.witnesses.is_empty()
     }

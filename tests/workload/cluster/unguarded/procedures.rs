@@ -45,6 +45,8 @@ pub(super) async fn add_node(scene: &Scene, file: File) {
 pub(super) async fn set_replicas(scene: &Scene, topics: &[Topic], count: usize) {
     let names = topics.iter().map(|topic| topic.name().into()).collect();
     operator::run(scene, Command::SetReplicas(names, count as u16)).await;
+    // The cluster soon gives an internal topic another target, but its group may have followed this one.
+    scene.look();
 }
 
 pub(super) async fn reassign(scene: &Scene, topic: Topic) {

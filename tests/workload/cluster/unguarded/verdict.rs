@@ -68,8 +68,8 @@ async fn heal(scene: &Scene) -> Ending {
         if advice.replace_contradicted(scene) {
             continue;
         }
-        let is_forked = scene.notes.with(|notes| notes.may_be_forked)
-            && advice.says("the metadata was restored from a backup");
+        let is_forked =
+            scene.notes.with(|notes| notes.may_be_forked) && advice.names("log recover");
         if is_forked || !has_controller(scene).await {
             let may_wait = scene.ledger.with(|ledger| ledger.metadata.may_wait);
             assert!(
