@@ -118,6 +118,11 @@ bench-consensus:
 coordinate ADDRESS="127.0.0.1:9092" WHAT="classic" *ARGUMENTS:
     cargo run --release -p corelog-client --example coordinate -- {{ADDRESS}} {{WHAT}} {{ARGUMENTS}}
 
+# The tables of docs/benchmarks.md, beside Apache Kafka, Redis and fio: just yardstick --page docs/benchmarks.md
+# For tuning, in two minutes: just yardstick --short
+yardstick *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
+
 # Beside Apache Kafka, Redis and NATS, in turns: just peers --rounds 5 --seconds 10 --only kafka
 peers *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run {{ARGUMENTS}}

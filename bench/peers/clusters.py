@@ -96,10 +96,12 @@ class KafkaNode(Node, Kafka):
 
     def __init__(self, options):
         super().__init__(options, "memory")
+        # A deleted topic frees the disk before the next load, not a minute later.
+        self.settings = {"log.segment.delete.delay.ms": "500", "log.initial.task.delay.ms": "1000"}
 
     def in_cluster(self, nodes):
         voters = [f"{number}@127.0.0.1:{node.port + 1}" for number, node in enumerate(nodes, 1)]
-        self.settings = {
+        self.settings |= {
             "node.id": str(1 + nodes.index(self)),
             "controller.quorum.voters": ",".join(voters),
             "default.replication.factor": str(NODES),
@@ -108,9 +110,6 @@ class KafkaNode(Node, Kafka):
             # A node that is back gets its partitions again, as soon as here.
             "leader.imbalance.check.interval.seconds": "5",
             "leader.imbalance.per.broker.percentage": "0",
-            # A deleted topic frees the disk before the next load, not a minute later.
-            "log.segment.delete.delay.ms": "500",
-            "log.initial.task.delay.ms": "1000",
         }
 
     def unsettled_bytes(self):

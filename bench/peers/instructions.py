@@ -6,31 +6,46 @@ The profiles stay in the build folder, for `callgrind_annotate`. Valgrind 3.19 h
 
 import json
 import os
+import re
 import subprocess
 import sys
 from argparse import Namespace
 from contextlib import ExitStack
+from typing import NamedTuple
 
 from brokers import Corelog
 from matrix import parser_of
 
 SIZE = 1000
-PARTITIONS = 6
 PORTS_OF_A_NODE = 10
 WARM_UP_SECONDS = 3
 TRIES = 4
-# Records in a batch, connections, and requests in flight on each.
-LOADS = {"100kB": (100, 6, 4), "16kB": (16, 6, 4), "single": (1, 12, 16)}
+# Partitions, records in a batch, connections, and requests in flight on each.
+LOADS = {"100kB": (6, 100, 6, 4), "16kB": (6, 16, 6, 4), "single": (6, 1, 12, 16), "spread": (100, 1, 48, 16)}
 # Valgrind counts `rep movsb` as one instruction per byte, so glibc shall copy and fill with vectors.
 VECTORS = f"GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold={1 << 40}:glibc.cpu.x86_rep_stosb_threshold={1 << 40}"
 
 
+class Counts(NamedTuple):
+    instructions: float
+    allocations: float
+
+
+def counts_in(profile: str) -> Counts:
+    """A profile names a function once, and by its number from then on."""
+    allocators = re.findall(r"^c?fn=\((\d+)\) .*__rust_(?:alloc|alloc_zeroed|realloc)$", profile, re.MULTILINE)
+    calls = re.findall(r"^cfn=\((\d+)\).*\ncalls=(\d+)", profile, re.MULTILINE)
+    [total] = re.findall(r"^summary: (\d+)", profile, re.MULTILINE)
+    return Counts(int(total), sum(int(count) for called, count in calls if called in allocators))
+
+
 class Counted(Corelog):
-    """A node with one core, under callgrind."""
+    """A node under callgrind."""
 
     ready_seconds = 60
 
-    def __init__(self, options: Namespace, number: int, nodes: int) -> None:
+    def __init__(self, options: Namespace, number: int, nodes: int, cores: int) -> None:
+        self.cores = cores
         build = os.path.join(options.build, f"instructions-{number + 1}-of-{nodes}")
         os.makedirs(build, exist_ok=True)
         ports = [options.port + PORTS_OF_A_NODE * other for other in range(nodes)]
@@ -41,20 +56,20 @@ class Counted(Corelog):
     def command(self) -> list[str]:
         tool = ["env", VECTORS, "valgrind", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={self.profile}"]
         listeners = ["--listen-native", "off", "--listen-peers", f"127.0.0.1:{self.port + 2}"]
-        return [*tool, *self.serve("1", *listeners, *self.join)]
+        return [*tool, *self.serve(str(self.cores), *listeners, *self.join)]
 
     def control(self, order: str) -> None:
         subprocess.run(["callgrind_control", order, str(self.process.pid)], check=True, capture_output=True)
 
-    def count(self, load: str) -> int:
-        """The instructions since the counters were zeroed."""
+    def count(self, load: str) -> Counts:
+        """Since the counters were zeroed."""
         self.control("--dump")
         folder = os.path.dirname(self.profile)
         dumped = next(name for name in os.listdir(folder) if name.startswith("callgrind."))
         kept = os.path.join(folder, f"{load}.callgrind")
         os.replace(os.path.join(folder, dumped), kept)
-        with open(kept) as lines:
-            return next(int(line.split()[1]) for line in lines if line.startswith("summary:"))
+        with open(kept) as file:
+            return counts_in(file.read())
 
     def stop(self) -> None:
         if self.process:
@@ -66,8 +81,8 @@ class Counted(Corelog):
 def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int | None:
     """Gives how many records were acknowledged. None if the run is not valid."""
     out = os.path.join(options.build, "instructions-run")
-    topic = ["--topic", load, "--partitions", str(PARTITIONS), "--replicas", str(nodes), "--size", str(SIZE)]
-    batch, connections, in_flight = LOADS[load]
+    partitions, batch, connections, in_flight = LOADS[load]
+    topic = ["--topic", load, "--partitions", str(partitions), "--replicas", str(nodes), "--size", str(SIZE)]
     how = ["--mode", "produce", "--rate", "max", "--warmup", "0s", "--duration", f"{seconds}s"]
     how += ["--batch", str(batch), "--connections", str(connections), "--in-flight", str(in_flight)]
     command = [options.binary, "bench", "run", "--bootstrap", f"127.0.0.1:{options.port}", "--out", out, *topic, *how]
@@ -77,19 +92,19 @@ def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int | No
         return batch * json.load(file)["counted"]["requests_acknowledged"]
 
 
-def measure(options: Namespace, load: str, nodes: list[Counted]) -> float:
+def measure(options: Namespace, load: str, nodes: list[Counted]) -> Counts:
     """Nodes that are this slow change their leaders now and then, which spoils a run."""
     for _ in range(TRIES):
         for node in nodes:
             node.control("--zero")
         if records := produce(options, load, len(nodes), options.seconds):
-            return sum(node.count(load) for node in nodes) / records
+            return Counts(*(sum(each) / records for each in zip(*(node.count(load) for node in nodes), strict=True)))
     raise RuntimeError(f"no run of {load} was valid: see {options.build}/instructions-run/result.json")
 
 
-def per_record(options: Namespace, size: int) -> dict[str, float]:
+def per_record(options: Namespace, size: int, cores: int = 1) -> dict[str, Counts]:
     """Of all nodes together, for each load."""
-    nodes = [Counted(options, number, size) for number in range(size)]
+    nodes = [Counted(options, number, size, cores) for number in range(size)]
     counts = {}
     with ExitStack() as running:
         for node in nodes:
@@ -107,13 +122,14 @@ def per_record(options: Namespace, size: int) -> dict[str, float]:
 
 def main() -> None:
     parser = parser_of(__doc__, 1, 5, 25400, "thirty")
-    parser.add_argument("--loads", nargs="*", choices=LOADS, default=list(LOADS))
+    parser.add_argument("--loads", nargs="*", choices=LOADS, default=["100kB", "16kB", "single"])
     options = parser.parse_args()
     print("| load | instructions per record, one replica | three replicas, all nodes | times |\n|---|---|---|---|")
     for _ in range(options.rounds):
         one, three = per_record(options, 1), per_record(options, 3)
         for load in options.loads:
-            print(f"| {load} | {one[load]:,.0f} | {three[load]:,.0f} | {three[load] / one[load]:.1f} |")
+            alone, together = one[load].instructions, three[load].instructions
+            print(f"| {load} | {alone:,.0f} | {together:,.0f} | {together / alone:.1f} |")
 
 
 if __name__ == "__main__":

@@ -128,11 +128,12 @@ def flat_out(cluster: Cluster, options: Namespace, topic: str, partitions: int, 
 
 
 @contextlib.contextmanager
-def temporary_topic(cluster: Cluster, partitions: int, replicas: int = NODES) -> Iterator[str]:
+def temporary_topic(cluster: Cluster, partitions: int, replicas: int = NODES, *settings: str) -> Iterator[str]:
     """Its name. Afterwards the disk has its space back, and is idle."""
     name, before = f"load-{next(topic_numbers)}", cluster.stored_bytes()
     minimum = f"min.insync.replicas={min(2, replicas)}"
-    cluster.do("topic", "create", name, "-p", str(partitions), "-r", str(replicas), "-c", minimum)
+    configs = [word for setting in (minimum, *settings) for word in ("-c", setting)]
+    cluster.do("topic", "create", name, "-p", str(partitions), "-r", str(replicas), *configs)
     cluster.wait(lambda: cluster.serves(name, replicas), "not serving a new topic")
     yield name
     cluster.do("topic", "delete", name)

@@ -126,6 +126,21 @@ def lose_disk(cluster: Cluster, options: Namespace, what: str = NEW_DISK) -> Fig
     cluster.do("topic", "delete", TOPIC)
 
 
+def refill_alone(cluster: Cluster, options: Namespace) -> float:
+    """The same without producers. Gives the bytes per second while the node copies."""
+    lost, written = cluster.nodes[0], fill(cluster, options, NODES)
+    cluster.wait_until_whole()
+    lost.end()
+    lost.clear()
+    device.wait_until_idle(cluster.folder)
+    with watching(lost.stored_bytes) as progress:
+        lost.spawn()
+        lost.wait_until_ready()
+        cluster.wait(cluster.is_healthy, "not whole")
+        device.wait_until_idle(cluster.folder)
+    return copying_rate(progress, written - lost.unsettled_bytes())
+
+
 def disk(options: Namespace) -> Figures:
     """On a cluster of corelog that is made for it, because a limit is a setting of its nodes."""
     cluster, what = Cluster(CorelogNode, options), NEW_DISK

@@ -17,7 +17,7 @@ from loads import (
 # Each core of each node gets some.
 PARTITIONS = 24
 # Large batches go around the journal.
-THROUGH_THE_JOURNAL = batches(8, in_flight=32)
+THROUGH_THE_JOURNAL = batches(7, in_flight=32)
 # A producer and a consumer with one record in flight take other paths than a full pipeline does.
 TRICKLE = ["--rate", "max", "--mode", "both", "--in-flight", "1"]
 
@@ -28,7 +28,7 @@ def compile_java(cluster: Cluster, options: Namespace) -> None:
     for load in loads:
         left = options.warm_up / len(loads)
         while left > 0:
-            with temporary_topic(cluster, FEW) as topic:
+            with temporary_topic(cluster, FEW, len(cluster.nodes)) as topic:
                 arguments = [*load, "--partitions", str(FEW), "--warmup", "0s"]
                 begin = time.monotonic()
                 Load(cluster, options, topic, arguments, max(left, 0.1)).until(has_written_enough(cluster, options))

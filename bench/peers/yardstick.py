@@ -1,0 +1,210 @@
+"""corelog beside Apache Kafka, Redis, fio and an older binary, in turns: the figures of docs/benchmarks.md.
+
+A load is partitions : records per batch : connections : requests in flight. Records have 1,000 B.
+"""
+
+import contextlib
+import json
+import os
+import sys
+from argparse import Namespace
+from collections.abc import Iterator
+from typing import Any
+
+import device
+import fio
+import floors
+import instructions
+import repairs
+import yardstick_report
+from brokers import Redis
+from clusters import NODES, Cluster, CorelogNode, KafkaNode
+from costs import counting
+from loads import FLAT_OUT, SIZE, Load, checked, flat_out, temporary_topic
+from matrix import parser_of
+from warm_up import compile_java, use_journals
+
+# Who was measured, under which load, and the figures of that run.
+Runs = Iterator[tuple[str, str, dict[str, float]]]
+
+ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
+THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
+DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
+SHORT = {"rounds": 1, "seconds": 3, "warm_up": 12, "parts": ["one"], "durabilities": ["flushed", "written"]}
+
+
+def arguments_of(load: str) -> tuple[int, list[str]]:
+    partitions, batch, connections, in_flight = load.split(":")
+    return int(partitions), ["--batch", batch, "--connections", connections, "--in-flight", in_flight]
+
+
+def figures_of(result: dict[str, Any]) -> dict[str, float]:
+    """The benchmark leaves out a percentile for which it has too few samples."""
+    latency = result["publish_latency_us"] or {}
+    names = {"p50": "p50", "p99": "p99", "p99.9": "p99_9"}
+    return {"rate": result["rate_per_s"]} | {name: latency[key] / 1e3 for name, key in names.items() if latency.get(key)}
+
+
+def measure(cluster: Cluster, options: Namespace, load: str, *settings: str) -> dict[str, float]:
+    partitions, arguments = arguments_of(load)
+    with temporary_topic(cluster, partitions, len(cluster.nodes), *settings) as topic, counting(cluster, topic) as cost:
+        result = flat_out(cluster, options, topic, partitions, [*FLAT_OUT, *arguments])
+    return figures_of(result) | {"bytes": cost.written_bytes / (cost.records * SIZE), "cpu": cost.cpu_us_per_record()}
+
+
+def start_corelogs(stack: contextlib.ExitStack, options: Namespace, nodes: int) -> dict[str, Cluster]:
+    """With journals that are being reused."""
+    binaries = {"corelog": options.binary} | ({"before": options.before} if options.before else {})
+    clusters = {}
+    for place, (name, binary) in enumerate(binaries.items()):
+        own = Namespace(**{**vars(options), "binary": binary})
+        clusters[name] = stack.enter_context(Cluster(CorelogNode, own, range(place * nodes, (place + 1) * nodes)))
+        use_journals(clusters[name], options)
+    return clusters
+
+
+def chosen(options: Namespace, loads: list[str]) -> list[str]:
+    return (options.loads or loads) * options.rounds
+
+
+def redis(options: Namespace) -> dict[str, float]:
+    broker = Redis(Namespace(**{**vars(options), "port": options.port + 30}), "disk")
+    broker.start()
+    try:
+        # Redis keeps all records in memory.
+        row = broker.measure(min(options.seconds * 2, 30))
+    finally:
+        broker.stop()
+    return {"rate": row["rate"], "p50": row["p50"] / 1e3, "p99": row["p99"] / 1e3}
+
+
+def flush_and_round_trip(options: Namespace) -> dict[str, float]:
+    times = {line["what"]: line["p50"] / 1e3 for line in floors.floors(options)}
+    return {"p50": times["write and flush 4 KiB"] + times["loopback round trip of 64 B"]}
+
+
+def one(options: Namespace) -> Runs:
+    with contextlib.ExitStack() as stack:
+        clusters = start_corelogs(stack, options, 1)
+        if not options.alone:
+            kafka = stack.enter_context(Cluster(KafkaNode, options, [2]))
+            compile_java(kafka, options)
+        for load in chosen(options, ONE_NODE):
+            for durability in options.durabilities:
+                for name, cluster in clusters.items():
+                    yield f"{name}, {durability}", load, measure(cluster, options, load, f"durability={DURABILITIES[durability]}")
+            if options.alone:
+                continue
+            yield "Apache Kafka", load, measure(kafka, options, load)
+            if load == "1:1:50:16":
+                yield "Redis, flushed", load, redis(options)
+            if load == "1:1:1:1":
+                yield "flush + round trip", load, flush_and_round_trip(options)
+
+
+def three(options: Namespace) -> Runs:
+    with contextlib.ExitStack() as stack:
+        clusters = start_corelogs(stack, options, NODES)
+        for load in chosen(options, THREE_NODES):
+            for name, cluster in clusters.items():
+                yield f"{name}, flushed", load, measure(cluster, options, load)
+
+
+@contextlib.contextmanager
+def deleting(cluster: Cluster, partitions: int) -> Iterator[str]:
+    """A topic that keeps a GiB, in segments of half a partition."""
+    kept = (1 << 30) // partitions
+    with temporary_topic(cluster, partitions, 1, f"retention.bytes={kept}", f"segment.bytes={max(kept // 2, 1 << 20)}") as topic:
+        yield topic
+
+
+def retention(options: Namespace) -> Runs:
+    own = Namespace(**{**vars(options), "set": [*options.set, "broker.log.retention.check.interval.ms=1000"]})
+    with Cluster(CorelogNode, own, [0]) as cluster:
+        use_journals(cluster, options)
+
+        def run(topic: str, load: str, rate: str) -> dict[str, float]:
+            partitions, arguments = arguments_of(load)
+            arguments += ["--mode", "produce", "--rate", rate, "--partitions", str(partitions), "--warmup", "3s"]
+            result = Load(cluster, options, topic, arguments, options.seconds).result()
+            return figures_of(checked(result) if rate == "max" else result)
+
+        for _ in range(options.rounds):
+            with deleting(cluster, 6) as topic:
+                yield "corelog, flushed", "6:100:6:5", run(topic, "6:100:6:5", "max")
+            # Each partition has five batches in flight.
+            pattern = options.build, options.seconds, 6, 5 * 100 * SIZE
+            yield "fio, old blocks", "6:100:6:5", {"rate": fio.on_old_blocks(*pattern)["bw_bytes"] / SIZE}
+            yield "fio, new blocks", "6:100:6:5", {"rate": fio.on_new_blocks(*pattern, options.load_gigabytes * 1e9)["bw_bytes"] / SIZE}
+            with deleting(cluster, 1000) as topic:
+                half = round(run(topic, "1000:16:12:5", "max")["rate"] / 2)
+                yield "corelog, flushed", "1000:16:12, half rate", run(topic, "1000:16:12:128", str(half))
+            # One write per millisecond.
+            floor = fio.on_old_blocks(options.build, options.seconds, 1, half * SIZE // 1000, f"--rate={half * SIZE}")
+            yield "fio, old blocks", "1000:16:12, half rate", {"rate": floor["bw_bytes"] / SIZE, "p99.9": fio.p99_9_ms(floor)}
+
+
+def repair(options: Namespace) -> Runs:
+    for _ in range(options.rounds):
+        with Cluster(CorelogNode, options) as cluster:
+            yield "corelog", "no producers", {"rate": repairs.refill_alone(cluster, options) / SIZE}
+        with Cluster(CorelogNode, options) as cluster:
+            felt = {name.split(": ")[1]: value for name, value in repairs.lose_disk(cluster, options)}
+        yield "corelog", "producers", {"rate": felt["MB/s while it copies"] * 1e6 / SIZE, "p99": felt["p99 meanwhile, ms"]}
+        yield "no repair", "producers", {"p99": felt["p99 before, ms"]}
+        floor = fio.on_new_blocks(options.build, options.seconds, 6, 4 << 20, options.megabytes * 1e6)
+        yield "fio, new blocks", "no producers", {"rate": floor["bw_bytes"] / SIZE}
+
+
+def counts(options: Namespace) -> Runs:
+    cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("16 cores", 1, 16, "spread")]
+    for name, nodes, cores, load in cases:
+        own = Namespace(**{**vars(options), "loads": [load], "seconds": min(options.seconds, 5)})
+        counted = instructions.per_record(own, nodes, cores)[load]
+        yield name, ":".join(map(str, instructions.LOADS[load])), counted._asdict()
+
+
+PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "counts": counts}
+
+
+def parse() -> Namespace:
+    parser = parser_of(__doc__, 3, 30, 25400, "sixty")
+    parser.add_argument("--jars", required=True)
+    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning")
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
+    parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
+    parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, default=list(DURABILITIES))
+    parser.add_argument("--before", help="an older binary, which takes turns too")
+    parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of corelog's nodes")
+    parser.add_argument("--warm-up", type=float, default=40, help="seconds of load for Java's compiler")
+    parser.add_argument("--load-gigabytes", type=float, default=30, help="a run ends early once it has written so much")
+    parser.add_argument("--megabytes", type=int, default=1000, help="that a new disk gets")
+    parser.add_argument("--page", help="a Markdown file whose tables and plots of the measured parts are replaced")
+    parser.set_defaults(rate=1000)
+    if parser.parse_args().short:
+        parser.set_defaults(**SHORT)
+    options = parser.parse_args()
+    for load in options.loads or []:
+        if load.count(":") != 3 or not all(number.isdecimal() and int(number) for number in load.split(":")):
+            parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5")
+    return options
+
+
+def main() -> None:
+    options = parse()
+    for part in options.parts:
+        device.wait_until_idle(options.build)
+        runs: list[yardstick_report.Run] = []
+        for run in PARTS[part](options):
+            print(*run[:2], *(f"{name}={value:.4g}" for name, value in run[2].items()), file=sys.stderr, flush=True)
+            runs.append(run)
+            with open(os.path.join(options.build, f"yardstick-{part}.json"), "w") as file:
+                json.dump(runs, file)
+        print(yardstick_report.tables(part, runs), flush=True)
+        if options.page:
+            yardstick_report.rewrite(options.page, part, runs, options.seconds)
+
+
+if __name__ == "__main__":
+    main()

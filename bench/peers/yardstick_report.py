@@ -1,0 +1,134 @@
+"""The yardstick's tables and plots. A ratio is the median of the ratios of each round."""
+
+import html
+import pathlib
+import statistics
+from typing import NamedTuple
+
+Run = tuple[str, str, dict[str, float]]
+# Who, the load, and the name of a figure.
+Cell = tuple[str, str, str]
+
+FLUSHED, WRITTEN, KAFKA = "corelog, flushed", "corelog, written", "Apache Kafka"
+TAIL = "1000:16:12, half rate"
+COLUMNS = {
+    "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
+    "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
+}
+COLOURS = {FLUSHED: "#0072b2", WRITTEN: "#56b4e9", KAFKA: "#999999"}
+
+
+class Aim(NamedTuple):
+    """A rate should be at least `bound`, and anything else at most."""
+
+    cell: Cell
+    divisor: Cell | None
+    bound: float
+
+
+def beside(who: str, other: str, figure: str, bounds: dict[str, float]) -> list[Aim]:
+    return [Aim((who, load, figure), (other, load, figure), bound) for load, bound in bounds.items()]
+
+
+AIMS = {
+    "one": [
+        *beside(FLUSHED, KAFKA, "rate", {"6:100:6:5": 1.1, "6:16:6:5": 1.7, "6:100:1:1": 0.6}),
+        *beside(WRITTEN, KAFKA, "rate", {"6:100:6:5": 1.5, "6:16:6:5": 2, "6:100:1:1": 1.2}),
+        *beside("corelog, memory", KAFKA, "p50", {"1:1:1:1": 1}),
+        *beside(FLUSHED, "flush + round trip", "p50", {"1:1:1:1": 1.2}),
+        *beside(FLUSHED, "Redis, flushed", "rate", {"1:1:50:16": 2.5}),
+    ],
+    "three": [
+        Aim((FLUSHED, "6:16:6:5", "bytes"), None, 4),
+        *beside(FLUSHED, "before, flushed", "p50", {"6:100:1:1": 1}),
+        Aim((FLUSHED, "100:16:12:5", "p99"), (FLUSHED, "100:16:12:5", "p50"), 4),
+    ],
+    "retention": [
+        *beside(FLUSHED, "fio, old blocks", "rate", {"6:100:6:5": 0.9}),
+        *beside(FLUSHED, "fio, old blocks", "p99.9", {TAIL: 3}),
+    ],
+    "repair": [
+        *beside("corelog", "fio, new blocks", "rate", {"no producers": 0.8}),
+        Aim(("corelog", "producers", "rate"), ("fio, new blocks", "no producers", "rate"), 0.5),
+        *beside("corelog", "no repair", "p99", {"producers": 3}),
+    ],
+    "counts": [
+        Aim(("one node", "6:1:12:16", "instructions"), None, 8000),
+        Aim(("three nodes", "6:1:12:16", "instructions"), None, 20000),
+        Aim(("one node", "6:1:12:16", "allocations"), None, 10),
+        *beside("16 cores", "one core", "instructions", {"100:1:48:16": 1.3}),
+    ],
+}
+
+
+def rounds(runs: list[Run], cell: Cell) -> list[float | None]:
+    return [figures.get(cell[2]) for who, load, figures in runs if (who, load) == cell[:2]]
+
+
+def median(runs: list[Run], cell: Cell, divisor: Cell | None = None) -> float | None:
+    values = rounds(runs, cell)
+    pairs = zip(values, rounds(runs, divisor) if divisor else [1] * len(values), strict=False)
+    ratios = [value / by for value, by in pairs if value is not None and by]
+    return statistics.median(ratios) if ratios else None
+
+
+def number(value: float | None) -> str:
+    if value is None:
+        return ""
+    rounded = float(f"{value:.3g}")
+    return f"{rounded:,.0f}" if rounded >= 100 else f"{rounded:g}"
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = ["| " + " | ".join(row) + " |" for row in [head, *rows]]
+    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:], ""])
+
+
+def aim_row(aim: Aim, value: float) -> list[str]:
+    who, load, figure = aim.cell
+    what = f"{who}: {COLUMNS[figure].removesuffix(', ms')}"
+    if aim.divisor:
+        what += f", times {aim.divisor[2] if aim.divisor[0] == who else aim.divisor[0]}"
+    is_met = value >= aim.bound if figure == "rate" else value <= aim.bound
+    return [load, what, number(value) if is_met else f"**{number(value)}**", number(aim.bound)]
+
+
+def tables(part: str, runs: list[Run]) -> str:
+    columns = [name for name in COLUMNS if any(name in figures for _, _, figures in runs)]
+    cases = dict.fromkeys((who, load) for who, load, _ in runs)
+    rows = [[load, who, *(number(median(runs, (who, load, name))) for name in columns)] for who, load in cases]
+    aims = [aim_row(aim, value) for aim in AIMS[part] if (value := median(runs, aim.cell, aim.divisor)) is not None]
+    figures = table(["load", "", *(COLUMNS[name] for name in columns)], rows)
+    return figures + "\n" + table(["load", "", "reached", "aim"], aims) if aims else figures
+
+
+def plot(runs: list[Run]) -> str:
+    """A group of bars per load, each on its own scale."""
+    parts, y = [], 0
+    for load in dict.fromkeys(load for _, load, _ in runs):
+        rates = {who: rate for who in COLOURS if (rate := median(runs, (who, load, "rate")))}
+        title = "partitions: {}, records per batch: {}, connections: {}, in flight on each: {}".format(*load.split(":"))
+        y += 24
+        parts.append(f'<text x="8" y="{y - 6}" font-weight="bold">{title}</text>')
+        for who, rate in rates.items():
+            width = 380 * rate / max(rates.values())
+            parts.append(f'<text x="8" y="{y + 12}">{html.escape(who)}</text>')
+            parts.append(f'<rect x="120" y="{y}" width="{width:.0f}" height="15" fill="{COLOURS[who]}"/>')
+            parts.append(f'<text x="{126 + width:.0f}" y="{y + 12}">{number(rate)} records/s</text>')
+            y += 18
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="640" height="{y + 8}" font-family="sans-serif" font-size="12">'
+    return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
+
+
+def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
+    """Replaces what stands between the two marks of a part."""
+    path, mark = pathlib.Path(page), f"<!-- yardstick: {part} -->\n"
+    pieces = path.read_text().split(mark)
+    if len(pieces) != 3:
+        raise SystemExit(f"{page} needs the line {mark.strip()} twice, around the tables to replace")
+    count = len(rounds(runs, (*runs[0][:2], "")))
+    method = f"Medians of {count} rounds" if count > 1 else "One run"
+    pieces[1] = f"{method}{'' if part in ('repair', 'counts') else f' of {seconds} s'}.\n\n{tables(part, runs)}\n"
+    if part == "one":
+        path.with_name("one-node.svg").write_text(plot(runs))
+    path.write_text(mark.join(pieces))
