@@ -1,4 +1,4 @@
-//! A thread for what may block without a limit: opening, renaming, folders. One for each core.
+//! A thread for what may block without a limit: opening, renaming, folders. Each core has its own.
 
 use std::future::Future;
 use std::io;

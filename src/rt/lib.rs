@@ -43,7 +43,7 @@ mod sys;
 mod task;
 mod timeout;
 
-pub use allocator::keep_freed_memory;
+pub use allocator::{Allocator, keep_freed_memory};
 pub use buffer::AlignedBuf;
 pub use cold::{oversized_physical_block, space, unshare};
 pub use cores::{CommitMode, CorePlan, Cores, HOUSEKEEPING, Heartbeats, Options};
@@ -58,6 +58,6 @@ pub use probe::{
     raise_descriptor_limit,
 };
 pub use ring::probe_commit;
-pub use seam::{BoxFuture, DirEntry, OpenMode, Space, Stream};
+pub use seam::{BoxFuture, DirEntry, OpenMode, Space, Stream, WRITES_MAX};
 pub use task::{Task, join_all};
-pub use timeout::{Elapsed, timeout};
+pub use timeout::{Elapsed, timeout, timeout_at};

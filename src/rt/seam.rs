@@ -49,3 +49,7 @@ pub trait Stream: Clone + 'static {
     /// Shuts down both directions: a pending `recv` ends. Idempotent.
     fn close(&self);
 }
+
+/// So many writes and flushes of a core wait for the disk at once, and none for a thread. The log starts fewer, so a commit
+/// of its journal never queues behind the others.
+pub const WRITES_MAX: usize = 128;

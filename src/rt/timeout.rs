@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use corelog_base::Monotonic;
+
 use crate::Runtime;
 
 /// The time was up before the future was ready.
@@ -26,4 +28,18 @@ pub async fn timeout<F: Future>(
         sleep.as_mut().poll(cx).map(|()| Err(Elapsed))
     })
     .await
+}
+
+/// The same until a deadline. A future that is ready costs no timer, and no look at the clock.
+pub async fn timeout_at<F: Future + Unpin>(
+    rt: &Runtime,
+    deadline: Monotonic,
+    mut future: F,
+) -> Result<F::Output, Elapsed> {
+    if let Poll::Ready(out) =
+        poll_fn(|cx| Poll::Ready(std::pin::Pin::new(&mut future).poll(cx))).await
+    {
+        return Ok(out);
+    }
+    timeout(rt, deadline.since(rt.now()), future).await
 }

@@ -119,6 +119,8 @@ pub(crate) struct Journal {
     unflushed: Unflushed<File>,
     spare: Vec<AlignedBuf>,
     pub(super) in_flight: bool,
+    /// Of the frame that is in flight.
+    flight_bytes: u64,
     /// When the last frame was given out.
     pub(super) busy_at: Monotonic,
     pub(super) sealed: bool,
@@ -169,6 +171,7 @@ impl Journal {
             unflushed: Unflushed::new(),
             spare: Vec::new(),
             in_flight: false,
+            flight_bytes: 0,
             busy_at: Monotonic::default(),
             sealed: true,
             seal_now: false,
@@ -233,6 +236,15 @@ impl Journal {
     /// Nobody waits for the disk, or has a moment ago.
     pub(crate) fn is_quiet(&self, now: Monotonic) -> bool {
         !self.in_flight && now.since(self.busy_at) > QUIET_AFTER
+    }
+
+    /// The first frame that is not written yet, and the bytes of all such frames.
+    pub(crate) fn unwritten(&self) -> (u64, u64) {
+        let frames = u64::from(self.in_flight) + u64::from(self.open.is_some());
+        (
+            self.next_sequence - frames,
+            self.flight_bytes + self.open_bytes_with(0),
+        )
     }
 
     /// Something waits for room, as far as the writer has seen.
@@ -358,6 +370,7 @@ impl Journal {
         self.sealed = is_seal;
         self.seal_now = false;
         self.in_flight = true;
+        self.flight_bytes = count(buf.len());
         let number = file.number;
         let unflushed = match attached.flush {
             true => self.unflushed.take(number),
@@ -385,6 +398,7 @@ impl Journal {
         flushed: Option<u64>,
     ) {
         self.in_flight = false;
+        self.flight_bytes = 0;
         self.extension = None;
         if self.spare.len() < 2 && buf.capacity() <= SPARE_BYTES_MAX {
             self.spare.push(buf);

@@ -1,6 +1,6 @@
-//! Writes a cycle's data to its segment: at once, or in slices while a repair comes in beside producers.
+//! Writes a cycle's data to its segment: at once, or in slices while producers wait for the journal.
 //!
-//! A repair fills a cycle of several MiB many times per second. A flush of the journal would wait for the whole write, and
+//! A cycle has several MiB, and many are due together. A flush of the journal would wait for the whole write, and
 //! for those of other partitions. With one slice in flight per core it waits for one slice.
 
 use std::io;
@@ -19,11 +19,14 @@ pub(super) async fn write_data(
 ) -> (io::Result<()>, AlignedBuf) {
     let mut done = 0;
     while done < buf.len() {
-        let (_turn, end) = match log.with(|c| c.slicing()) {
+        let (_turn, end) = match log.with(|c| c.slicing(log.rt.now())) {
             Some((bytes, turn)) => (Some(turn.take(1).await), buf.len().min(done + bytes)),
-            None if done == 0 => return file.write(buf, position).await,
+
             None => (None, buf.len()),
         };
+        if end - done == buf.len() {
+            return file.write(buf, position).await;
+        }
         let mut slice = AlignedBuf::uncleared(end - done);
         slice.extend_from_slice(&buf[done..end]);
         if let (Err(error), _) = file.write(slice, position + count(done)).await {

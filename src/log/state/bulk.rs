@@ -19,8 +19,8 @@ use corelog_base::{Entry, EntryKind, LogIndex, Offset, TimestampMs, crc32c_appen
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Notify, oneshot};
 
+use super::bulk_choice::Depth;
 use super::group::Group;
-use crate::Durability;
 use crate::codec::count;
 use crate::journal::reference::Place;
 use crate::segment::framing::is_bare;
@@ -35,6 +35,7 @@ const SMALL_ENTRIES_MAX: u64 = 64;
 #[derive(Default)]
 pub(crate) struct Bulk {
     pub(super) turn: Turn,
+    pub(super) depth: Depth,
     /// Without it, runs that are under way don't count.
     pub(super) chain: Option<Chain>,
     /// The journal has heard nothing of the entries from this one on.
@@ -150,9 +151,6 @@ impl Group {
 
     /// The last large entry from `first` on, and the bytes of all these large ones.
     pub(super) fn large_from(&self, first: LogIndex, bytes_min: u64) -> Option<(LogIndex, u64)> {
-        if self.config.durability != Durability::Disk {
-            return None;
-        }
         let entries = self.tail.range(self.place(first)..).map(|t| &t.entry);
         let large = entries.filter(|e| count(e.data.len()) >= bytes_min && has_records(e));
         large.fold(None, |found, entry| {
@@ -170,7 +168,7 @@ impl Group {
         entry_bytes_min: u64,
     ) -> Way {
         let is_usable = self.corruption.is_empty() && !self.removed && !self.is_replaced;
-        if !is_usable || self.config.durability != Durability::Disk {
+        if !is_usable {
             return Way::Closed;
         }
         let is_running = self.is_in_bulk();

@@ -11,6 +11,7 @@ use corelog_rt::Notify;
 use corelog_rt::local::Receiver;
 
 use super::bulk::{Bulk, Chain, Placed, Run, Turn, Way};
+use super::bulk_choice::{Depth, Others};
 use super::bulk_rate::BulkRate;
 use super::core::Core;
 use super::group::UNFRAMED;
@@ -20,6 +21,8 @@ use crate::journal::intake::Item;
 
 /// Groups that write at the same time. The kernel merges their flushes; the others gather longer runs meanwhile.
 const WRITERS_MAX: usize = 32;
+// Each has two runs under way, and the settler and a release have 16 writes each.
+const _: () = assert!(3 * WRITERS_MAX < corelog_rt::WRITES_MAX);
 /// A run is written beside an earlier one of its group if it is worth so many large entries.
 const SECOND_RUN_ENTRIES: u64 = 16;
 
@@ -27,6 +30,7 @@ const SECOND_RUN_ENTRIES: u64 = 16;
 #[derive(Default)]
 pub(crate) struct BulkQueue {
     rate: BulkRate,
+    depth: Depth,
     /// One whose turn is not `Waiting` any more is passed over.
     waiting: VecDeque<GroupId>,
     writing: Vec<GroupId>,
@@ -63,13 +67,25 @@ impl Core {
         first: LogIndex,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> bool {
-        let Some((group, state)) = self.groups.at(slot) else {
+        let Some((group, state)) = self.groups.at_mut(slot) else {
             return false;
         };
         let is_behind_held = state.bulk.as_ref().is_some_and(|b| b.held_from.is_some());
-        let Some((last, bytes)) = state.large_from(first, self.options.bulk.entry_bytes_min) else {
+        let Some((last, bytes)) = state.large_from(first, self.options.bulk.batch_bytes_min())
+        else {
             return is_behind_held;
         };
+        let (unwritten_from, journal_bytes) = self.journal.unwritten();
+        let runs = count(self.bulk.writing.len() + self.bulk.waiting.len());
+        let others = Others {
+            depth: &mut self.bulk.depth,
+            unwritten_from,
+            bytes: journal_bytes + runs * bytes,
+        };
+        // Entries behind held ones wait for that run anyway.
+        if !state.prefers_run((first, bytes), others, &self.options.bulk) && !is_behind_held {
+            return false;
+        }
         let (now, wall) = clock();
         let is_free = !self.is_held(group);
         let is_due = self.bulk.rate.add(bytes, now, &self.options.bulk)
@@ -94,7 +110,7 @@ impl Core {
         };
         // A start may still look behind the segment's end for what was cut off.
         let is_free = is_free && !state.needs_cut_off(self.journal.flushed_through());
-        let way = state.open_way(due, (is_free, now), self.options.bulk.entry_bytes_min);
+        let way = state.open_way(due, (is_free, now), self.options.bulk.batch_bytes_min());
         let Some(bulk) = state.bulk.as_mut().filter(|_| way == Way::Open) else {
             return false;
         };

@@ -170,7 +170,7 @@ impl Core {
         // Replicas go, and their files, once the members have changed: those that stay must not forget it.
         let is_flushed =
             state.config.durability == Durability::Disk || tail.entry.kind == EntryKind::Members;
-        if carried || tail.place.is_some() || is_flushed || cuts_off {
+        if carried || is_flushed || cuts_off {
             self.journal.require_flush();
         }
         true

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use corelog_base::Monotonic;
 use corelog_rt::Credits;
 
 use super::core::Core;
@@ -14,6 +15,8 @@ use crate::Log;
 
 /// A multiple of every alignment.
 const SLICE_BYTES_MIN: usize = 64 << 10;
+/// The same beside producers, without a repair.
+const BUSY_SLICE_BYTES_MIN: usize = 1 << 20;
 
 /// Who uses the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -99,12 +102,21 @@ impl Core {
     ///
     /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes
     /// then take longer, which slows the repair down before producers have to wait for memory.
-    pub(crate) fn slicing(&self) -> Option<(usize, Credits)> {
+    pub(crate) fn slicing(&self, now: Monotonic) -> Option<(usize, Credits)> {
         let users = self.claims.loads.users;
         let eighths = 8 * self.memory.unsettled_bytes / self.options.unsettled_bytes_max.max(1);
         let has_time = eighths < 6 && !self.journal.is_blocked() && !self.disk.is_closing();
-        (users.producers && users.repair_in && has_time)
-            .then(|| (SLICE_BYTES_MIN << eighths, self.slice_turn.clone()))
+        let bytes_min = match (users.producers, users.repair_in) {
+            (true, true) => SLICE_BYTES_MIN,
+            (_, false) if !self.journal.is_quiet(now) => BUSY_SLICE_BYTES_MIN,
+            _ => return None,
+        };
+        has_time.then(|| {
+            (
+                bytes_min.max(SLICE_BYTES_MIN << eighths),
+                self.slice_turn.clone(),
+            )
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod admission;
 pub(crate) mod bulk;
+mod bulk_choice;
 pub(crate) mod bulk_queue;
 mod bulk_rate;
 mod commits;

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use crate::sys;
 
 /// So many calls of one pool are in the kernel at once.
-pub(super) const THREADS_MAX: usize = 8;
+pub(super) const THREADS_MAX: usize = crate::WRITES_MAX;
 /// Jobs that wait for a thread; more are refused. The ring has the same bound.
 const JOBS_MAX: usize = 1 << 20;
 

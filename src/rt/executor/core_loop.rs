@@ -44,6 +44,8 @@ pub(crate) struct Core<R: Reactor> {
     reactor: Rc<R>,
     timers: Timers,
     blocking: Blocking,
+    /// Opens files that exist. A producer may wait for that, and a deletion may hold the other thread for seconds.
+    opener: Blocking,
     random: RefCell<Random>,
     ready: RefCell<VecDeque<Runnable>>,
     /// A waker of every task that lives, to end it at the shutdown. Bounded by whoever spawns.
@@ -83,7 +85,11 @@ fn schedule<R: Reactor>(remote: &Arc<Remote<R>>, task: Runnable) {
 
 impl<R: Reactor> Core<R> {
     /// Sets up the calling thread's core.
-    pub(super) fn new(id: CoreId, options: Options, blocking: Blocking) -> io::Result<Rc<Self>> {
+    pub(super) fn new(
+        id: CoreId,
+        options: Options,
+        [blocking, opener]: [Blocking; 2],
+    ) -> io::Result<Rc<Self>> {
         let (reactor, bell) = R::open()?;
         let core = Rc::new(Self {
             id,
@@ -92,6 +98,7 @@ impl<R: Reactor> Core<R> {
             reactor,
             timers: Timers::default(),
             blocking,
+            opener,
             random: RefCell::new(Random::new(entropy())),
             ready: RefCell::new(VecDeque::new()),
             tasks: RefCell::new(Slab::new()),
@@ -119,6 +126,10 @@ impl<R: Reactor> Core<R> {
 
     pub(super) fn blocking(&self) -> &Blocking {
         &self.blocking
+    }
+
+    pub(super) fn opener(&self) -> &Blocking {
+        &self.opener
     }
 
     /// A core that parks works whenever it has the CPU. One that spins always has it.

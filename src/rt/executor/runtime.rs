@@ -39,8 +39,9 @@ where
 {
     cores::launch(plans, move |plan, ready, pulse| {
         let core = Blocking::start().and_then(|blocking| {
+            let opener = Blocking::start()?;
             cores::pin(plan);
-            Core::new(plan.core, options, blocking)
+            Core::new(plan.core, options, [blocking, opener])
         });
         match core {
             Err(error) => ready.failed(error),
@@ -122,7 +123,12 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
     ) -> impl Future<Output = io::Result<DirectFile<R>>> + 'static {
         let core = Rc::clone(&self.0);
         let path = path.to_path_buf();
-        let opened = self.cold(move || cold::open(&path, mode));
+        let thread = if mode == OpenMode::CreateNew {
+            core.blocking()
+        } else {
+            core.opener()
+        };
+        let opened = thread.run(move || cold::open(&path, mode));
         async move {
             let (file, alignment) = opened.await?;
             Ok(DirectFile::new(core, file, alignment))

@@ -60,7 +60,13 @@ pub(crate) fn build() -> io::Result<IoUring> {
             builder.setup_single_issuer().setup_defer_taskrun();
         }
         match builder.build(SUBMISSIONS) {
-            Ok(ring) => return Ok(ring),
+            Ok(ring) => {
+                // The default is four per CPU. A kernel before 5.15 refuses this, and keeps that.
+                let _ = ring
+                    .submitter()
+                    .register_iowq_max_workers(&mut [crate::WRITES_MAX as u32, 0]);
+                return Ok(ring);
+            }
             // An older kernel says EINVAL to a flag that it does not know.
             Err(e) if e.raw_os_error() == Some(libc::EINVAL) => error = Some(e),
             Err(e) => return Err(e),

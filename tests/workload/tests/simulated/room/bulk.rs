@@ -19,9 +19,9 @@ struct Producer {
 
 impl Producer {
     /// A log with so many groups, from [`GROUP`] on.
-    async fn new(rt: Runtime, groups: u64, config: &GroupConfig) -> Self {
+    async fn new(rt: Runtime, groups: u64, (config, bulk): (GroupConfig, BulkOptions)) -> Self {
         let options = Options {
-            bulk: BulkOptions::default(),
+            bulk,
             settle_bytes: 4 << 20,
             ..options(4)
         };
@@ -95,14 +95,33 @@ impl Producer {
     }
 }
 
+/// With `log.bulk_bytes_per_second=0`, lone large batches go around the journal too.
 fn with_groups<F: Future<Output = ()> + 'static>(
     groups: u64,
     config: GroupConfig,
     play: impl FnOnce(Producer) -> F + 'static,
 ) {
+    with_options(
+        groups,
+        (
+            config,
+            BulkOptions {
+                bytes_per_second_min: 0,
+                ..BulkOptions::default()
+            },
+        ),
+        play,
+    );
+}
+
+fn with_options<F: Future<Output = ()> + 'static>(
+    groups: u64,
+    config: (GroupConfig, BulkOptions),
+    play: impl FnOnce(Producer) -> F + 'static,
+) {
     run(1, move |stage, _| async move {
         let rt = stage.host.runtime(CoreId(0));
-        let played = stage.run(async move { play(Producer::new(rt, groups, &config).await).await });
+        let played = stage.run(async move { play(Producer::new(rt, groups, config).await).await });
         played.await.expect("it comes to its end");
     });
 }
@@ -134,7 +153,7 @@ fn check_share(groups: u64, segment_bytes_max: u64, sizes: Vec<usize>, percent_m
 }
 
 #[test]
-fn one_large_batch_in_flight_is_written_once() {
+fn one_large_batch_in_flight_is_written_once_on_request() {
     check_share(1, 1 << 30, vec![LARGE; 100], 99);
     check_share(6, 1 << 30, vec![LARGE; 20], 99);
 }
@@ -163,20 +182,45 @@ fn they_go_on_behind_the_end_of_a_segment_and_behind_an_entry_without_records() 
 }
 
 #[test]
-fn lone_large_batches_and_streams_of_small_ones_take_one_flush() {
-    with_groups(1, GroupConfig::default(), |producer| async move {
-        producer.warm_up().await;
-        producer.rt.sleep(Duration::from_secs(2)).await;
-        let before = producer.log.core_stats().bulk_bytes_written;
-        for _ in 0..30 {
-            producer.write(GROUP, LARGE).await;
-            producer.rt.sleep(Duration::from_millis(100)).await;
-        }
-        for _ in 0..300 {
-            producer.write(GROUP, 16 * KIB).await;
-        }
-        assert_eq!(producer.log.core_stats().bulk_bytes_written, before);
-    });
+fn the_way_is_chosen_by_what_waits() {
+    use corelog_log::Durability::{Disk, Memory, Written};
+    for case @ (durability, groups, in_flight, bytes, pause_ms, is_once) in [
+        (Disk, 1, 1, LARGE, 0, false),
+        (Disk, 1, 5, LARGE, 0, true),
+        (Disk, 1, 5, LARGE, 500, false),
+        (Disk, 8, 1, LARGE, 0, true),
+        (Disk, 1, 1, 4 * LARGE, 0, true),
+        (Disk, 1, 5, 16 * KIB, 0, false),
+        (Disk, 1, 32, 16 * KIB, 0, true),
+        (Disk, 1, 100, 4 * KIB, 0, false),
+        (Written, 1, 1, LARGE, 0, false),
+        (Written, 1, 5, LARGE, 0, true),
+        (Memory, 1, 1, LARGE, 2, true),
+    ] {
+        let config = GroupConfig {
+            durability,
+            ..GroupConfig::default()
+        };
+        with_options(
+            groups,
+            (config, BulkOptions::default()),
+            move |producer| async move {
+                for _ in 0..60 {
+                    for at in 1..groups * in_flight {
+                        producer.append(GroupId(GROUP.0 + at % groups), bytes);
+                    }
+                    producer.write(GROUP, bytes).await;
+                    producer.rt.sleep(Duration::from_millis(pause_ms)).await;
+                }
+                let percent = 100 * producer.log.core_stats().bulk_bytes_written
+                    / (60 * groups * in_flight * bytes as u64);
+                assert!(
+                    if is_once { percent > 60 } else { percent == 0 },
+                    "{case:?}: {percent} %"
+                );
+            },
+        );
+    }
 }
 
 #[test]
