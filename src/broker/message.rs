@@ -176,7 +176,7 @@ impl Request {
             Forwarded::Append(group, header, batch) => Request::Produce(ProduceVisit {
                 acks: Acks::InSync,
                 wait: now..now + FORWARDED_WAIT_MAX,
-                items: vec![ProduceItem {
+                items: smallvec::smallvec![ProduceItem {
                     group,
                     verified: Verified::No,
                     header,
@@ -261,7 +261,7 @@ pub(crate) struct ProduceVisit {
     pub(crate) acks: Acks,
     /// From when until when the producer waits for the answer.
     pub(crate) wait: std::ops::Range<Monotonic>,
-    pub(crate) items: Vec<ProduceItem>,
+    pub(crate) items: smallvec::SmallVec<[ProduceItem; 1]>,
 }
 
 pub(crate) struct FetchVisit {

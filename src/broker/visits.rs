@@ -90,7 +90,12 @@ impl<T> Visits<T> {
             return None;
         }
         let visit = self.0.remove(id.visit)?;
-        let outcomes: Outcomes<T> = visit.outcomes.into_iter().flatten().collect();
+        // In place, without an allocation.
+        let outcomes = visit
+            .outcomes
+            .into_iter()
+            .map(|one| one.expect("none is missing"))
+            .collect();
         Some((visit.reply_to, outcomes))
     }
 }

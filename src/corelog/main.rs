@@ -17,7 +17,7 @@ mod tuning_report;
 
 /// Each core frees most of what it allocates itself: one heap per thread, without locks.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: corelog_rt::Allocator = corelog_rt::Allocator;
 
 /// What is done on the node itself.
 #[derive(Subcommand)]

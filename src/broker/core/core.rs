@@ -11,7 +11,7 @@ use corelog_cluster::Local;
 use corelog_log::Log;
 use corelog_rt::local::Receiver;
 use corelog_rt::mesh::Mesh;
-use corelog_rt::{Credits, Gate, Notify, Runtime, Shared};
+use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
 use super::answer::answer;
 use super::pending::Pending;
@@ -59,6 +59,9 @@ pub(crate) struct Core {
     pub(super) carry_out: fn(&Rc<Self>, Effects),
 }
 
+/// A request's place in the lane to another core. One for the own core needs none.
+pub(crate) struct Admitted(Option<(CoreId, Credit)>);
+
 /// See [`Core::closing`].
 pub(crate) struct Closing<'a> {
     core: &'a Core,
@@ -97,20 +100,39 @@ impl Core {
     /// Asks the core `to`. Waits for a credit of its lane, in order; once this returns, the
     /// request is on its way, behind all that was asked of that core before.
     pub(crate) async fn ask(self: &Rc<Self>, to: CoreId, request: Request) -> Receiver<Reply> {
-        let me = self.rt.core();
-        if to == me {
-            let (slot, receiver) = self.pending.with(|pending| pending.open(None));
-            let reply_to = ReplyTo::here(me, slot);
+        let admitted = match self.admit(to) {
+            Some(admitted) => admitted,
+            None => Admitted(Some((
+                to,
+                self.lane_credits[usize::from(to.0)].take(1).await,
+            ))),
+        };
+        self.send(admitted, request)
+    }
+
+    /// None if a request for that core would have to wait.
+    pub(crate) fn admit(&self, to: CoreId) -> Option<Admitted> {
+        Some(Admitted(match to == self.rt.core() {
+            true => None,
+            false => Some((to, self.lane_credits[usize::from(to.0)].try_take(1)?)),
+        }))
+    }
+
+    /// The second half of [`Core::ask`].
+    pub(crate) fn send(
+        self: &Rc<Self>,
+        Admitted(lane): Admitted,
+        request: Request,
+    ) -> Receiver<Reply> {
+        let to = lane.as_ref().map(|(to, _)| *to);
+        let (slot, receiver) = self.pending.with(|pending| pending.open(lane));
+        let Some(to) = to else {
+            let reply_to = ReplyTo::here(self.rt.core(), slot);
             self.run(|shard, fx| handle(shard, reply_to, request, fx));
             return receiver;
-        }
-        let credits = &self.lane_credits[usize::from(to.0)];
-        let credit = credits.take(1).await;
-        let (slot, receiver) = self
-            .pending
-            .with(|pending| pending.open(Some((to, credit))));
+        };
         self.post(to, Message::Request { slot, request });
-        if credits.free() == 0 {
+        if self.lane_credits[usize::from(to.0)].free() == 0 {
             self.post(to, Message::Probe { slot });
         }
         receiver

@@ -1,18 +1,18 @@
 //! Produce: at most one message per core, and one reply slot per visit.
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use corelog_base::Monotonic;
+use corelog_base::{CoreId, Monotonic};
 use corelog_rt::local::Receiver;
-use corelog_rt::{Runtime, timeout};
+use corelog_rt::timeout_at;
+use smallvec::{SmallVec, smallvec};
 
-use crate::api::{ProduceRequest, Produced};
+use crate::api::{ProducePart, ProduceRequest, Produced};
 use crate::core::{Core, route, spread};
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::items::ProduceItem;
 use crate::message::{ProduceVisit, Reply, Request};
-use crate::{Broker, Error, Outcomes, Result};
+use crate::{Broker, Error, Outcomes};
 
 const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 
@@ -20,16 +20,14 @@ const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
 pub struct SubmittedProduce {
     here: Rc<Core>,
     deadline: Monotonic,
-    /// One per part. None until the part's visit is answered.
-    outcomes: Vec<Option<Result<Produced>>>,
-    visits: Vec<Visit>,
+    part_count: usize,
+    /// The parts that went to no core, by their places in the request.
+    refused: Vec<(usize, Error)>,
+    /// Which parts each core was asked for, and where its answer comes.
+    visits: SmallVec<[(Places, Receiver<Reply>); 1]>,
 }
 
-/// What was asked of one core: which parts, and where the answer comes.
-struct Visit {
-    parts: Vec<usize>,
-    receiver: Receiver<Reply>,
-}
+type Places = SmallVec<[usize; 2]>;
 
 impl Broker {
     /// This core refuses all batches of its clients while there is a reason. They and the cluster's health are told why.
@@ -42,53 +40,35 @@ impl Broker {
     /// connection awaits this in order and the outcomes side by side. Not cancel-safe: a drop
     /// before it returns may have sent some of the batches.
     pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce {
-        let here = Rc::clone(&self.0);
-        let now = here.rt.now();
-        let deadline = now + request.timeout;
-        let mut outcomes: Vec<Option<Result<Produced>>> = Vec::new();
-        let mut planned: Vec<(Vec<usize>, Vec<ProduceItem>)> = Vec::new();
-        planned.resize_with(usize::from(here.cores), Default::default);
-        let refusal = here.shard.with(|shard| {
-            let why = shard.findings_mut().why(TAKES_NO_WRITES, Subject::Node);
-            why.map(str::to_owned)
+        let now = self.0.rt.now();
+        let mut submitted = SubmittedProduce {
+            here: Rc::clone(&self.0),
+            deadline: now + request.timeout,
+            part_count: request.parts.len(),
+            refused: Vec::new(),
+            visits: SmallVec::new(),
+        };
+        let mut waiting = Vec::new();
+        submitted.plan(request, now, |submitted, core, places, visit| {
+            match self.0.admit(core) {
+                Some(admitted) => submitted
+                    .visits
+                    .push((places, self.0.send(admitted, Request::Produce(visit)))),
+                None => waiting.push((core, places, visit)),
+            }
         });
-        for (index, part) in request.parts.into_iter().enumerate() {
-            let routed = match &refusal {
-                Some(why) => Err(Error::ReadOnly(why.clone())),
-                None => route(&here, part.key),
-            };
-            outcomes.push(routed.as_ref().err().cloned().map(Err));
-            if let Ok((group, core)) = routed {
-                let (parts, items) = &mut planned[usize::from(core.0)];
-                parts.push(index);
-                items.push(ProduceItem {
-                    group,
-                    verified: part.verified,
-                    header: part.header,
-                    batch: part.batch,
-                });
-            }
+        if !waiting.is_empty() {
+            // Boxed, so that the future of each request stays small.
+            Box::pin(async {
+                for (core, places, visit) in waiting {
+                    submitted
+                        .visits
+                        .push((places, self.0.ask(core, Request::Produce(visit)).await));
+                }
+            })
+            .await;
         }
-        let mut visits = Vec::new();
-        for (core, (parts, items)) in (0u16..).zip(planned) {
-            if items.is_empty() {
-                continue;
-            }
-            let visit = ProduceVisit {
-                acks: request.acks,
-                wait: now..deadline,
-                items,
-            };
-            let core = corelog_base::CoreId(core);
-            let receiver = here.ask(core, Request::Produce(visit)).await;
-            visits.push(Visit { parts, receiver });
-        }
-        SubmittedProduce {
-            here,
-            deadline,
-            outcomes,
-            visits,
-        }
+        submitted
     }
 
     /// Submits and waits.
@@ -98,29 +78,86 @@ impl Broker {
 }
 
 impl SubmittedProduce {
+    /// Makes one visit for each core that owns some of the parts.
+    fn plan(
+        &mut self,
+        request: ProduceRequest,
+        now: Monotonic,
+        mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
+    ) {
+        let refusal = self.here.shard.with(|shard| {
+            shard
+                .findings_mut()
+                .why(TAKES_NO_WRITES, Subject::Node)
+                .map(str::to_owned)
+        });
+        let (acks, deadline) = (request.acks, self.deadline);
+        let visit = |item| ProduceVisit {
+            acks,
+            wait: now..deadline,
+            items: SmallVec::from_buf([item]),
+        };
+        let mut planned: Vec<(CoreId, Places, ProduceVisit)> = Vec::new();
+        for (
+            place,
+            ProducePart {
+                key,
+                verified,
+                header,
+                batch,
+            },
+        ) in request.parts.into_iter().enumerate()
+        {
+            let routed = match &refusal {
+                Some(why) => Err(Error::ReadOnly(why.clone())),
+                None => route(&self.here, key),
+            };
+            let Ok((group, core)) = routed.map_err(|error| self.refused.push((place, error)))
+            else {
+                continue;
+            };
+            let item = ProduceItem {
+                group,
+                verified,
+                header,
+                batch,
+            };
+            match planned.iter_mut().find(|(to, ..)| *to == core) {
+                None if self.part_count == 1 => send(self, core, smallvec![place], visit(item)),
+                None => planned.push((core, smallvec![place], visit(item))),
+                Some((_, places, visit)) => {
+                    places.push(place);
+                    visit.items.push(item);
+                }
+            }
+        }
+        for (core, places, visit) in planned {
+            send(self, core, places, visit);
+        }
+    }
+
     /// Waits until every batch is committed or refused, at most for the request's timeout.
     /// Dropping it abandons the answers; the batches may still be committed.
     pub async fn outcomes(mut self) -> Outcomes<Produced> {
-        for visit in self.visits {
-            let left = self.deadline.since(self.here.rt.now());
-            let reply = wait(&self.here.rt, left, visit.receiver).await;
-            spread(&mut self.outcomes, &visit.parts, reply);
+        let mut outcomes = Vec::new();
+        for (places, receiver) in &mut self.visits {
+            let reply = match timeout_at(&self.here.rt, self.deadline, receiver).await {
+                Ok(Some(Reply::Produce(all))) if places.len() == self.part_count => return all,
+                Ok(Some(Reply::Produce(some))) => Ok(some),
+                Ok(Some(_)) => unreachable!("a produce visit is answered by its outcomes"),
+                Ok(None) => Err(Error::Stopping),
+                Err(_) => Err(Error::TimedOut),
+            };
+            outcomes.resize(self.part_count, None);
+            spread(&mut outcomes, places, reply);
         }
-        let all = self.outcomes.into_iter();
-        all.map(|outcome| outcome.unwrap_or(Err(Error::TimedOut)))
+        outcomes.resize(self.part_count, None);
+        for (place, error) in self.refused {
+            outcomes[place] = Some(Err(error));
+        }
+        outcomes
+            .into_iter()
+            .map(|one| one.expect("every part was refused or sent"))
             .collect()
-    }
-}
-
-async fn wait(
-    rt: &Runtime,
-    left: Duration,
-    receiver: Receiver<Reply>,
-) -> Result<Outcomes<Produced>> {
-    match timeout(rt, left, receiver).await {
-        Ok(Some(Reply::Produce(outcomes))) => Ok(outcomes),
-        Ok(Some(_)) => unreachable!("a produce visit is answered by its outcomes"),
-        Ok(None) => Err(Error::Stopping),
-        Err(_) => Err(Error::TimedOut),
     }
 }

@@ -241,8 +241,8 @@ impl Replica {
         if in_sync && !has_in_sync(self, lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
         }
-        let may_be_old = cx.image.level() < LEVEL_OF_SAFETY_RULES;
-        if bytes > COPIED_BYTES_MAX && may_be_old && !self.assigned.is_lone() {
+        let may_be_old = || cx.image.level() < LEVEL_OF_SAFETY_RULES;
+        if bytes > COPIED_BYTES_MAX && may_be_old() && !self.assigned.is_lone() {
             return Err(Error::TooLarge);
         }
         match cx.outside.admit(self.log, bytes) {

@@ -25,6 +25,9 @@ use super::stopwatch::Stopwatch;
 use crate::quota::Admission;
 use crate::tls::note_unexpected_tls;
 
+/// A client that pipelines gets about so many responses by one send.
+const PARTS_EXPECTED: usize = 16;
+
 pub(crate) struct Connection {
     pub(crate) rt: Runtime,
     pub(crate) stream: MaybeTls<TcpStream>,
@@ -289,6 +292,10 @@ impl Gathered {
         } = response;
         match self.count {
             1 => self.parts = parts,
+            2 => {
+                self.parts.reserve(PARTS_EXPECTED);
+                self.parts.extend(parts);
+            }
             _ => self.parts.extend(parts),
         }
         self.credits.extend(credit);

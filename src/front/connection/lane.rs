@@ -340,7 +340,7 @@ impl Lane {
             }
             state.sending_bytes = state.finished_bytes;
             state.own_sending_bytes = state.own_finished_bytes;
-            Some(std::mem::take(&mut state.finished).into())
+            Some(state.finished.drain(..).collect())
         })
     }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use corelog_rt::Credit;
 use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
@@ -84,7 +84,7 @@ impl Call {
     /// Takes the body out, to be split without a copy, and the memory reserved for it.
     pub(super) fn take_body(self) -> (Caller, BytesMut, Credit) {
         let mut body = self.frame;
-        let body = body.split_off(self.body_at.min(body.len()));
+        body.advance(self.body_at.min(body.len()));
         let caller = Caller {
             context: self.context,
             api: self.api,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use corelog_rt::Credit;
 use corelog_wire::native::{Api, Header, Outbound, View};
 
@@ -98,8 +98,8 @@ impl Call {
 
     /// Takes the payload out, to be split without a copy, and the memory reserved for the frame.
     pub(super) fn take_payload(self) -> (Caller, BytesMut, Credit) {
-        let mut frame = self.frame;
-        let payload = frame.split_off(self.header.payload_at().min(frame.len()));
+        let mut payload = self.frame;
+        payload.advance(self.header.payload_at().min(payload.len()));
         let caller = Caller {
             context: self.context,
             correlation: self.header.correlation,

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use corelog_broker::{PartitionKey, ProducePart, Verified};
 use corelog_record::{BatchHeader, stamp_max_timestamp};
 use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::ErrorCode;
+use smallvec::SmallVec;
 
 use super::Fault;
 use super::batch::{Refusal, Rules};
@@ -30,7 +31,7 @@ pub(crate) struct Place {
 /// In the order of the body.
 #[derive(Default)]
 pub(crate) struct Batches {
-    pub(crate) accepted: Vec<Accepted>,
+    pub(crate) accepted: SmallVec<[Accepted; 1]>,
     /// For batches that were recompressed: what a client sends may be a thousandth of them.
     recompressed: Vec<Credit>,
 }
@@ -67,25 +68,26 @@ impl Batches {
     /// Takes the batches out of the body, from the last to the first, without a copy, and writes the
     /// largest timestamp where a client has named another one. The memory is for as long as those that
     /// were recompressed are held.
-    pub(crate) fn split(self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
-        let mut parts: Vec<ProducePart> = self
-            .accepted
-            .into_iter()
-            .rev()
-            .map(|accepted| {
-                body.truncate(accepted.range.end);
-                let own = body.split_off(accepted.range.start);
-                let mut batch = accepted.recompressed.unwrap_or(own);
-                stamp_max_timestamp(&mut batch, accepted.header.max_timestamp);
-                ProducePart {
-                    key: accepted.key,
-                    verified: accepted.verified,
-                    header: accepted.header,
-                    batch,
-                }
-            })
-            .collect();
+    pub(crate) fn split(&mut self, mut body: BytesMut) -> (Vec<ProducePart>, Vec<Credit>) {
+        let mut parts = Vec::with_capacity(self.accepted.len());
+        while let Some(accepted) = self.accepted.pop() {
+            body.truncate(accepted.range.end);
+            let own = if self.accepted.is_empty() {
+                body.advance(accepted.range.start);
+                std::mem::take(&mut body)
+            } else {
+                body.split_off(accepted.range.start)
+            };
+            let mut batch = accepted.recompressed.unwrap_or(own);
+            stamp_max_timestamp(&mut batch, accepted.header.max_timestamp);
+            parts.push(ProducePart {
+                key: accepted.key,
+                verified: accepted.verified,
+                header: accepted.header,
+                batch,
+            });
+        }
         parts.reverse();
-        (parts, self.recompressed)
+        (parts, std::mem::take(&mut self.recompressed))
     }
 }

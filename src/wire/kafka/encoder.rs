@@ -137,6 +137,9 @@ impl Encoder {
 
     #[inline]
     pub(crate) fn put_varint(&mut self, value: u32) {
+        if value < 0x80 {
+            return self.put(&[value as u8]);
+        }
         let (bytes, length) = varint(value);
         self.put(&bytes[..length]);
     }

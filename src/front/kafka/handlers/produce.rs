@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{
-    Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced, SubmittedProduce,
-};
+use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced};
 use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
 };
+use smallvec::SmallVec;
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
@@ -41,7 +40,7 @@ struct Answer {
 enum Outcome {
     /// Its place among the parts that were submitted.
     Submitted(usize),
-    Refused(Refusal),
+    Refused(Box<Refusal>),
 }
 
 /// What is left of a request once its batches are on their way.
@@ -49,68 +48,65 @@ struct Pending {
     caller: Caller,
     acks: i16,
     timeout: Duration,
-    topics: Vec<TopicAnswer>,
+    topics: SmallVec<[TopicAnswer; 1]>,
     /// For batches that were recompressed.
     _recompressed: Vec<Credit>,
 }
 
 /// A topic as the client named it, and its partitions.
-type TopicAnswer = (String, TopicId, Vec<Answer>);
+type TopicAnswer = (String, TopicId, SmallVec<[Answer; 1]>);
 
+/// Decodes, checks and submits. When the task ends, the batches have their place in the order.
 pub(in super::super) fn start(call: Call) -> Task<Started> {
     Box::pin(async move {
-        match submit(call).await {
-            Ok((pending, submitted, credit)) => Started::Later(Box::pin(async move {
-                let mut outcomes = submitted.outcomes().await;
-                if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader))
-                {
-                    Box::pin(pending.name_leaders(&mut outcomes)).await;
-                }
-                let reply = pending.reply(&outcomes);
-                drop(credit);
-                reply
-            })),
-            Err(reply) => Started::Done(reply),
+        let mut plan = Plan::default();
+        if let Err(malformed) = plan.read(&call).await {
+            return Started::Done(call.refuse(&malformed));
         }
+        if plan.transactional_id.is_some() {
+            // Boxed, so that the future of any other request stays small.
+            Box::pin(plan.verify(&call)).await;
+        }
+        let (caller, body, credit) = call.take_body();
+        let (parts, recompressed) = plan.batches.split(body);
+        let (acks, timeout) = match plan.acks {
+            -1 => (Acks::InSync, plan.timeout),
+            _ => (Acks::Commit, plan.timeout.max(COMMIT_WAIT_MIN)),
+        };
+        let submitted = caller
+            .context
+            .broker
+            .submit_produce(ProduceRequest {
+                acks,
+                timeout,
+                parts,
+            })
+            .await;
+        let pending = Pending {
+            caller,
+            acks: plan.acks,
+            timeout: plan.timeout,
+            topics: plan.topics,
+            _recompressed: recompressed,
+        };
+        Started::Later(Box::pin(async move {
+            let mut outcomes = submitted.outcomes().await;
+            if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(lacks_leader)) {
+                Box::pin(pending.name_leaders(&mut outcomes)).await;
+            }
+            let reply = pending.reply(&outcomes);
+            drop(credit);
+            reply
+        }))
     })
 }
 
-/// Decodes, checks and submits. When this returns, the batches have their place in the order.
-async fn submit(call: Call) -> Result<(Pending, SubmittedProduce, Credit), Reply> {
-    let mut plan = match Plan::of(&call).await {
-        Ok(plan) => plan,
-        Err(malformed) => return Err(call.refuse(&malformed)),
-    };
-    plan.verify(&call).await;
-    let (caller, body, credit) = call.take_body();
-    let (parts, recompressed) = plan.batches.split(body);
-    let request = ProduceRequest {
-        acks: match plan.acks {
-            -1 => Acks::InSync,
-            _ => Acks::Commit,
-        },
-        timeout: match plan.acks {
-            -1 => plan.timeout,
-            _ => plan.timeout.max(COMMIT_WAIT_MIN),
-        },
-        parts,
-    };
-    let submitted = caller.context.broker.submit_produce(request).await;
-    let pending = Pending {
-        caller,
-        acks: plan.acks,
-        timeout: plan.timeout,
-        topics: plan.topics,
-        _recompressed: recompressed,
-    };
-    Ok((pending, submitted, credit))
-}
-
+#[derive(Default)]
 struct Plan {
     transactional_id: Option<String>,
     acks: i16,
     timeout: Duration,
-    topics: Vec<TopicAnswer>,
+    topics: SmallVec<[TopicAnswer; 1]>,
     batches: Batches,
     /// Reasons that may still be told, of [`REASONS_MAX`].
     reasons_left: usize,
@@ -118,16 +114,11 @@ struct Plan {
 
 impl Plan {
     /// Checks each batch. Others have their turn between them where that takes long.
-    async fn of(call: &Call) -> Result<Plan, Malformed> {
+    async fn read(&mut self, call: &Call) -> Result<(), Malformed> {
         let request = kafka::ProduceRequest::decode(call.version, call.body())?;
-        let mut plan = Plan {
-            transactional_id: request.transactional_id.map(str::to_owned),
-            acks: request.acks,
-            timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
-            topics: Vec::new(),
-            batches: Batches::default(),
-            reasons_left: REASONS_MAX,
-        };
+        self.transactional_id = request.transactional_id.map(str::to_owned);
+        self.timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        (self.acks, self.reasons_left) = (request.acks, REASONS_MAX);
         let refusal = match (check_transactions(call, &request), request.acks) {
             (Err(denied), _) => Some(Fault::from(denied).into()),
             (Ok(()), -1..=1) => None,
@@ -140,22 +131,22 @@ impl Plan {
                 Some(refusal) => Err(refusal.clone()),
                 None => rules(call, topic.name, topic.topic_id),
             };
-            let mut answers = Vec::new();
+            let mut answers = SmallVec::new();
             for partition in topic.partition_data.iter() {
                 let checked = rules.as_ref().map_err(Refusal::clone);
                 let checked =
-                    checked.and_then(|rules| plan.check(rules, &partition, &call.context.records));
+                    checked.and_then(|rules| self.check(rules, &partition, &call.context.records));
                 turn.next(rt).await;
-                let refused = |refusal| Outcome::Refused(plan.shorten(refusal));
+                let refused = |refusal| Outcome::Refused(Box::new(self.shorten(refusal)));
                 answers.push(Answer {
                     index: partition.index,
                     outcome: checked.map_or_else(refused, Outcome::Submitted),
                 });
             }
-            plan.topics
+            self.topics
                 .push((topic.name.to_owned(), topic.topic_id, answers));
         }
-        Ok(plan)
+        Ok(())
     }
 
     /// Keeps what [`REASONS_MAX`] leaves room for.
@@ -220,7 +211,7 @@ impl Plan {
         for answer in answers {
             if let Outcome::Submitted(place) = answer.outcome {
                 answer.outcome = match refused.remove(&place) {
-                    Some(refusal) => Outcome::Refused(refusal),
+                    Some(refusal) => Outcome::Refused(Box::new(refusal)),
                     None => Outcome::Submitted(places[place].unwrap_or(place)),
                 };
             }
@@ -305,6 +296,21 @@ impl Pending {
                     Reply::Close
                 }
             };
+        }
+        // The usual answer needs no lists.
+        if let ([(name, topic_id, answers)], [Ok(_)]) = (&self.topics[..], outcomes)
+            && let [answer] = &answers[..]
+        {
+            let partitions = [partition(answer, outcomes, &[])];
+            let topics = [TopicProduceResponse {
+                name,
+                topic_id: *topic_id,
+                partition_responses: partitions[..].into(),
+            }];
+            return self.caller.reply(&ProduceResponse {
+                responses: topics[..].into(),
+                ..Default::default()
+            });
         }
         let moved = outcomes.iter().filter_map(|outcome| match outcome {
             Err(Error::NotLeader { leader, .. }) => *leader,
@@ -435,7 +441,7 @@ mod tests {
             index: 4,
             outcome: Outcome::Submitted(0),
         };
-        let topics = [("t".to_owned(), TopicId::ZERO, vec![answer])];
+        let topics = [("t".to_owned(), TopicId::ZERO, [answer].into())];
         let endpoint = Endpoint {
             node: NodeId(2),
             host: "other.test".into(),

@@ -8,6 +8,7 @@ use corelog_broker::{Acks, Error, ProduceRequest, Produced};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::ArchivedProducePart;
 use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, v1, v2};
+use smallvec::{SmallVec, smallvec};
 
 use super::super::call::{Call, Malformed};
 use crate::connection::{Started, Task};
@@ -79,7 +80,7 @@ impl Version for V2 {
 
 pub(in super::super) fn start<V: Version>(call: Call) -> Task<Started> {
     Box::pin(async move {
-        let plan = match Plan::of::<V>(&call).await {
+        let mut plan = match Plan::of::<V>(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
@@ -106,7 +107,7 @@ struct Plan {
     acks: Acks,
     timeout: Duration,
     /// One a part: its place among the batches that are submitted, or why it is not.
-    answers: Vec<Result<usize, ErrorCode>>,
+    answers: SmallVec<[Result<usize, ErrorCode>; 1]>,
     batches: Batches,
 }
 
@@ -125,7 +126,7 @@ impl Plan {
         }
         if !matches!(asked.acks, -1 | 1) {
             let code = ErrorCode::INVALID_REQUIRED_ACKS;
-            plan.answers = vec![Err(code); asked.parts.len()];
+            plan.answers = smallvec![Err(code); asked.parts.len()];
             return Ok(plan);
         }
         let rt = call.context.broker.runtime();
@@ -153,7 +154,7 @@ impl Plan {
         Plan {
             acks,
             timeout,
-            answers: Vec::with_capacity(asked.parts.len()),
+            answers: SmallVec::with_capacity(asked.parts.len()),
             batches: Batches::default(),
         }
     }

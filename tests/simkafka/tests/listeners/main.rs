@@ -1,5 +1,6 @@
 //! What clients get from the listeners of a node that runs in the simulator, request by request.
 
+mod allocations;
 mod broker;
 mod fixtures;
 mod kafka;
