@@ -79,7 +79,7 @@ static DEFINITIONS: &[Definition] = &[
         "background.threads",
         Int,
         Some("1"),
-        "One thread a core does cold file work.",
+        "Each core has its own threads for cold file work.",
     ),
     told(
         "broker.id",

@@ -142,6 +142,11 @@ impl Core {
             return false;
         }
         state.start = start;
+        // A record names no start beyond the entries in frames, and those of a `memory` topic commit before their run.
+        if start.index > state.written().index || start.offset > state.written().next_offset {
+            self.leave_bulk(group);
+        }
+
         self.journal.enqueue(Item::Record {
             group,
             answer: false,

@@ -4,11 +4,15 @@
 //! for those of other partitions. With one slice in flight per core it waits for one slice.
 
 use std::io;
+use std::time::Duration;
 
-use corelog_rt::{AlignedBuf, File};
+use corelog_rt::{AlignedBuf, File, timeout};
 
 use crate::Log;
 use crate::codec::count;
+
+/// A write that hangs keeps its turn. After this time the others go on without one.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// As [`File::write`].
 pub(super) async fn write_data(
@@ -20,7 +24,10 @@ pub(super) async fn write_data(
     let mut done = 0;
     while done < buf.len() {
         let (_turn, end) = match log.with(|c| c.slicing(log.rt.now())) {
-            Some((bytes, turn)) => (Some(turn.take(1).await), buf.len().min(done + bytes)),
+            Some((bytes, turn)) => match timeout(&log.rt, TURN_WAIT_MAX, turn.take(1)).await {
+                Ok(turn) => (Some(turn), buf.len().min(done + bytes)),
+                Err(_) => (None, buf.len()),
+            },
 
             None => (None, buf.len()),
         };

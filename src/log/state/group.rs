@@ -184,7 +184,7 @@ impl Group {
 
     /// The last entry that is in a frame or in a segment. Those behind it wait for their frame; they
     /// may be committed all the same, where memory is durable enough.
-    fn written(&self) -> Position {
+    pub(crate) fn written(&self) -> Position {
         let settled = self.settled.index;
         let is_written = |t: &TailEntry| t.entry.index <= settled || t.sequence != UNFRAMED;
         let after = self.tail.partition_point(is_written);

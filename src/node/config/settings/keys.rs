@@ -480,7 +480,7 @@ pub const KEYS: &[Key] = &[
     ),
     log_bytes!(
         "log.bulk_bytes_per_second",
-        "above this rate per core, batches of 48 KiB or more are written once, with two flushes (2 MiB)",
+        "above this rate per core, large batches that queue up are written once; with 0, lone ones too (2 MiB)",
         bulk.bytes_per_second_min >= 0
     ),
     log_bytes!(

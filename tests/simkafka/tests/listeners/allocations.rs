@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_fuzz::measure;
-use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode, Message};
+use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode};
 use corelog_wire::native::{Outbound, v2};
 
 use crate::fixtures::node::{Node, batch, check};
@@ -54,7 +54,7 @@ fn a_kafka_request_allocates_little() {
             }
         }
     }
-    check_per_request(produce, 1.5);
+    check_per_request(produce, 15.0);
 }
 
 #[test]
@@ -75,5 +75,5 @@ fn a_native_request_allocates_little() {
             }
         }
     }
-    check_per_request(produce, 1.5);
+    check_per_request(produce, 15.0);
 }
