@@ -114,6 +114,26 @@ impl Log {
         });
     }
 
+    /// A snapshot names members by an entry that this log may not have reached. If the log goes on without them, it never
+    /// will. From now on they count as of its last entry, so that any later one with members replaces them.
+    pub fn backdate_members(&self, group: GroupId, are_given_up: impl FnOnce(&Bytes) -> bool) {
+        self.with(|c| {
+            let Some(state) = c.groups.get_mut(&group) else {
+                return;
+            };
+            let last = state.last().index;
+            if let Some((index, members)) = &mut state.members
+                && *index > last
+                && are_given_up(members)
+            {
+                *index = last;
+                c.queue_record(group);
+                c.fill();
+            }
+        });
+        self.wake.write.notify();
+    }
+
     /// Settings of a group; unknown groups are ignored.
     pub fn configure(&self, group: GroupId, config: GroupConfig) {
         self.with(|c| {

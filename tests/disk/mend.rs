@@ -412,3 +412,31 @@ fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
         log.close().await.unwrap();
     });
 }
+
+/// A recovery has chosen a replica between a snapshot and the entry whose members that snapshot named.
+#[test]
+fn members_that_a_log_never_reaches_give_way_to_its_next_ones() {
+    in_folder(|rt, path| async move {
+        let log = log(&rt, &path).await;
+        log.set_members(GROUP, Some((LogIndex(ENTRIES + 50), "lost".into())));
+        log.backdate_members(GROUP, |members| members == "lost");
+        let next = corelog_base::Entry {
+            index: LogIndex(ENTRIES + 1),
+            term: Term(1),
+            kind: corelog_base::EntryKind::Members,
+            base_offset: END,
+            next_offset: END,
+            data: "alone".into(),
+        };
+        log.append(GROUP, vec![next.clone()], None).unwrap();
+        assert!(log.flush().await);
+        log.commit(GROUP, next.index);
+        log.settle_all(GROUP).await.unwrap();
+        log.close().await.unwrap();
+        let found = corelog_log::scan(&rt, &path, &[corelog_log::JournalId(1)]).await;
+        assert_eq!(
+            found.unwrap().groups()[0].members,
+            Some((next.index, next.data))
+        );
+    });
+}

@@ -237,3 +237,23 @@ fn a_start_names_older_segments_that_are_too_short() {
         }
     });
 }
+
+#[test]
+fn a_start_misses_the_newest_segment_before_anybody_reads() {
+    in_folder(|rt, path| async move {
+        let log = open(&rt, &path, true).await;
+        write_from(&log, 1, 30).await;
+        log.close().await.unwrap();
+        drop(log);
+        fs::remove_file(&segments(&path)[0].1).unwrap();
+        let mut options = options(&path);
+        options.scrub.bytes_per_second = 0;
+        let log = open_with(&rt, options, false).await;
+        log.start_scrubber();
+        let is_missed = |event: &Event| matches!(event, Event::Unreadable { .. });
+        let missed = async { while !log.events().await.iter().any(is_missed) {} };
+        let limit = std::time::Duration::from_secs(30);
+        assert!(corelog_rt::timeout(&rt, limit, missed).await.is_ok());
+        log.close().await.unwrap();
+    });
+}

@@ -156,3 +156,24 @@ fn salvage_needs_neither_journal_nor_map_for_them() {
         assert_eq!((saved[0].batches, saved[0].may_lack_end), (6, true));
     });
 }
+
+#[test]
+fn what_map_and_journal_had_is_in_the_file_when_they_are_given_up() {
+    in_folder(|rt, path| async move {
+        placed(&rt, &path).await.close().await.unwrap();
+        let file = segment(&path);
+        fs::remove_file(&file).unwrap();
+        let found = scan(&rt, &path, &[JournalId(1)]).await.unwrap();
+        let log = open(&rt, path.clone(), found, &[JournalId(1)]).await;
+        let checkpoint = corelog_log::Checkpoint {
+            index: LogIndex(LAST),
+            data: Bytes::new(),
+        };
+        log.give_up_batches(GROUP, checkpoint).await.unwrap();
+        log.close().await.unwrap();
+        let (found, sound) = (fs::read(file).unwrap(), data(1..=LAST));
+        for end in [data(1..=1).len(), data(1..=SMALL).len()] {
+            assert_eq!(found[end - 16..end], sound[end - 16..end]);
+        }
+    });
+}

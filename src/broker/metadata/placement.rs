@@ -184,8 +184,9 @@ pub(crate) fn open_replica(
     replica
 }
 
-/// Above any term that a group has reached, whatever is left of it: a group has fewer elections than there are seconds,
-/// also since its last recovery. Seconds count from 2024, so that they fit a leader epoch. Version 0.1.0 counted the
+/// Above any term that a group has reached, whatever is left of it: a group uses fewer terms than there are seconds.
+/// Soon after its last recovery that may not hold, because restarts skip terms.
+/// Seconds count from 2024, so that they fit a leader epoch. Version 0.1.0 counted the
 /// minutes since 1970, which are fewer by now.
 fn term_by_clock(now: TimestampMs) -> Term {
     const SECONDS_UNTIL_2024: i64 = 1_704_067_200;

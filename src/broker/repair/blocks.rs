@@ -80,7 +80,7 @@ pub(crate) fn start(cx: &mut Cx<'_>, group: GroupId, range: Range<Offset>) {
 
 /// Until nothing that was found is corrupt any more.
 pub(crate) async fn run(core: &impl Driver, group: GroupId) {
-    let (mut told, mut tries, mut final_tries) = (None, 0, 0);
+    let (mut told, mut tries, mut final_tries) = (None, 0_u32, 0);
     while let Some(range) = core.repair(|cx| next(cx, group)) {
         let partition = core.repair(|cx| cx.view.label(group));
         let (from, upto) = (range.start, range.end);
@@ -91,7 +91,9 @@ pub(crate) async fn run(core: &impl Driver, group: GroupId) {
                 "offsets {from} to {upto} are corrupt on disk: they are fetched from the other replicas"
             );
         }
-        match repair(core, group, &range).await {
+        // That takes many reads, so few tries do it.
+        let may_combine = (tries % 128).is_power_of_two();
+        match repair(core, group, &range, may_combine).await {
             Ok(()) => {
                 (tries, final_tries) = (0, 0);
                 // The rest of the segment is sound now, too.
@@ -149,12 +151,13 @@ async fn repair(
     core: &impl Driver,
     group: GroupId,
     range: &Range<Offset>,
+    may_combine: bool,
 ) -> Result<(), Unrepaired> {
     for offsets in [range.clone(), range.start..Offset(i64::MAX)] {
         let holes = core.log().holes(group, offsets).await;
         for hole in holes? {
             let is_needed = hole.is_needed;
-            match fill(core, group, hole).await {
+            match fill(core, group, hole, may_combine && is_needed).await {
                 // The other replicas may have removed it. The next compaction finds it again.
                 Err(_) if !is_needed && !core.is_stopping() => {}
                 filled => filled?,
@@ -166,7 +169,12 @@ async fn repair(
     Ok(core.log().check_aside(group, rest).await?)
 }
 
-async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unrepaired> {
+async fn fill(
+    core: &impl Driver,
+    group: GroupId,
+    hole: Hole,
+    may_combine: bool,
+) -> Result<(), Unrepaired> {
     let mut unrepaired = Unrepaired {
         why: "no other replica can be reached".to_owned(),
         is_final: false,
@@ -177,6 +185,7 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
         bytes: hole.bytes,
     };
     let (nodes, mut differ) = (core.repair(|cx| others(&cx.view, group)), 0);
+    let mut refusing = Vec::new();
     for node in nodes.iter().copied() {
         if core.is_stopping() {
             return Err(unrepaired);
@@ -186,6 +195,8 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
             Ok(None) => continue,
             Err(refused) => {
                 unrepaired.why = format!("node {node}: {refused}");
+                refusing.push(node);
+
                 continue;
             }
         };
@@ -198,8 +209,54 @@ async fn fill(core: &impl Driver, group: GroupId, hole: Hole) -> Result<(), Unre
             Err(error) => return Err(error.into()),
         }
     }
+    if may_combine
+        && !refusing.is_empty()
+        && let Some(bytes) = combine(core, group, &hole, &refusing).await
+    {
+        match core.log().repair_hole(hole, bytes).await {
+            Err(error) if error.kind == Kind::Corrupt => {}
+            repaired => return Ok(repaired?),
+        }
+    }
     unrepaired.is_final = differ > 0 && differ == nodes.len();
     Err(unrepaired)
+}
+
+/// A hole is whole chunks, and each replica may have another corrupt batch in them. This halves it until this node or one
+/// of the others can give each piece. None if nobody has some byte, or a node falls silent.
+async fn combine(
+    core: &impl Driver,
+    group: GroupId,
+    hole: &Hole,
+    nodes: &[NodeId],
+) -> Option<Bytes> {
+    let (from, mut found) = (hole.offsets.start, Vec::new());
+    let mut pieces = vec![(hole.skip, hole.bytes)];
+    while let Some((skip, bytes)) = pieces.pop() {
+        let is_whole = |piece: &Bytes| piece.len() == bytes as usize;
+        let own = core.log().read_for_repair(group, from, skip, bytes).await;
+        let mut piece = own.ok().filter(is_whole);
+        for node in nodes {
+            if piece.is_none()
+                && let Ok(answer) = ask(
+                    core,
+                    *node,
+                    group,
+                    SegmentPart::Records { from, skip, bytes },
+                )
+                .await
+            {
+                piece = Some(answer?).filter(is_whole);
+            }
+        }
+        let half = bytes / 2;
+        match piece {
+            Some(piece) => found.extend_from_slice(&piece),
+            None if half == 0 || core.is_stopping() => return None,
+            None => pieces.extend([(skip + u64::from(half), bytes - half), (skip, half)]),
+        }
+    }
+    Some(found.into())
 }
 
 /// The other nodes with a replica. The leader's comes first, because it has everything.

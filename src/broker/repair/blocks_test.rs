@@ -14,7 +14,7 @@ use crate::Error;
 use crate::api::Leadership;
 use crate::core::inbox;
 use crate::core::testing::{Bench, check};
-use crate::remote::{Frame, LeaderNews};
+use crate::remote::{Frame, LeaderNews, Question};
 
 const ENTRIES: u64 = 300;
 
@@ -88,6 +88,40 @@ fn check_answers(says: fn(NodeId) -> Option<Answer>, is_given_up: bool) {
 fn other_bytes() -> Option<Answer> {
     let bytes = Bytes::from_static(&[7; 1 << 16]);
     Some(Answer::Segment(Ok(SegmentPiece::Data(bytes))))
+}
+
+#[test]
+fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
+    check(3, |bench| async move {
+        let (group, _) = damaged(&bench).await;
+        let here = &bench.here;
+        // Here the batch at offset 2 is corrupt, and on the others the next one.
+        let says = |_, question: &Question| {
+            let Question::Segment(_, SegmentPart::Records { from, skip, bytes }) = *question else {
+                return None;
+            };
+            let sound =
+                Vec::from_iter((from.0..3).flat_map(|offset| entry(offset as u64 + 1).data));
+            let piece = sound.get(skip as usize..skip as usize + bytes as usize);
+            let piece = piece.map(|piece| SegmentPiece::Data(Bytes::copy_from_slice(piece)));
+            Some(Answer::Segment(piece.ok_or(Error::TimedOut)))
+        };
+        follow_node_2(&bench, group);
+        let holes = async || {
+            here.log
+                .holes(group, Offset(0)..Offset(9))
+                .await
+                .unwrap()
+                .len()
+        };
+        assert_eq!(holes().await, 1);
+        here.repair(|cx| start(cx, group, Offset(3)..Offset(4)));
+        for _ in 0..600 {
+            here.rt.sleep(Duration::from_millis(10)).await;
+            bench.answer_each(says);
+        }
+        assert_eq!(holes().await, 0);
+    });
 }
 
 #[test]

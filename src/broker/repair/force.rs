@@ -1,7 +1,7 @@
 //! Forced reconfiguration: a partition has lost its quorum for good, and an operator lets it go on with one replica.
 
 use corelog_base::{GroupId, LeaderEpoch, Member, Term};
-use corelog_consensus::In;
+use corelog_consensus::{Configuration, In};
 use corelog_log::Log;
 
 use crate::api::RemainingReplica;
@@ -25,7 +25,13 @@ pub(crate) fn reconfigure(
     }
     let (group, me) = (placed.group, placed.me);
     replica.assigned.me = me.id;
+    // Ids are given out in ascending order.
+    site.log.backdate_members(group, |said| {
+        Configuration::read(said)
+            .is_some_and(|said| said.members().iter().all(|member| member.id < me.id))
+    });
     site.log.set_replica(group, me.id);
+
     let (log, key) = (site.log.clone(), placed.key);
     // A mark that stays only keeps this log for longer, once it is set aside.
     site.rt

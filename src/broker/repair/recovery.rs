@@ -311,8 +311,8 @@ impl Alone<'_> {
             commit: LogIndex(end),
         };
         let log = self.log(group);
-        let index = found.map_or(LogIndex(1), behind_members);
-        log.set_members(group, Some((index, entries[0].data.clone())));
+        log.backdate_members(group, |_| true);
+        log.set_members(group, Some((entries[0].index, entries[0].data.clone())));
         log.append(group, entries, Some(hard_state))?;
         log.commit(group, hard_state.commit);
         Ok(())

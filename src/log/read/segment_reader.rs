@@ -184,7 +184,7 @@ impl Log {
         Ok(file)
     }
 
-    async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
+    pub(crate) async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let (id, group) = (map.id(), map.group);
         let path = self.with(|c| {
             let state = c.group(group)?;

@@ -26,7 +26,11 @@ impl Log {
         });
         groups.sort_unstable();
         for group in groups {
-            match self.check_files_of(group).await {
+            match self
+                .check_files_of(group)
+                .await
+                .and(self.check_newest_file(group).await)
+            {
                 Ok(()) => {}
                 Err(error) if error.kind == Kind::Closed => return,
                 // The broker was told, or the group has gone meanwhile.
@@ -34,6 +38,27 @@ impl Log {
                 Err(error) => tracing::warn!("check the files of a log: {error}"),
             }
         }
+    }
+
+    /// The newest segment's map was read with the journal, and nobody has compared it with the file yet.
+    async fn check_newest_file(&self, group: GroupId) -> Result<(), Error> {
+        let newest = self.with(|c| {
+            if c.disk.is_closing() {
+                return Err(Error::new(Kind::Closed, "check files"));
+            }
+            let state = c.group(group)?;
+            let newest = state.segments.newest.clone();
+            Ok(newest.filter(|map| map.bytes > 0 && map.settled.next_offset > state.start.offset))
+        })?;
+        // The broker hears of a file that is lost.
+        if let Some(map) = newest
+            && let Ok(file) = self.open_segment_file(&map).await
+            && let Ok(length) = file.bytes().await
+            && length < map.bytes
+        {
+            self.report_unreadable(&map, map.offsets_in(length, map.bytes));
+        }
+        Ok(())
     }
 
     /// Whether the disk has all files of a group now, each as long as it must be. An open file or a cached map outlives

@@ -250,7 +250,15 @@ impl Log {
 
     async fn settle_corrupt(&self, hold: &Hold, checkpoint: Checkpoint) -> Result<(), Error> {
         let group = hold.group();
+        match self.write_known(group).await {
+            Err(error) if error.is_missing() => {
+                self.replace_missing(hold, error).await?;
+                self.write_known(group).await?;
+            }
+            written => written?,
+        }
         reflush(self, hold).await?;
+
         let (Some(mut placed), Some(last)) = (
             self.with(|c| c.placed(group)),
             self.corrupt_batches(group).pop(),
@@ -283,6 +291,19 @@ impl Log {
             c.end_corruption(group);
         });
         Ok(())
+    }
+
+    /// The map's tail and small batches share blocks with the corrupt ones, and no start compares them with the file. It
+    /// gets them before the map and the journal let them go.
+    async fn write_known(&self, group: GroupId) -> Result<(), Error> {
+        let Some(placed) = self.with(|c| c.placed(group)) else {
+            return Ok(());
+        };
+        if placed.pieces().is_empty() {
+            return Ok(());
+        }
+        let written = self.write_pieces(&placed).await;
+        written.map_err(|e| Error::io("repair segment", &placed.path(), e))
     }
 
     /// The map with these entries, of which the last is lost, and the chunks that it calls corrupt. Nobody knows the

@@ -179,7 +179,11 @@ impl Walk {
             if last.is_none_or(|(_, last)| at >= last + WINDOW_BYTES) {
                 self.marks.insert(unit.base_offset, at);
             }
-            if unit.next_offset > *next {
+            if unit.next_offset > *next && cut.skip >= unit.bytes {
+                // Nothing of it is given, so its records may be corrupt.
+                cut.skip -= unit.bytes;
+                *next = unit.next_offset;
+            } else if unit.next_offset > *next {
                 let batch = self.bytes(at, unit.bytes).await?;
                 let Some(batch) = batch.filter(|batch| sound_batch(batch).is_some()) else {
                     return Ok(false);

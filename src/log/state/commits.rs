@@ -25,10 +25,14 @@ impl Core {
             .map(std::mem::take)
             .unwrap_or_default()
         {
-            let Some(state) = self.groups.get_mut(&group).filter(|state| !state.removed) else {
+            let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
             state.journaled.has_commit_moved = false;
+            if state.removed {
+                continue;
+            }
+
             // Two histories that differ only in their elections are no reason to wait for a person.
             let committed = state.tail.range(..state.place(state.committed.next()));
             let last = committed

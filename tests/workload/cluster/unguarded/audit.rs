@@ -233,7 +233,12 @@ pub(super) fn removed(scene: &Scene, node: NodeId, removal: &Removal) {
 pub(super) fn check_ready(scene: &Scene, machine: &Node, owed: RecordId) {
     scene.look();
     let holdings = Holdings::of(scene, machine);
+    let may_be_forked = scene.notes.with(|notes| notes.may_be_forked);
     scene.ledger.with(|ledger| {
+        // Until all is well again, replicas may have two histories. Those wait for a person.
+        if may_be_forked && ledger.metadata.may_wait {
+            return;
+        }
         for topic in Topic::ALL {
             let mut lacks = ledger.owed(topic, Claim::Served);
             lacks.retain(|id| *id < owed && !holdings.has(*id));
