@@ -344,3 +344,11 @@ pub struct ReplicaTraffic {
 
 /// Results in the order of the parts that were asked.
 pub type Outcomes<T> = Vec<Result<T>>;
+
+/// What a node tells others of its time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Told {
+    /// It doesn't follow jumps ahead.
+    pub(crate) steady: TimestampMs,
+    pub(crate) wall: TimestampMs,
+}

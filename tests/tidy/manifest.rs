@@ -146,7 +146,7 @@ const FLOORS: &[(&str, &[&str])] = &[
         ],
     ),
     // The binary.
-    ("", &["base", "tls", "cli", "log", "node", "tune"]),
+    ("", &["base", "rt", "tls", "cli", "log", "node", "tune"]),
 ];
 
 /// A line of a manifest that names a dependency.

@@ -7,7 +7,8 @@ use corelog_base::{NodeId, TimestampMs};
 use corelog_cluster::Image;
 
 use crate::api::Quorum;
-use crate::replica::{Compared, Told};
+use crate::api::Told;
+use crate::replica::Compared;
 use crate::{Error, Result};
 
 /// A clock that differs from the majority by more than this gets a warning.

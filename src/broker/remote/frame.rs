@@ -35,9 +35,9 @@ use super::v3::{AnswerV3, QuestionV3};
 use super::witness::{TestimonyV1, WitnessV1};
 use super::{SegmentPart, SegmentPiece};
 use crate::admin::{AdminReply, AdminRequest};
-use crate::api::{Inspected, Inspection, Leadership, Produced, Quorum, RemainingReplica};
+use crate::api::{Inspected, Inspection, Leadership, Produced, Quorum, RemainingReplica, Told};
 use crate::items::MarkerItem;
-use crate::replica::Told;
+
 use crate::report::{DiskReport, Report};
 use crate::status::IsrNews;
 use crate::testimony::Testimony;

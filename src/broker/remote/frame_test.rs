@@ -334,6 +334,12 @@ fn answers_arrive_with_every_error() {
         check_answer(Answer::Admin { applied, reply });
         check_answer(Answer::Quorum(Err(error), None));
     }
+}
+
+#[test]
+fn answers_of_each_kind_arrive() {
+    let applied = LogIndex(77);
+
     check_answer(Answer::Admin {
         applied,
         reply: Ok(AdminReply::ProducerIds(1_000..2_000)),
@@ -355,7 +361,7 @@ fn answers_arrive_with_every_error() {
         log_end: 91,
         voters: vec![NodeId(1), NodeId(2)],
     };
-    let clock = crate::replica::Told {
+    let clock = crate::api::Told {
         steady: TimestampMs(1_700_000_000_123),
         wall: TimestampMs(1_800_000_000_456),
     };

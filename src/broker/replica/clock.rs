@@ -38,14 +38,6 @@ pub(crate) struct StoredTime {
     pub(crate) ahead_ms_max: i64,
 }
 
-/// What a node tells others of its time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Told {
-    /// See [`SteadyClock::read`].
-    pub(crate) steady: TimestampMs,
-    pub(crate) wall: TimestampMs,
-}
-
 /// What the clocks of a cluster say together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Compared {

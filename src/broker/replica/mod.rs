@@ -31,7 +31,7 @@ mod upkeep;
 mod write_times;
 
 pub(crate) use append::{Append, Appender, end_waits, has_waits, heard_of_ids};
-pub(crate) use clock::{Compared, SteadyClock, StoredTime, Told};
+pub(crate) use clock::{Compared, SteadyClock, StoredTime};
 pub(crate) use commit::{confirm, follow_start, say_start, settle};
 pub(crate) use cx::{Cx, News, Outside, ReadRange};
 pub(crate) use deletion::{Deletion, Permit, delete};

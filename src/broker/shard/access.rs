@@ -8,12 +8,12 @@ use corelog_cluster::{DiskUsage, Image};
 
 use super::shard::Shard;
 use crate::api::Counters;
+use crate::api::Told;
 use crate::coordinators::Coordinators;
 use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;
 use crate::leaders::Leaders;
 use crate::metadata::{Boot, Controller, Deleted, Lease};
-use crate::replica::Told;
 #[cfg(test)]
 use crate::replica::condition::Conditions;
 use crate::replica::elected;

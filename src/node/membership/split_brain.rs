@@ -107,7 +107,7 @@ impl SplitBrain {
         let is_backup =
             is_recovered(ClusterId(theirs.cluster)) && known.incarnation == member.incarnation;
         let cause = match is_backup {
-            true => "This data directory is a copy from before `corelog log recover`",
+            true => "This data directory is a backup from before `corelog log recover`",
             false => "One of the two was formed on empty data directories",
         };
         if !is_recovered(ours)

@@ -126,7 +126,7 @@ async fn look(rt: &Runtime, dir: &Path, node: NodeId) -> Result<(Found, Placemen
     ))
 }
 
-/// `member.json` names no other node. The metadata's log may name `others`. Or the directory is a copy from before they came.
+/// `member.json` names no other node. The metadata's log may name `others`. Or the directory is a backup from before they came.
 async fn look_beyond_the_list(
     rt: &Runtime,
     dir: &Path,

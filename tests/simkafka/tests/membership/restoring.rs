@@ -235,7 +235,7 @@ fn a_backup_from_before_a_recovery_takes_no_writes() {
     new.is_ready();
     first.put_data(&old);
     first.start_alone();
-    first.is_unready("a copy from before `corelog log recover`");
+    first.is_unready("a backup from before `corelog log recover`");
     world.sim.run_for(Duration::from_secs(1));
     assert!(!first.send("orders", 0, 1));
 }
