@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use corelog_base::{NodeId, TimestampMs};
 use corelog_cluster::Image;
 
-use crate::api::Quorum;
-use crate::api::Told;
+use crate::api::{Quorum, Told};
 use crate::replica::Compared;
 use crate::{Error, Result};
 

@@ -340,10 +340,8 @@ fn answers_arrive_with_every_error() {
 fn answers_of_each_kind_arrive() {
     let applied = LogIndex(77);
 
-    check_answer(Answer::Admin {
-        applied,
-        reply: Ok(AdminReply::ProducerIds(1_000..2_000)),
-    });
+    let reply = Ok(AdminReply::ProducerIds(1_000..2_000));
+    check_answer(Answer::Admin { applied, reply });
     let created = CreatedTopic {
         id: TopicId([1; 16]),
         partitions: PartitionIndex(12),

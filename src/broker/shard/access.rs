@@ -7,8 +7,7 @@ use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, TimestampMs};
 use corelog_cluster::{DiskUsage, Image};
 
 use super::shard::Shard;
-use crate::api::Counters;
-use crate::api::Told;
+use crate::api::{Counters, Told};
 use crate::coordinators::Coordinators;
 use crate::findings::{Findings, Reported, Summary, merge};
 use crate::health;

@@ -133,6 +133,7 @@ pub(crate) struct Journal {
     pub(super) sizes: FrameSizes,
     /// Some while the frame in flight makes its file longer.
     pub(super) extension: Option<Extension>,
+
     /// Something waits for room, as far as the writer has seen.
     blocked: bool,
     /// The frame that waits for room, in bytes; 0 if none does.
@@ -250,6 +251,11 @@ impl Journal {
     /// Something waits for room, as far as the writer has seen.
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked
+    }
+
+    /// How many items wait behind a frame that is full.
+    pub(crate) fn backlog_items(&self) -> usize {
+        self.backlog.len()
     }
 
     /// The frame that waits for room, in bytes; 0 if none does.

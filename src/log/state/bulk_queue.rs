@@ -67,23 +67,34 @@ impl Core {
         first: LogIndex,
         clock: impl FnOnce() -> (Monotonic, TimestampMs),
     ) -> bool {
+        // A run is not sliced, and takes its group's unsettled batches along. A repair that changed its way now and then
+        // would make producers wait for MiB, so the size alone decides.
+        let is_by_size = self.is_repaired_beside_producers();
+        let bytes_min = match is_by_size {
+            true => self.options.bulk.entry_bytes_min,
+            false => self.options.bulk.batch_bytes_min(),
+        };
         let Some((group, state)) = self.groups.at_mut(slot) else {
             return false;
         };
         let is_behind_held = state.bulk.as_ref().is_some_and(|b| b.held_from.is_some());
-        let Some((last, bytes)) = state.large_from(first, self.options.bulk.batch_bytes_min())
-        else {
+        let Some((last, bytes)) = state.large_from(first, bytes_min) else {
             return is_behind_held;
         };
         let (unwritten_from, journal_bytes) = self.journal.unwritten();
-        let runs = count(self.bulk.writing.len() + self.bulk.waiting.len());
+        // Each is taken to be of this size.
+        let queued =
+            count(self.bulk.writing.len() + self.bulk.waiting.len() + self.journal.backlog_items());
         let others = Others {
             depth: &mut self.bulk.depth,
             unwritten_from,
-            bytes: journal_bytes + runs * bytes,
+            bytes: journal_bytes + queued * bytes,
         };
         // Entries behind held ones wait for that run anyway.
-        if !state.prefers_run((first, bytes), others, &self.options.bulk) && !is_behind_held {
+        if !state.prefers_run((first, bytes), others, &self.options.bulk)
+            && !is_behind_held
+            && !is_by_size
+        {
             return false;
         }
         let (now, wall) = clock();

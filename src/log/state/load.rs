@@ -98,6 +98,12 @@ impl Loads {
 }
 
 impl Core {
+    /// Whether a repair comes in while producers write.
+    pub(super) fn is_repaired_beside_producers(&self) -> bool {
+        let users = self.claims.loads.users;
+        users.producers && users.repair_in
+    }
+
     /// If writes to segments are to be sliced now: the size of a slice, and the turn that each must take.
     ///
     /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes

@@ -47,7 +47,7 @@ pub(crate) enum Order {
         journals: Vec<JournalId>,
     },
     Open {
-        share: Share,
+        share: Box<Share>,
         scanned: Scanned,
         lanes: Lanes,
     },
@@ -231,7 +231,7 @@ async fn execute(
             _,
         ) => {
             let transport = transport(rt, plan).await?;
-            let setup = setup(rt, plan, share, scanned, lanes, transport.as_ref());
+            let setup = setup(rt, plan, *share, scanned, lanes, transport.as_ref());
             let opened = Broker::open(rt.clone(), setup).await;
             let opened = opened.map_err(|e| format!("open the log: {e}"))?;
             Ok((Stage::Opened(opened, transport, scanned), Report::Opened))

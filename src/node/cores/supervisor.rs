@@ -203,7 +203,7 @@ impl<'a> Supervisor<'a> {
             self.order(
                 core,
                 Order::Open {
-                    share,
+                    share: Box::new(share),
                     scanned,
                     lanes,
                 },
