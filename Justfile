@@ -118,8 +118,8 @@ bench-consensus:
 coordinate ADDRESS="127.0.0.1:9092" WHAT="classic" *ARGUMENTS:
     cargo run --release -p corelog-client --example coordinate -- {{ADDRESS}} {{WHAT}} {{ARGUMENTS}}
 
-# The tables of docs/benchmarks.md, beside Apache Kafka, Redis and fio: just yardstick --page docs/benchmarks.md
-# For tuning, in two minutes: just yardstick --short
+# Rates, latencies and costs beside Apache Kafka, Redis and fio. With --page FILE, the marked tables in it are replaced.
+# For tuning, in three minutes: just yardstick --short
 yardstick *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
 

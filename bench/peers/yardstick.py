@@ -1,4 +1,4 @@
-"""corelog beside Apache Kafka, Redis, fio and an older binary, in turns: the figures of docs/benchmarks.md.
+"""corelog beside Apache Kafka, Redis, fio and an older binary, in turns.
 
 A load is partitions : records per batch : connections : requests in flight. Records have 1,000 B.
 """
@@ -170,7 +170,7 @@ PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, 30, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning")
+    parser.add_argument("--short", action="store_true", help="one node in three minutes, for tuning")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, default=list(DURABILITIES))
