@@ -155,6 +155,27 @@ fn a_start_names_what_is_gone_of_segments() {
     });
 }
 
+/// Its map is gone before anybody has read it, so only the next segment tells where it ends.
+#[test]
+fn a_trim_passes_a_segment_without_a_map() {
+    in_folder(|rt, path| async move {
+        written(&rt, &path).await.close().await.unwrap();
+        let found = segments(&path);
+        let log = open(&rt, &path, false).await;
+        fs::remove_file(found[0].1.with_extension("map")).unwrap();
+        assert!(log.segments_below_start(GROUP).await.is_err());
+        log.set_start(
+            GROUP,
+            log.start_at(GROUP, found[1].0, LogIndex(u64::MAX)).unwrap(),
+        );
+        assert_eq!(log.offset_at_start(GROUP).await.unwrap().1, found[1].0);
+        while found[0].1.exists() {
+            rt.sleep(std::time::Duration::from_millis(1)).await;
+        }
+        log.close().await.unwrap();
+    });
+}
+
 /// A log whose scrubber is off: whatever is named, the start has found.
 async fn start(rt: &Runtime, path: &std::path::Path) -> Log {
     let scrub = ScrubOptions {

@@ -93,7 +93,11 @@ impl Group {
         }
         let list = &self.segments.list;
         let older = list.partition_point(|s| s.base_offset <= offset);
+        if let Some(own) = self.segment_for(offset).and_then(|segment| segment.end) {
+            return own.base_index;
+        }
         let ends = list.iter().take(older.saturating_sub(1));
+
         let mut ends = ends.filter_map(|s| s.end).map(|e| e.last);
         ends.next_back()
             .map_or(self.start.index, |last: Position| last.index.next())

@@ -27,19 +27,20 @@ impl Log {
         });
     }
 
-    /// Reads the maps of segments whose end is not known.
+    /// Reads the maps of segments whose end is not known. One that fails keeps no other from being read.
     pub(crate) async fn load_ends(&self, group: GroupId) -> Result<(), Error> {
         let unknown = self.with(|c| {
             let state = c.group(group)?;
             let list = state.segments.list.iter().filter(|s| s.end.is_none());
             Ok(list.map(|s| s.base_offset).collect::<Vec<_>>())
         })?;
+        let mut result = Ok(());
         for base_offset in unknown {
             let loaded = self.segment_map(group, base_offset).await;
             if self.has_segment(group, base_offset) {
-                loaded?;
+                result = result.and(loaded.map(drop));
             }
         }
-        Ok(())
+        result
     }
 }

@@ -1,10 +1,10 @@
 //! What a start misses of a group: by its record, by its maps, and by what the journal still has.
 
-use corelog_base::{Entry, LogIndex, Offset};
+use corelog_base::{LogIndex, Offset};
 
 use super::replay::Finished;
 use crate::journal::group_record::GroupRecord;
-use crate::journal::reference::Place;
+
 use crate::{CorruptRange, Position, RestoredGroup};
 
 pub(crate) fn all_after(last: Position) -> CorruptRange {
@@ -16,27 +16,34 @@ pub(crate) fn all_after(last: Position) -> CorruptRange {
     }
 }
 
-/// The maps must say at least as much as the record: the rest is lost, unless the journal still has all of it.
+/// The maps must say at least as much as the record. The rest is lost, up to the entries that the journal still has.
+/// Gives the loss, and the position behind it.
 pub(crate) fn lost_settled(
     record: &GroupRecord,
     settled: Position,
     finished: &Finished,
-) -> Option<CorruptRange> {
-    let first = finished.entries.first().map(|(_, entry, _)| entry.index);
-    let last = finished.entries.last().map(|(_, entry, _)| entry.index);
-    let is_whole = |corruption: &CorruptRange| corruption.first > record.settled.index;
+) -> Option<(CorruptRange, Position)> {
+    let mut end = record.settled;
     // What went around the journal lies in the file whose map is lost.
-    let is_placed = |(_, _, place): &(u64, Entry, Option<Place>)| place.is_some();
-    let has_all = first == Some(settled.index.next())
-        && last >= Some(record.settled.index)
-        && finished.corruption.iter().all(is_whole)
-        && !finished.entries.iter().any(is_placed);
-    (record.settled.index > settled.index && !has_all).then(|| CorruptRange {
+    let has_placed = finished.entries.iter().any(|(_, _, place)| place.is_some());
+    for (_, entry, place) in finished.entries.iter().rev() {
+        let is_first = entry.index == settled.index.next();
+        if entry.index == end.index && place.is_none() && !(is_first && has_placed) {
+            // The term of the entry before it is not known, and is no higher.
+            end = Position {
+                index: LogIndex(entry.index.0 - 1),
+                term: entry.term,
+                next_offset: entry.base_offset,
+            };
+        }
+    }
+    let lost = CorruptRange {
         first: settled.index.next(),
-        last: record.settled.index,
+        last: end.index,
         base_offset: settled.next_offset.max(record.start.offset),
-        next_offset: record.settled.next_offset,
-    })
+        next_offset: end.next_offset,
+    };
+    (end.index > settled.index).then_some((lost, end))
 }
 
 /// Entries that the hard state calls committed and that are not here.

@@ -266,8 +266,8 @@ impl Scan {
         let settled = newest.map_or(Position::default(), |map| map.settled);
         let mut corruption = [&record.corruption[..], &finished.corruption[..]].concat();
         let lost = lost_settled(&record, settled, &finished);
-        let behind = lost.map_or(settled, |_| record.settled);
-        corruption.extend(lost);
+        let behind = lost.map_or(settled, |(_, end)| end);
+        corruption.extend(lost.map(|(range, _)| range));
         let live = finished.entries.into_iter();
         let live = live.filter(|(_, entry, _)| entry.index > behind.index);
         let (entries, places): (Vec<_>, Vec<_>) = live

@@ -4,6 +4,36 @@ use corelog_base::{Entry, EntryKind, PartitionIndex, Term, TopicId};
 
 use super::*;
 
+/// A group without maps, whose journal has one entry.
+fn scan_of(start: LogStart, settled: Position, entry: Entry) -> Scan {
+    let record = GroupRecord {
+        topic: TopicId::default(),
+        partition: PartitionIndex(0),
+        hard_state: HardState::default(),
+        start,
+        settled,
+        corruption: Vec::new(),
+        removed: false,
+        replaced: false,
+        forgetful: false,
+        replica: 0,
+        members: None,
+        last: None,
+    };
+    let finished = Finished {
+        record: None,
+        placement_epoch: 1,
+        members: None,
+        start: Offset(0),
+        bound: Offset(0),
+        entries: vec![(1, entry, None)],
+        corruption: Vec::new(),
+    };
+    let mut scan = combine(Vec::new(), Vec::new());
+    scan.add(GroupId(1), JournalId(1), finished, 1, record, None);
+    scan
+}
+
 /// What such a record follows was only in memory, and is gone.
 #[test]
 fn a_log_start_behind_the_end_is_cut() {
@@ -25,32 +55,28 @@ fn a_log_start_behind_the_end_is_cut() {
         (start(1, 0, 40), start(1, 0, 5)),
         (start(2, 2, 5), start(2, 2, 5)),
     ] {
-        let record = GroupRecord {
-            topic: TopicId::default(),
-            partition: PartitionIndex(0),
-            hard_state: HardState::default(),
-            start: named,
-            settled: Position::default(),
-            corruption: Vec::new(),
-            removed: false,
-            replaced: false,
-            forgetful: false,
-            replica: 0,
-            members: None,
-            last: None,
-        };
-        let finished = Finished {
-            record: None,
-            placement_epoch: 1,
-            members: None,
-            start: Offset(0),
-            bound: Offset(0),
-            entries: vec![(1, entry.clone(), None)],
-            corruption: Vec::new(),
-        };
-        let mut scan = combine(Vec::new(), Vec::new());
-        scan.add(GroupId(1), JournalId(1), finished, 1, record, None);
+        let scan = scan_of(named, Position::default(), entry.clone());
         assert_eq!(scan.groups()[0].start, expected);
         assert_eq!(scan.kept[0].start_is_cut, named != expected);
     }
+}
+
+/// The end of a segment lies in its map. Without that, the journal has the last copy.
+#[test]
+fn settled_entries_stay_in_the_journal_if_their_map_is_lost() {
+    let entry = Entry {
+        index: LogIndex(9),
+        term: Term(2),
+        kind: EntryKind::Batch,
+        base_offset: Offset(57),
+        next_offset: Offset(65),
+        data: Default::default(),
+    };
+    let scan = scan_of(LogStart::default(), Position::of(&entry), entry.clone());
+    let group = &scan.groups()[0];
+    assert_eq!(group.entries, [entry]);
+    assert_eq!(
+        Vec::from_iter(group.corruption.iter().map(|lost| lost.next_offset)),
+        [Offset(57)]
+    );
 }

@@ -1,6 +1,6 @@
 //! What is known of a segment without opening its files.
 
-use corelog_base::{GroupId, Offset, TimestampMs};
+use corelog_base::{GroupId, LogIndex, Offset, TimestampMs};
 
 use super::map::SegmentMap;
 use crate::Position;
@@ -26,6 +26,8 @@ pub(crate) struct SegmentMeta {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentEnd {
+    /// Of its first entry. It tells where the segment before it ends, if that one has lost its map.
+    pub base_index: LogIndex,
     pub last: Position,
     pub max_timestamp: TimestampMs,
     pub begun: TimestampMs,
@@ -59,6 +61,7 @@ impl SegmentMeta {
 impl SegmentEnd {
     pub(crate) fn of(map: &SegmentMap) -> Self {
         Self {
+            base_index: map.base_index,
             last: map.settled,
             max_timestamp: map.max_timestamp,
             begun: map.begun,

@@ -52,7 +52,7 @@ impl Group {
             if left < keep {
                 break;
             }
-            found = Some(segment.end?.last);
+            found = segment.end.map(|end| end.last).or(found);
         }
         found
     }
@@ -64,7 +64,11 @@ impl Group {
         let goes = |time: TimestampMs, end: Offset| time < old && end <= ages.fresh;
         let mut found = None;
         for (at, segment) in self.segments.list.iter().enumerate() {
-            let end = segment.end?;
+            // Without its map, nobody knows how old it is.
+            let Some(end) = segment.end else {
+                return found;
+            };
+
             let time = match end.max_timestamp {
                 TimestampMs::NONE => self.written_before(at, ages),
                 time => time,
@@ -124,10 +128,16 @@ impl Group {
     fn below_start(&self) -> Vec<SegmentMeta> {
         let kept = 1 + usize::from(self.segments.unsure);
         let older = self.segments.list.len().saturating_sub(kept);
-        let list = self.segments.list.iter().take(older);
-        list.take_while(|s| s.end.is_some_and(|e| self.is_below_start(e.last)))
-            .copied()
-            .collect()
+        let (list, start) = (&self.segments.list, self.flushed_start);
+        let begins_below = |next: &SegmentMeta| {
+            next.base_offset <= start.offset
+                && next.end.is_some_and(|end| end.base_index <= start.index)
+        };
+        let is_below = |at: &usize| match list[*at].end {
+            Some(end) => self.is_below_start(end.last),
+            None => list[at + 1..].iter().any(begins_below),
+        };
+        (0..older).take_while(is_below).map(|at| list[at]).collect()
     }
 }
 

@@ -56,6 +56,7 @@ impl Records {
                 generation: 0,
                 bytes: 80 * times.len() as u64,
                 end: Some(SegmentEnd {
+                    base_index: position(base_offset.0).index.next(),
                     last: position(next),
                     max_timestamp: TimestampMs(times.iter().copied().max().unwrap_or(-1)),
                     begun: TimestampMs(*begun),
