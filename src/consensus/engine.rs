@@ -45,6 +45,8 @@ pub(crate) struct Engine {
     pub(crate) wish: Option<TargetConfiguration>,
     /// They are not that yet.
     pub(crate) wants_change: bool,
+    /// Since then some new voters have caught up, and others have not.
+    pub(crate) late_since: Option<Monotonic>,
     /// The only member that this replica becomes, in this term at least: see `force.rs`.
     pub(crate) forced: Option<(Member, Term)>,
     pub(crate) node: RawNode<Store>,
@@ -134,6 +136,7 @@ impl Engine {
             members_at,
             wish: None,
             wants_change: false,
+            late_since: None,
             forced: None,
             node,
             durable,

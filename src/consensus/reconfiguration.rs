@@ -2,8 +2,8 @@
 //!
 //! 1. A future voter first gets the log as a learner.
 //! 2. Once all of them have caught up, they vote beside those before: a majority of each must agree. If nobody is to
-//!    go, those that have caught up don't wait for the others, which may never come. In the metadata's group they
-//!    wait: one of two can't do without the other, and then nothing could be repaired.
+//!    go, those that have caught up wait only briefly for the others, which may never come. In the metadata's group they
+//!    go on waiting: one of two can't do without the other, and then nothing could be repaired.
 //! 3. Then those before have no vote any more.
 //! 4. The same members once more. Whoever has this entry knows that the one before it is committed. Only
 //!    then may others go: a replica that knows of step 2 only would need them to lead.
@@ -27,6 +27,10 @@ use crate::engine::Engine;
 
 /// A member that was silent for longer is not counted on: a few heartbeats.
 const SILENCE_MAX: Duration = Duration::from_millis(400);
+
+/// So long do new voters that have caught up wait for the others. Two voters stop if either fails, so a group that grows
+/// from one to three should not pass through two.
+const LATE_MAX: Duration = Duration::from_secs(5);
 
 /// What a group's members shall be.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -174,7 +178,12 @@ impl Engine {
         let is_heard = |id| self.members.is_heard(id, now, silence_max);
         let is_ready = |m: &Member| is_heard(m.id) && self.members.is_close(&self.node, m.id);
         let early = wish.without_late(configuration, is_ready);
-        let early = early.filter(|_| self.group != GroupId::METADATA);
+        self.late_since = early.as_ref().map(|_| self.late_since.unwrap_or(now));
+        let is_late = self
+            .late_since
+            .is_some_and(|since| now.since(since) >= LATE_MAX);
+        let early = early.filter(|_| is_late && self.group != GroupId::METADATA);
+
         let wish = early.as_ref().unwrap_or(wish);
         let Some(Next::Change(next)) = wish.next(configuration, is_ready) else {
             return;

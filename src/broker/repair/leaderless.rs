@@ -33,14 +33,22 @@ impl Leaderless {
         self.copies.is_empty() && self.silent.is_empty()
     }
 
-    /// It gets a leader by itself, with the members that the most recent log names.
+    /// It gets a leader by itself, with the members that the most recent candidate knows. A learner may know later
+    /// ones, but it never campaigns.
     pub fn can_elect(&self) -> bool {
         let has_state = |copy: &RemainingReplica| self.with_state.contains(&copy.replica.id);
         let lost = |voter: &Member| {
             let copy = self.copies.iter().find(|copy| copy.replica == *voter)?;
             Some(lost_by(copy, has_state(copy)))
         };
-        let known = self.copies.iter().filter(|copy| has_state(copy));
+        let votes = |copy: &RemainingReplica| {
+            let known = &copy.configuration;
+            known.voters.contains(&copy.replica) || known.before.contains(&copy.replica)
+        };
+        let known = self
+            .copies
+            .iter()
+            .filter(|copy| has_state(copy) && votes(copy));
         known
             .max_by_key(|copy| copy.last)
             .is_some_and(|known| known.configuration.can_elect(lost))
@@ -129,6 +137,23 @@ mod tests {
         check(&[1], &[2], None);
         check(&[1, 2], &[], None);
         check(&[], &[], None);
+    }
+
+    #[test]
+    fn what_only_a_learner_knows_elects_nobody() {
+        let mut copies = vec![copy(3), copy(2), copy(1)];
+        for copy in &mut copies {
+            copy.configuration.learners = copy.configuration.voters.split_off(2);
+        }
+        copies[0].last.1 = LogIndex(11);
+        copies[1].configuration.before = vec![member(1)];
+        copies[2].is_whole = false;
+        let left = Leaderless {
+            copies,
+            with_state: vec![2, 3],
+            ..Leaderless::default()
+        };
+        assert_eq!(left.survivor().map(|copy| copy.replica.id), Some(3));
     }
 
     /// Each replica with its last index, and `w`hole, `u`nflushed, `l`ost or `c`orrupt. Expected are the replica to go
