@@ -42,6 +42,10 @@ pub(super) struct Unnoticed {
     witnesses: Vec<(NodeId, u64)>,
     /// Those of them that it dials at its start. None for a single node, which is rebuilt once it is dialled.
     known: Option<Vec<NodeId>>,
+    /// It is of a single node, which others have joined since.
+    has_grown: bool,
+    /// Nothing more is excused for it.
+    is_past: bool,
 }
 
 /// The file `age`, as `src/peers/age_file.rs` describes it.
@@ -125,6 +129,8 @@ impl Backup {
             taken: self.taken,
             counter,
             known: (self.voters > 1).then(|| self.known.clone()),
+            has_grown: self.voters == 1 && scene.members().iter().any(|other| other.id != node.id),
+            is_past: false,
             witnesses: scene.others(node).iter().filter_map(witness).collect(),
         };
         scene.notes.with(|notes| notes.unnoticed.push(unnoticed));
@@ -135,11 +141,26 @@ impl Backup {
 impl Unnoticed {
     /// Excuses what has to be excused now. False once the node has noticed, or never will.
     pub(super) fn follow(&mut self, scene: &Scene) -> bool {
-        let goes_on = self.excuse(scene);
+        let goes_on = !self.is_past && self.excuse(scene);
+        self.is_past = !goes_on;
+        let goes_on = goes_on || self.is_beside_its_cluster(scene);
+
         scene
             .ledger
             .with(|ledger| ledger.forks.retain(|node| goes_on || *node != self.node));
         goes_on
+    }
+
+    /// A single node still serves alone, though its cluster has grown. No peer need have heard a later counter, for a
+    /// full disk stores none.
+    fn is_beside_its_cluster(&self, scene: &Scene) -> bool {
+        let node = scene.node(self.node);
+        let voters = || Some(node.stored("member.json")?["voters"].as_array()?.len());
+
+        self.has_grown
+            && node.directory() == self.directory
+            && scene.others(node).iter().any(|other| !other.is_blank())
+            && voters() == Some(1)
     }
 
     fn excuse(&mut self, scene: &Scene) -> bool {

@@ -137,7 +137,8 @@ impl Advice {
 
 async fn give_up_directory(scene: &Scene, node: &str) {
     let node = scene.node(NodeId(node.parse().expect("an id")));
-    operator::remove_node(scene, node, scene.members().len() - 1).await;
+    let stays = |other: &&Node| other.id != node.id && !scene.is_leaving(other.id);
+    operator::remove_node(scene, node, scene.members().iter().filter(stays).count()).await;
 }
 
 /// `cluster recover`, naming the nodes that it lists. The operator may be wrong about them: they may only be down or

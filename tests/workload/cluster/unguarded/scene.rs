@@ -187,6 +187,16 @@ impl Scene {
         self.nodes_that(|machine| members.contains(&machine.id))
     }
 
+    pub(super) fn is_leaving(&self, node: NodeId) -> bool {
+        let leaves = |image: &Image| {
+            image
+                .node(node)
+                .is_some_and(|known| known.state == corelog_cluster::NodeState::Leaving)
+        };
+        let mut brokers = self.nodes.iter().filter_map(|other| other.broker(0));
+        brokers.any(|broker| broker.image(leaves))
+    }
+
     pub(super) fn key(&self, topic: Topic) -> PartitionKey {
         self.ledger.with(|ledger| ledger.of(topic).key)
     }

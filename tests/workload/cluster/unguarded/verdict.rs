@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset};
 use corelog_broker::{AdminRequest, Isolation};
-use corelog_cluster::{Image, NodeState};
 
 use super::ledger::Claim;
 use super::marks::{RecordId, files_of};
@@ -326,13 +325,7 @@ async fn serves(scene: &Scene, topic: Topic) -> Result<(), String> {
 
 /// Its lost directory is being removed. These machines keep their ids, so it joins only once that has ended.
 fn is_given_up(scene: &Scene, node: NodeId) -> bool {
-    let leaves = |image: &Image| {
-        image
-            .node(node)
-            .is_some_and(|known| known.state == NodeState::Leaving)
-    };
-    let mut brokers = scene.nodes.iter().filter_map(|other| other.broker(0));
-    scene.node(node).is_blank() && brokers.any(|broker| broker.image(leaves))
+    scene.node(node).is_blank() && scene.is_leaving(node)
 }
 
 async fn read_replica(
