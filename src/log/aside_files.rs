@@ -14,8 +14,9 @@ use corelog_base::{GroupId, Offset, crc32c};
 use corelog_rt::Runtime;
 
 use crate::disk::folders::list;
-use crate::disk::layout::{beside, folder, numbers};
+use crate::disk::layout::{beside, numbers};
 use crate::error::is_lost;
+use crate::segment::files::Folder;
 use crate::state::group::Group;
 use crate::{AsideFile, Error, Kind, Log};
 
@@ -43,12 +44,12 @@ impl fmt::Display for Flaw {
 impl Group {
     /// Files with lower names tell only of records that are gone.
     fn aside_needed_from(&self) -> Offset {
-        self.start.offset.max(self.compacted_upto())
+        self.start.offset.max(self.segments.compacted_upto())
     }
 
     /// Whether a file is known to be missing or corrupt, and is still needed.
     pub(crate) fn has_lost_aside(&self) -> bool {
-        let last = self.segments.repair.lost_aside.last();
+        let last = self.repair.lost_aside.last();
         last.is_some_and(|name| *name >= self.aside_needed_from())
     }
 }
@@ -136,7 +137,7 @@ impl Log {
             Ok(data) => {
                 self.with(|c| {
                     let state = c.groups.get_mut(&group);
-                    state.map(|state| state.segments.repair.lost_aside.remove(&name))
+                    state.map(|state| state.repair.lost_aside.remove(&name))
                 });
                 Ok(Some(data))
             }
@@ -163,7 +164,7 @@ impl Log {
         };
         let is_news = self.with(|c| {
             let state = c.groups.get_mut(&group);
-            state.is_some_and(|state| state.segments.repair.lost_aside.insert(name))
+            state.is_some_and(|state| state.repair.lost_aside.insert(name))
         });
         if is_news {
             let path = path.display();
@@ -228,10 +229,10 @@ impl Log {
         Ok(())
     }
 
-    fn folder_of(&self, group: GroupId) -> Result<PathBuf, Error> {
+    fn folder_of(&self, group: GroupId) -> Result<Folder, Error> {
         self.with(|c| {
             let state = c.group(group)?;
-            Ok(folder(&c.options.dir, state.topic, state.partition))
+            Ok(state.segments.folder())
         })
     }
 }

@@ -31,7 +31,8 @@ impl Log {
             if c.groups.contains_key(&group) {
                 return Err(Error::new(Kind::GroupExists, "create group").group(group));
             }
-            c.groups.insert(group, Group::new(topic, partition, config));
+            c.groups
+                .insert(group, Group::new(&c.options.dir, topic, partition, config));
             Ok(())
         })
     }
@@ -172,10 +173,10 @@ impl Log {
         self.with(|c| {
             let state = c.groups.get(&group)?;
             Some(GroupStats {
-                bytes: state.segment_bytes() + state.settleable_bytes,
+                bytes: state.segments.bytes() + state.settleable_bytes,
                 start: state.start.offset,
                 end: state.last().next_offset,
-                segments: count_u32(state.segments.list.len()),
+                segments: count_u32(state.segments.list().len()),
             })
         })
     }

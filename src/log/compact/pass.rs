@@ -13,7 +13,6 @@ use super::sink::Sink;
 use super::source::Source;
 use super::swap::replace;
 use crate::disk::files::open_or_create;
-use crate::disk::layout::segment_path;
 use crate::segment::map::SegmentMap;
 use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::{Error, Kind, Log};
@@ -157,7 +156,7 @@ async fn rewrite(
     let generation = generation
         .ok_or_else(|| Error::new(Kind::OutOfRange, "count generations").group(plan.group))?;
     let map = SegmentMap::begin_compacted(&first_map, &last_map, generation, clean);
-    let path = segment_path(&plan.folder, first.base_offset, generation);
+    let path = plan.folder.segment(first.base_offset, generation);
     let file = create(worker, plan, parts, &path).await?;
     let mut sink = Sink::new(&log, map, file, path.clone());
     let written = match fill(worker, plan, parts, &mut sink).await {

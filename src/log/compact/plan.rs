@@ -1,11 +1,9 @@
 //! When a group is due for a pass, and over what.
 
-use std::path::{Path, PathBuf};
-
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use crate::CompactionConfig;
-use crate::disk::layout::folder;
+use crate::segment::files::Folder;
 use crate::segment::framing::Framing;
 use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::settle::rollover::before;
@@ -18,7 +16,7 @@ const SPAN_MAX: i64 = i32::MAX as i64;
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub group: GroupId,
-    pub folder: PathBuf,
+    pub folder: Folder,
     pub now: TimestampMs,
     /// Tombstones that this pass finds are kept from then on. It is `now` or later.
     pub stamp: TimestampMs,
@@ -47,13 +45,7 @@ pub(super) enum Due {
 
 impl Group {
     /// `upto`: records from there on may belong to open transactions.
-    pub(super) fn compaction_due(
-        &self,
-        id: GroupId,
-        dir: &Path,
-        now: TimestampMs,
-        upto: Offset,
-    ) -> Due {
+    pub(super) fn compaction_due(&self, id: GroupId, now: TimestampMs, upto: Offset) -> Due {
         let Some(config) = self.config.compaction else {
             return Due::Nothing;
         };
@@ -62,8 +54,7 @@ impl Group {
         if !usable {
             return Due::Nothing;
         }
-        let older = self.segments.list.len().saturating_sub(1);
-        let older = self.segments.list.get(..older).unwrap_or_default();
+        let older = self.segments.older();
         if older.iter().any(|s| s.end.is_none()) {
             return Due::Ends;
         }
@@ -86,7 +77,7 @@ impl Group {
                 .is_some_and(|end| end.last.index < self.flushed_start.index)
         });
         let passed = segments.last().and_then(|s| s.end).map(|end| end.last);
-        let Some(last) = passed.filter(|last| last.next_offset > self.segments.clean) else {
+        let Some(last) = passed.filter(|last| last.next_offset > self.segments.clean()) else {
             return match wanted.index >= self.start.index {
                 true => Due::Start(LogStart {
                     index: wanted.index.next(),
@@ -99,13 +90,13 @@ impl Group {
         };
         Due::Pass(Plan {
             group: id,
-            folder: folder(dir, self.topic, self.partition),
+            folder: self.segments.folder(),
             now,
             stamp: now,
             config,
             segment_bytes_max: self.config.segment_bytes_max,
             start: self.flushed_start.offset,
-            clean: self.segments.clean,
+            clean: self.segments.clean(),
             segments,
             end: last.next_offset,
         })
@@ -120,7 +111,7 @@ impl Group {
     ) -> Vec<SegmentMeta> {
         let young = before(now, config.lag_min);
         let fits = |end: SegmentEnd| {
-            let known = end.last.next_offset <= self.segments.clean;
+            let known = end.last.next_offset <= self.segments.clean();
             let rests = config.lag_min.is_zero() || known || end.max_timestamp <= young;
             end.last.next_offset <= upto && rests
         };
@@ -136,7 +127,7 @@ impl Group {
     ) -> bool {
         let is_dirty = |s: &&SegmentMeta| {
             s.end
-                .is_some_and(|e| e.last.next_offset > self.segments.clean)
+                .is_some_and(|e| e.last.next_offset > self.segments.clean())
         };
         let total: u64 = segments.iter().map(|s| s.bytes).sum();
         let dirty: u64 = segments.iter().filter(is_dirty).map(|s| s.bytes).sum();

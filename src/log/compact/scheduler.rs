@@ -33,12 +33,12 @@ impl Log {
         let clock = self.rt.now();
         self.with(|c| {
             let state = c.groups.get_mut(&group)?;
-            let due = state.compaction_due(group, &c.options.dir, now, upto);
+            let due = state.compaction_due(group, now, upto);
             if matches!(due, Due::Nothing | Due::Ends) || c.disk.is_short() {
                 return Some(due);
             }
-            let bytes = state.segments.list.iter().map(|s| s.bytes).sum();
-            let waits = state.segments.repair.loan.holds_back_pass(clock, bytes);
+            let bytes = state.segments.bytes();
+            let waits = state.repair.loan.holds_back_pass(clock, bytes);
             (!waits).then_some(due)
         })
     }
@@ -49,7 +49,7 @@ impl Log {
         self.with(|c| {
             c.groups
                 .get(&group)
-                .map_or(Offset(0), |g| g.compacted_upto())
+                .map_or(Offset(0), |g| g.segments.compacted_upto())
         })
     }
 
@@ -79,7 +79,7 @@ impl Log {
             Ok(()) => self.with(|c| {
                 c.stats.compaction.passes += 1;
                 if let Some(state) = c.groups.get_mut(&group) {
-                    state.segments.repair.loan.note_pass();
+                    state.repair.loan.note_pass();
                 }
             }),
             Err(error) => {

@@ -4,7 +4,6 @@ use corelog_base::GroupId;
 
 use super::plan::Plan;
 use super::time_slice::TimeSlice;
-use crate::disk::layout::{map_path, segment_path};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::{put_in_place, write_beside};
 use crate::segment::meta::SegmentMeta;
@@ -34,7 +33,7 @@ async fn replace_held(
     pace: &mut TimeSlice,
 ) -> Result<(), Error> {
     log.with(|c| c.still_there(plan.group, parts))?;
-    let path = map_path(&plan.folder, map.base_offset);
+    let path = plan.folder.map(map.base_offset);
     let folder = pace.away(log.rt.sync_dir(&plan.folder)).await;
     folder.map_err(|e| Error::io("flush folder", &plan.folder, e))?;
     let block = log.with(|c| c.block);
@@ -51,10 +50,10 @@ async fn replace_held(
     log.with(|c| c.apply_compacted(plan.group, parts, map));
     for (at, part) in parts.iter().enumerate() {
         if at > 0 {
-            let map = map_path(&plan.folder, part.base_offset);
+            let map = plan.folder.map(part.base_offset);
             pace.away(log.unlink(&map)).await;
         }
-        let segment = segment_path(&plan.folder, part.base_offset, part.generation);
+        let segment = plan.folder.segment(part.base_offset, part.generation);
         pace.away(log.unlink(&segment)).await;
     }
     Ok(())
@@ -65,7 +64,7 @@ impl Core {
     /// was created again has others of the same name.
     pub(super) fn still_there(&self, group: GroupId, parts: &[SegmentMeta]) -> Result<(), Error> {
         let state = self.group(group)?;
-        let list = &state.segments.list;
+        let list = state.segments.list();
         let first = parts.first().map(|p| p.base_offset);
         let at = list.iter().position(|s| Some(s.base_offset) == first);
         // The newest is never among them.
@@ -87,20 +86,10 @@ impl Core {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        let segments = &mut state.segments;
-        let (first, end) = (map.base_offset, map.settled);
-        segments.list.retain(|s| {
-            let is_part = s.base_offset > first && s.base_offset < end.next_offset;
-            !is_part
-        });
-        if let Some(meta) = segments.find_mut(first) {
-            *meta = SegmentMeta::of(&map);
-        }
-        segments.clean = segments.clean.max(map.clean);
-        segments.replaced += 1;
+        state.segments.compacted(&map);
         // What was removed must not be served from memory: the transactions that were aborted
         // are forgotten with their records.
-        self.evict_group(group, end.index);
+        self.evict_group(group, map.settled.index);
         self.cache.put_map(map.id(), std::sync::Arc::new(map));
     }
 }

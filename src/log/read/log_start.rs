@@ -84,16 +84,20 @@ impl Group {
                 .get(at)
                 .map_or(self.start.index, |t| t.entry.index);
         }
-        if let Some(map) = &self.segments.newest
+        if let Some(map) = self.segments.newest()
             && map.base_offset <= offset
         {
             return map
                 .mark_for_offset(offset)
                 .map_or(map.base_index, |m| m.index);
         }
-        let list = &self.segments.list;
+        let list = self.segments.list();
         let older = list.partition_point(|s| s.base_offset <= offset);
-        if let Some(own) = self.segment_for(offset).and_then(|segment| segment.end) {
+        if let Some(own) = self
+            .segments
+            .holding(offset)
+            .and_then(|segment| segment.end)
+        {
             return own.base_index;
         }
         let ends = list.iter().take(older.saturating_sub(1));

@@ -111,8 +111,8 @@ impl ReadPlan {
     async fn walk(&self, log: &Log) -> Result<Walk, Error> {
         let (base, ahead) = log.with(|c| {
             let state = c.group(self.group)?;
-            let base = state.segment_for(self.from).map(|s| s.base_offset);
-            Ok((base, state.segments.read_end == self.from))
+            let base = state.segments.holding(self.from).map(|s| s.base_offset);
+            Ok((base, state.reads.read_end == self.from))
         })?;
         let Some(base) = base else {
             let start = log.with(|c| c.group(self.group).map(|g| g.start.offset))?;
@@ -183,7 +183,7 @@ impl ReadPlan {
         if !found.is_empty() {
             log.with(|c| {
                 if let Some(state) = c.groups.get_mut(&self.group) {
-                    state.segments.read_end = found.end;
+                    state.reads.read_end = found.end;
                 }
             });
         }
@@ -271,7 +271,7 @@ impl EntriesPlan {
         };
         let mut cursor = map.mark_for_index(self.from).map_or(start, Cursor::from);
         let bytes_max = u64::from(self.bytes_max);
-        let ahead = log.with(|c| c.group(self.group).map(|g| g.segments.entries_end))? == self.from;
+        let ahead = log.with(|c| c.group(self.group).map(|g| g.reads.entries_end))? == self.from;
         if ahead {
             log.with(|c| c.cache.forget_passed(map.id(), cursor.position));
         }
@@ -299,7 +299,7 @@ impl EntriesPlan {
         }
         log.with(|c| {
             if let (Some(state), Some(last)) = (c.groups.get_mut(&self.group), entries.last()) {
-                state.segments.entries_end = last.index.next();
+                state.reads.entries_end = last.index.next();
             }
         });
         Ok(entries)
@@ -309,7 +309,7 @@ impl EntriesPlan {
     async fn find(&self, log: &Log) -> Result<Segment, Error> {
         let bases = log.with(|c| {
             let state = c.group(self.group)?;
-            let list = &state.segments.list;
+            let list = state.segments.list();
             Ok(list.iter().map(|s| s.base_offset).collect::<Vec<_>>())
         })?;
         let (mut low, mut high) = (0, bases.len());

@@ -9,7 +9,7 @@ impl Log {
     pub(crate) fn learn_ends(&self, group: GroupId) {
         let begins = self.with(|c| {
             let state = c.groups.get_mut(&group);
-            state.is_some_and(|g| !std::mem::replace(&mut g.segments.learns_ends, true))
+            state.is_some_and(|g| !std::mem::replace(&mut g.reads.learns_ends, true))
         });
         if !begins {
             return;
@@ -21,7 +21,7 @@ impl Log {
             }
             log.with(|c| {
                 if let Some(state) = c.groups.get_mut(&group) {
-                    state.segments.learns_ends = false;
+                    state.reads.learns_ends = false;
                 }
             });
         });
@@ -31,7 +31,7 @@ impl Log {
     pub(crate) async fn load_ends(&self, group: GroupId) -> Result<(), Error> {
         let unknown = self.with(|c| {
             let state = c.group(group)?;
-            let list = state.segments.list.iter().filter(|s| s.end.is_none());
+            let list = state.segments.list().iter().filter(|s| s.end.is_none());
             Ok(list.map(|s| s.base_offset).collect::<Vec<_>>())
         })?;
         let mut result = Ok(());

@@ -8,14 +8,13 @@ use corelog_base::{Entry, EntryKind, GroupId, LogIndex, Offset};
 use corelog_rt::{AlignedBuf, File, OpenMode};
 
 use crate::codec::{count, index, round_up};
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::error::is_lost;
 use crate::segment::cache::{Block, start_of};
 use crate::segment::flights::FLIGHT_BYTES_MAX;
 use crate::segment::framing::{Framing, Unit};
 use crate::segment::map::{CHUNK_BYTES, Mark, SegmentMap};
 use crate::segment::map_file::read_map;
-use crate::segment::meta::SegmentMeta;
+
 use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.
@@ -116,9 +115,9 @@ impl Log {
     ) -> Result<Arc<SegmentMap>, Error> {
         let (known, folder) = self.with(|c| {
             let state = c.group(group)?;
-            let newest = state.segments.newest.as_ref();
+            let newest = state.segments.newest();
             let newest = newest.filter(|map| map.base_offset == base_offset).cloned();
-            let folder = folder(&c.options.dir, state.topic, state.partition);
+            let folder = state.segments.folder();
             let meta = state.segments.find(base_offset);
             let id = meta
                 .map(|meta| meta.id(group))
@@ -133,19 +132,13 @@ impl Log {
             Ok(Some(map)) => map,
             lost => {
                 let corrupt = self.lost_map(group, base_offset);
-                return Err(lost
-                    .err()
-                    .unwrap_or(corrupt)
-                    .at(&map_path(&folder, base_offset)));
+                return Err(lost.err().unwrap_or(corrupt).at(&folder.map(base_offset)));
             }
         };
         let map = Arc::new(map);
         let missing = self.with(|c| {
             let state = c.groups.get_mut(&group)?;
-            // Not if it was replaced or trimmed while it was read.
-            let meta = state.segments.find_mut(base_offset);
-            let meta = meta.filter(|meta| meta.is_of(&map))?;
-            let found = std::mem::replace(meta, SegmentMeta::of(&map));
+            let found = state.segments.map_read(&map)?;
             c.cache.put_map(map.id(), map.clone());
             // So long was the file when the log was opened.
             let is_short = found.end.is_none() && found.bytes < map.bytes;
@@ -188,8 +181,8 @@ impl Log {
         let (id, group) = (map.id(), map.group);
         let path = self.with(|c| {
             let state = c.group(group)?;
-            let folder = folder(&c.options.dir, state.topic, state.partition);
-            Ok(segment_path(&folder, id.base_offset, id.generation))
+            let folder = state.segments.folder();
+            Ok(folder.segment(id.base_offset, id.generation))
         })?;
         let file = self.rt.open(&path, OpenMode::Read).await.map_err(|e| {
             if is_lost(&e) {
@@ -216,9 +209,9 @@ impl Log {
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<T, Error> {
         loop {
-            let replaced = self.with(|c| c.group(group).map(|g| g.segments.replaced))?;
+            let replaced = self.with(|c| c.group(group).map(|g| g.segments.replaced()))?;
             let found = read().await;
-            if self.with(|c| c.group(group).map(|g| g.segments.replaced))? == replaced {
+            if self.with(|c| c.group(group).map(|g| g.segments.replaced()))? == replaced {
                 return found;
             }
         }
@@ -327,8 +320,8 @@ impl Segment {
             let Ok(state) = c.group(map.group) else {
                 return std::path::PathBuf::new();
             };
-            let folder = folder(&c.options.dir, state.topic, state.partition);
-            segment_path(&folder, map.base_offset, map.generation)
+            let folder = state.segments.folder();
+            folder.segment_of(map)
         })
     }
 

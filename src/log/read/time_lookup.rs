@@ -33,7 +33,7 @@ impl Sought {
     /// Segments that may have it, among those with something behind an offset; and how far they
     /// go.
     fn bases(&self, group: &Group, behind: Offset) -> (Vec<Offset>, Offset) {
-        let list = &group.segments.list;
+        let list = group.segments.list();
         let behind = behind.max(self.from);
         // The last one that begins there or before may hold it.
         let first = list.partition_point(|s| s.base_offset <= behind);
@@ -238,7 +238,7 @@ impl Log {
             let start = state.start.offset;
             let mut largest = TimestampMs::NONE;
             let mut parts = Vec::new();
-            for segment in &state.segments.list {
+            for segment in state.segments.list() {
                 let Some(end) = segment.end else { continue };
                 let below = end.last.next_offset <= start || segment.base_offset >= upto;
                 if below {

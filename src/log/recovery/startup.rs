@@ -16,13 +16,13 @@ use crate::journal::intake::Item;
 use crate::journal::reference::Place;
 use crate::repair::kept_logs::set_forks_aside;
 use crate::repair::snapshot::take_place_again;
+use crate::segment::files::Found;
 use crate::settle::journal_release::release_files;
 use crate::settle::reflush::flush_newest;
 use crate::settle::settler::settle_due;
 use crate::space_monitor::{monitor_space, wait_for_space};
 use crate::state::core::Core;
 use crate::state::group::{Group, TailEntry, UNFRAMED, memory_of};
-use crate::state::segments::{Repair, Segments};
 use crate::write::bulk_writer::write_bulk;
 use crate::write::journal_writer::{grow_files, write_frames};
 use crate::{
@@ -131,30 +131,25 @@ async fn replace_again(rt: &Runtime, dir: &Path, share: &Share) -> Result<(), Er
 /// Puts a restored group into the core. What moved here is queued to be written.
 pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedGroup, moved: bool) {
     let id = restored.group;
-    let mut group = group_of(&mut restored);
+    let mut group = group_of(&core.options.dir, &mut restored);
     // The disk has lost the end of a map, and the journal still has what that was about.
     let is_behind = restored.settled.index < kept.record_settled.index;
-    group.segments = Segments {
-        // Of a segment in which nothing is settled the journal knows nothing.
-        unsure: kept.newest.as_ref().is_some_and(|map| {
-            let is_known = map.settled.index == kept.record_settled.index;
-            map.settled == restored.settled && !is_known || map.settled.index < map.base_index
-        }),
-        sure: match is_behind {
+    // Of a segment in which nothing is settled the journal knows nothing.
+    let is_unsure = kept.newest.as_ref().is_some_and(|map| {
+        let is_known = map.settled.index == kept.record_settled.index;
+        map.settled == restored.settled && !is_known || map.settled.index < map.base_index
+    });
+    group.segments = group.segments.replaced_by(Found {
+        flushed_upto: is_unsure.then_some(match is_behind {
             true => restored.settled,
             false => kept.record_settled,
-        },
-
+        }),
         clean: kept.clean,
         list: kept.segments,
         newest: kept.newest,
-        repair: Repair {
-            missing: kept.lost.missing,
-            may_have_former: restored.has_lost_state || kept.has_former,
-            ..Repair::default()
-        },
-        ..Segments::default()
-    };
+    });
+    group.repair.missing = kept.lost.missing;
+    group.repair.may_have_former = restored.has_lost_state || kept.has_former;
     for (entry, (sequence, place)) in unsettled(restored.entries, kept.places, kept.corrupt_batches)
     {
         group.unsettled_bytes += memory_of(&entry);
@@ -175,7 +170,9 @@ pub(crate) fn adopt(core: &mut Core, mut restored: RestoredGroup, kept: ScannedG
     }
     if !moved {
         // Where the old journals may still come to count, the next start does it.
-        group.segments.trim_due = group.corruption.is_empty() && group.has_below_start();
+        if group.corruption.is_empty() && group.has_below_start() {
+            group.segments.ask_to_trim();
+        }
         group.journaled.record_sequence = kept.record_sequence;
         group.journaled.record_settled = kept.record_settled.index;
     }
@@ -211,8 +208,13 @@ fn unsettled(
 }
 
 /// The group without its entries and segments.
-fn group_of(restored: &mut RestoredGroup) -> Group {
-    let mut group = Group::new(restored.topic, restored.partition, GroupConfig::default());
+fn group_of(dir: &Path, restored: &mut RestoredGroup) -> Group {
+    let mut group = Group::new(
+        dir,
+        restored.topic,
+        restored.partition,
+        GroupConfig::default(),
+    );
     group.hard_state = restored.hard_state;
     group.start = restored.start;
     group.flushed_start = restored.start;

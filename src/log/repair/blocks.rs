@@ -14,7 +14,7 @@ use corelog_rt::{AlignedBuf, oneshot};
 use super::unmapped::ByteRange;
 use crate::codec::{count, count_u32, index};
 use crate::disk::files::{open_or_create, seal};
-use crate::disk::layout::{folder, former, segment_path};
+use crate::disk::layout::former;
 use crate::read::segment_reader::Segment;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::meta::SegmentId;
@@ -114,7 +114,10 @@ impl Log {
     /// `NoSuchGroup`; `Corrupt` if the segment or its map is lost, `Io` if it has no file; `OutOfRange` if it went
     /// meanwhile.
     pub async fn holes(&self, group: GroupId, offsets: Range<Offset>) -> Result<Vec<Hole>, Error> {
-        let base = self.with(|c| c.group(group).map(|state| state.segment_for(offsets.start)))?;
+        let base = self.with(|c| {
+            c.group(group)
+                .map(|state| state.segments.holding(offsets.start))
+        })?;
         let Some(base) = base else {
             let first = self.with(|c| c.group(group).map(Group::missing_first))?;
             return match first {
@@ -124,7 +127,7 @@ impl Log {
         };
         let segment = self.segment(group, base.base_offset).await?;
         let map = &segment.map;
-        let next = self.with(|c| c.group(group).map(|g| g.segment_after(base.base_offset)))?;
+        let next = self.with(|c| c.group(group).map(|g| g.segments.after(base.base_offset)))?;
         if let Some(next) = next.filter(|_| offsets.start >= map.settled.next_offset) {
             // A start has found no segment between these two.
             return Err(Error::corrupt("find segment", group, offsets.start..next));
@@ -152,10 +155,13 @@ impl Log {
     pub fn segment_end(&self, group: GroupId, offset: Offset) -> Offset {
         let end = self.with(|c| {
             let state = c.groups.get(&group)?;
-            let end = state.segment_for(offset).and_then(|segment| segment.end);
+            let end = state
+                .segments
+                .holding(offset)
+                .and_then(|segment| segment.end);
             let end = end.map(|end| end.last.next_offset);
             let end = end.filter(|end| *end > offset);
-            end.or_else(|| state.segment_after(offset))
+            end.or_else(|| state.segments.after(offset))
         });
         end.unwrap_or(Offset(i64::MAX))
     }
@@ -184,13 +190,9 @@ impl Log {
         }
         let (present, former) = self.with(|c| {
             let state = c.group(group)?;
-            let folder = folder(&c.options.dir, state.topic, state.partition);
-            let former = state
-                .segments
-                .repair
-                .may_have_former
-                .then(|| former(&folder));
-            Ok((folder, former))
+            let folder = state.segments.folder();
+            let former = state.repair.may_have_former.then(|| former(&folder));
+            Ok((folder.to_path_buf(), former))
         })?;
         // The map may be all that is lost.
         let is_corrupt = found
@@ -242,7 +244,7 @@ impl Log {
                 true => state.read_tail(from, upto, u64::from(READ_BYTES), true),
                 false => Some(Vec::new()),
             };
-            let is_gone = state.segment_for(from).is_none();
+            let is_gone = state.segments.holding(from).is_none();
             Ok((upto, found.or(is_gone.then(Vec::new))))
         })?;
         if let Some(found) = found {
@@ -300,8 +302,8 @@ async fn fill(log: &Log, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
     }
     let (path, known) = log.with(|c| {
         let state = c.group(group)?;
-        let folder = folder(&c.options.dir, state.topic, state.partition);
-        let path = segment_path(&folder, map.base_offset, map.generation);
+        let folder = state.segments.folder();
+        let path = folder.segment_of(&map);
         Ok((path, c.cache.written.use_segment(map.id())))
     })?;
     let failed = |error| Error::io("repair segment", &path, error).group(group);

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use corelog_base::{GroupId, Offset};
 
 use crate::disk::folders::list;
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::state::group::Group;
 use crate::{Error, Kind, Log};
 
@@ -21,7 +20,7 @@ impl Log {
         let mut groups: Vec<GroupId> = self.with(|c| {
             // A group with lost entries is known to be corrupt, and may not know its log start.
             let sound = c.groups.iter().filter(|(_, g)| g.corruption.is_empty());
-            let has_files = sound.filter(|(_, g)| !g.segments.list.is_empty());
+            let has_files = sound.filter(|(_, g)| !g.segments.list().is_empty());
             has_files.map(|(id, _)| *id).collect()
         });
         groups.sort_unstable();
@@ -47,7 +46,7 @@ impl Log {
                 return Err(Error::new(Kind::Closed, "check files"));
             }
             let state = c.group(group)?;
-            let newest = state.segments.newest.clone();
+            let newest = state.segments.newest().cloned();
             Ok(newest.filter(|map| map.bytes > 0 && map.settled.next_offset > state.start.offset))
         })?;
         // The broker hears of a file that is lost.
@@ -77,15 +76,14 @@ impl Log {
     async fn has_segment_files(&self, group: GroupId) -> Result<bool, Error> {
         let (folder, segments) = self.with(|c| {
             let state = c.group(group)?;
-            let folder = folder(&c.options.dir, state.topic, state.partition);
+            let folder = state.segments.folder();
             let is_needed = |end: Offset| end > state.start.offset;
-            let needed = state.segments.list.iter().filter_map(|segment| {
+            let needed = state.segments.list().iter().filter_map(|segment| {
                 let end = segment.end?.last.next_offset;
                 // What doesn't fill a block of the newest segment is in its map, and not in its file.
                 let newest = state
                     .segments
-                    .newest
-                    .as_ref()
+                    .newest()
                     .filter(|map| map.base_offset == segment.base_offset);
                 let file_bytes = newest.map_or(segment.bytes, |map| map.bytes);
                 (end > segment.base_offset && is_needed(end)).then_some((*segment, end, file_bytes))
@@ -99,9 +97,9 @@ impl Log {
         let mut has_all = true;
         for (segment, end, file_bytes) in segments {
             let base = segment.base_offset;
-            let length = lengths.get(&segment_path(&folder, base, segment.generation));
+            let length = lengths.get(&folder.segment(base, segment.generation));
             let is_short = length.copied().unwrap_or(0) < file_bytes;
-            if is_short || !lengths.contains_key(&map_path(&folder, base)) {
+            if is_short || !lengths.contains_key(&folder.map(base)) {
                 has_all = false;
                 // Otherwise the repair would read the file that is still open, and find nothing wrong.
                 self.with(|c| c.cache.forget(segment.id(group)));
@@ -116,7 +114,7 @@ impl Log {
 
     async fn check_files_of(&self, group: GroupId) -> Result<(), Error> {
         let unknown: Vec<Offset> = self.with(|c| {
-            let list = c.group(group)?.segments.list.iter();
+            let list = c.group(group)?.segments.list().iter();
             let unknown = list.filter(|s| s.end.is_none());
             Ok(unknown.map(|s| s.base_offset).collect())
         })?;

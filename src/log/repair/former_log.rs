@@ -11,7 +11,7 @@ use corelog_base::GroupId;
 use corelog_rt::timeout;
 
 use super::kept_logs::set_aside;
-use crate::disk::layout::{folder, former};
+use crate::disk::layout::former;
 use crate::state::core::Core;
 use crate::{Error, Log};
 
@@ -23,14 +23,14 @@ impl Core {
     pub(crate) fn settles_before_install(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
         state.is_some_and(|state| {
-            state.has_lost_state && state.corruption.is_empty() && !state.segments.unsure
+            state.has_lost_state && state.corruption.is_empty() && !state.segments.is_unsure()
         })
     }
 
     /// The group needs its former log no more. False if it has none.
     pub(crate) fn forget_former(&mut self, group: GroupId) -> bool {
         let state = self.groups.get_mut(&group);
-        state.is_some_and(|state| std::mem::take(&mut state.segments.repair.may_have_former))
+        state.is_some_and(|state| std::mem::take(&mut state.repair.may_have_former))
     }
 }
 
@@ -39,7 +39,7 @@ impl Log {
     pub(crate) async fn clear_former(&self, group: GroupId, folder: &Path) -> Result<(), Error> {
         let topic = self.with(|c| {
             let state = c.groups.get(&group);
-            let state = state.filter(|state| !state.segments.repair.may_have_former);
+            let state = state.filter(|state| !state.repair.may_have_former);
             state.map(|state| state.topic)
         });
         let Some(topic) = topic else {
@@ -64,7 +64,7 @@ impl Log {
             // The group may have installed another snapshot.
             let found = log.with(|c| {
                 let state = c.groups.get(&group)?;
-                Some(folder(&c.options.dir, state.topic, state.partition))
+                Some(state.segments.folder())
             });
             let removed = match found {
                 Some(folder) => log.clear_former(group, &folder).await,
@@ -81,7 +81,7 @@ impl Log {
     pub(crate) fn drop_formers(&self) {
         let dropped = self.with(|c| {
             let groups = c.groups.iter();
-            let may_have = groups.filter(|(_, state)| state.segments.repair.may_have_former);
+            let may_have = groups.filter(|(_, state)| state.repair.may_have_former);
             may_have.map(|(id, _)| *id).collect::<Vec<GroupId>>()
         });
         for group in dropped {

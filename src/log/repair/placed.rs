@@ -21,9 +21,9 @@ use corelog_rt::{AlignedBuf, File, OpenMode};
 
 use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::error::is_lost;
 use crate::journal::reference::{Place, Stored};
+use crate::segment::files::Folder;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
 use crate::settle::reflush::reflush;
@@ -61,14 +61,14 @@ impl CorruptBatch {
 
 /// The placed entries of a group, at least one, and the map behind which they lie.
 struct Placed {
-    folder: PathBuf,
+    folder: Folder,
     map: Arc<SegmentMap>,
     entries: Vec<(Entry, Place)>,
 }
 
 impl Placed {
     fn path(&self) -> PathBuf {
-        segment_path(&self.folder, self.map.base_offset, self.map.generation)
+        self.folder.segment_of(&self.map)
     }
 
     /// What memory knows of the file behind the map's bytes: positions, and the parts that belong there.
@@ -122,7 +122,7 @@ impl Group {
 impl Core {
     fn placed(&self, group: GroupId) -> Option<Placed> {
         let state = self.group(group).ok()?;
-        let map = state.segments.newest.clone().filter(|map| !map.sealed)?;
+        let map = state.segments.newest().cloned().filter(|map| !map.sealed)?;
         let (_, first) = state.placed().next()?;
         let entries = state
             .placed()
@@ -131,7 +131,7 @@ impl Core {
             .map(|(entry, place)| (entry.clone(), place))
             .collect();
         ((first.base_offset, first.position) == (map.base_offset, map.whole)).then(|| Placed {
-            folder: folder(&self.options.dir, state.topic, state.partition),
+            folder: state.segments.folder(),
             map,
             entries,
         })
@@ -271,7 +271,7 @@ impl Log {
         let made = self.map_corrupt(&placed).await;
         let (mut map, chunks) = made.map_err(|e| Error::io("read segment", &placed.path(), e))?;
         map.checkpoint = Some(checkpoint);
-        let path = map_path(&placed.folder, map.base_offset);
+        let path = placed.folder.map(map.base_offset);
         self.with(|c| c.cache.forget(map.id()));
         let written = replace_map(&self.rt, &mut map, &path, self.with(|c| c.block)).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;
@@ -285,8 +285,7 @@ impl Log {
             // Memory has zeros in the place of the batches.
             c.evict_group(group, last.index);
             if let Some(state) = c.groups.get_mut(&group) {
-                // Whatever is added to a corrupt chunk can't be read.
-                state.segments.seal_due = true;
+                state.segments.roll_corrupt();
             }
             c.end_corruption(group);
         });

@@ -12,13 +12,12 @@ use corelog_base::{GroupId, Offset};
 use corelog_rt::timeout;
 
 use crate::codec::{count, index};
-use crate::disk::layout::{folder, map_path};
 use crate::error::is_lost;
 use crate::read::segment_reader::Segment;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::{MapRead, parse_map};
 use crate::segment::map_file::{put_in_place, read_map_file, write_beside};
-use crate::segment::meta::SegmentMeta;
+
 use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ScrubOptions};
@@ -40,13 +39,13 @@ struct KnownMap {
 impl Core {
     fn known_map(&mut self, group: GroupId, base_offset: Offset) -> Result<KnownMap, Error> {
         let state = self.group(group)?;
-        let folder = folder(&self.options.dir, state.topic, state.partition);
+        let folder = state.segments.folder();
         let found = state.segments.find(base_offset).map(|meta| meta.id(group));
         let id = found.ok_or_else(|| Error::new(Kind::OutOfRange, "find segment").group(group))?;
-        let newest = state.segments.newest.clone();
+        let newest = state.segments.newest().cloned();
         let newest = newest.filter(|map| map.base_offset == base_offset);
         Ok(KnownMap {
-            path: map_path(&folder, base_offset),
+            path: folder.map(base_offset),
             is_newest: newest.is_some(),
             map: newest.or_else(|| self.cache.map(id)),
         })
@@ -56,13 +55,13 @@ impl Core {
     fn next_segment(&self, group: GroupId, after: Option<Offset>) -> Option<Offset> {
         let state = self.group(group).ok()?;
         match after {
-            Some(after) => state.segment_after(after),
-            None => state.segments.list.first().map(|first| first.base_offset),
+            Some(after) => state.segments.after(after),
+            None => state.segments.list().first().map(|first| first.base_offset),
         }
     }
 
     fn last_segment(&self, group: GroupId) -> Option<Offset> {
-        let list = &self.groups.get(&group)?.segments.list;
+        let list = self.groups.get(&group)?.segments.list();
         list.last().map(|last| last.base_offset)
     }
 }
@@ -123,7 +122,7 @@ impl Scrub {
         self.scrub_journal().await?;
         let mut groups: Vec<GroupId> = self.log.with(|c| {
             let groups = c.groups.iter();
-            let has_files = groups.filter(|(_, state)| !state.segments.list.is_empty());
+            let has_files = groups.filter(|(_, state)| !state.segments.list().is_empty());
             has_files.map(|(id, _)| *id).collect()
         });
         groups.sort_unstable();
@@ -285,11 +284,8 @@ impl Scrub {
         // Whoever replaces segments waits for this one.
         let next = log.with(|c| {
             let state = c.groups.get_mut(&group)?;
-            let meta = state.segments.find_mut(base_offset);
-            if let Some(meta) = meta.filter(|meta| meta.end.is_none()) {
-                *meta = SegmentMeta::of(&map);
-            }
-            state.segment_after(base_offset)
+            state.segments.map_read(&map);
+            state.segments.after(base_offset)
         });
         let end = map.settled.next_offset;
         match next.is_some_and(|next| map.sealed && next > end) {
@@ -327,7 +323,7 @@ impl Scrub {
         log.with(|c| {
             c.stats.scrub.repaired += 1;
             if let Some(state) = c.groups.get_mut(&map.group).filter(|_| known.is_newest) {
-                state.segments.newest = Some(map.clone());
+                state.segments.map_rewritten(map.clone());
             }
         });
         Ok(map)

@@ -10,8 +10,9 @@ use corelog_rt::{AlignedBuf, File};
 use crate::codec::{count, index};
 use crate::disk::files::{open_or_create, seal};
 use crate::disk::folders::make_folder;
-use crate::disk::layout::{beside, folder, map_path, segment_path};
+use crate::disk::layout::beside;
 use crate::read::segment_reader::Segment;
+use crate::segment::files::Folder;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
@@ -53,8 +54,8 @@ impl SegmentFile {
 impl Group {
     /// Segments with records that are still to be read, and none that consensus sends.
     fn below_start_index(&self) -> Vec<SegmentFile> {
-        let older = self.segments.list.len().saturating_sub(1);
-        let list = self.segments.list.iter().take(older);
+        let older = self.segments.list().len().saturating_sub(1);
+        let list = self.segments.list().iter().take(older);
         let below = list.filter(|s| {
             s.end.is_some_and(|end| {
                 end.last.index < self.start.index && end.last.next_offset > self.start.offset
@@ -70,7 +71,7 @@ impl Core {
         let refused = |kind| Error::new(kind, "copy segment").group(map.group);
         let state = self.groups.get_mut(&map.group);
         let state = state.ok_or_else(|| refused(Kind::NoSuchGroup))?;
-        let copied = state.segments.repair.copied.as_mut();
+        let copied = state.repair.copied.as_mut();
         let copied = copied.ok_or_else(|| refused(Kind::OutOfRange))?;
         let before = copied.list.last().and_then(|last| last.end);
         if before.is_some_and(|before| before.last.next_offset != map.base_offset) {
@@ -157,7 +158,7 @@ impl Log {
         let now = self.rt.now();
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.repair.loan.renew(now);
+                state.repair.loan.renew(now);
             }
         });
     }
@@ -166,7 +167,7 @@ impl Log {
     pub fn shorten_loan(&self, group: GroupId) {
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.repair.loan.shorten();
+                state.repair.loan.shorten();
             }
         });
     }
@@ -178,12 +179,11 @@ impl Log {
     /// `NoSuchGroup`, `DiskFull`, `Io`.
     pub async fn begin_copy(&self, group: GroupId) -> Result<(), Error> {
         let folder = self.with(|c| {
-            let dir = c.options.dir.clone();
             c.group(group)?;
             let state = c.groups.get_mut(&group);
             let found = state.map(|state| {
-                state.segments.repair.copied = None;
-                folder(&dir, state.topic, state.partition)
+                state.repair.copied = None;
+                state.segments.folder()
             });
             found.ok_or_else(|| Error::new(Kind::NoSuchGroup, "begin copy").group(group))
         })?;
@@ -192,7 +192,7 @@ impl Log {
         make_folder(&self.rt, &next).await?;
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&group) {
-                state.segments.repair.copied = Some(Copied::default());
+                state.repair.copied = Some(Copied::default());
             }
         });
         Ok(())
@@ -202,7 +202,7 @@ impl Log {
     pub fn has_copied(&self, group: GroupId, files: &[SegmentFile]) -> bool {
         self.with(|c| {
             let state = c.groups.get(&group);
-            let copied = state.and_then(|state| state.segments.repair.copied.as_ref());
+            let copied = state.and_then(|state| state.repair.copied.as_ref());
             let copied = copied.map_or(&[][..], |copied| &copied.list);
             let is_same = |(meta, file): (&SegmentMeta, &SegmentFile)| {
                 let last = meta.end.map(|end| end.last);
@@ -230,13 +230,9 @@ impl Log {
             if same.is_some_and(|same| same.end.is_none_or(|end| end.begun == map.begun)) {
                 map.begun.0 += 1;
             }
-            Ok(beside(&folder(
-                &c.options.dir,
-                state.topic,
-                state.partition,
-            )))
+            Ok(Folder::new(beside(&state.segments.folder())))
         })?;
-        let path = segment_path(&folder, map.base_offset, map.generation);
+        let path = folder.segment_of(&map);
         let made = open_or_create(&self.rt, &path, true).await;
         Ok(SegmentCopy {
             log: self.clone(),
@@ -252,7 +248,7 @@ impl Log {
 pub struct SegmentCopy {
     log: Log,
     file: File,
-    folder: std::path::PathBuf,
+    folder: Folder,
     map: SegmentMap,
     written: u64,
 }
@@ -296,7 +292,7 @@ impl SegmentCopy {
         }
         let failed = |e| Error::io("flush copied segment", &self.folder, e);
         seal(&self.file, self.written).await.map_err(failed)?;
-        let path = map_path(&self.folder, self.map.base_offset);
+        let path = self.folder.map(self.map.base_offset);
         let block = self.log.with(|c| c.block);
         let written = replace_map(&self.log.rt, &mut self.map, &path, block).await;
         written.map_err(|e| Error::io("write copied map", &path, e))?;

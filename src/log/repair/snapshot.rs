@@ -3,7 +3,7 @@
 //! Its folder is written beside the old one. Then the journal says that it counts, and only then it takes
 //! the old one's place. See *A log that is rebuilt* in the formats.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,15 +14,16 @@ use corelog_rt::{Runtime, oneshot};
 use super::kept_logs::set_aside;
 use crate::disk::files::open_or_create;
 use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
-use crate::disk::layout::{beside, folder, former, map_path, segment_path};
+use crate::disk::layout::{beside, former};
 use crate::journal::intake::Item;
+use crate::segment::files::{Folder, Found};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
 use crate::segment::meta::SegmentMeta;
 use crate::state::core::Core;
 use crate::state::group::{Group, Journaled};
 use crate::state::holds::Hold;
-use crate::state::segments::{Copied, Repair, Segments};
+use crate::state::segments::{Copied, Reads, Repair};
 use crate::{Checkpoint, Error, Kind, Log, Position, TermStart};
 
 /// Where a log begins, and what is known as of there.
@@ -77,7 +78,7 @@ impl Snapshot {
 
 impl Group {
     /// The log that takes this one's place. Only its record is to be written until its folder is there.
-    fn successor(&self, map: SegmentMap, begin: &Snapshot) -> Self {
+    fn successor(&self, dir: &Path, map: SegmentMap, begin: &Snapshot) -> Self {
         let settled = map.settled;
         let mut list = begin.copied.list.clone();
         let first = list.first().map(|first| first.base_offset);
@@ -107,20 +108,22 @@ impl Group {
                 record_sequence: 1,
                 ..self.journaled
             },
-            segments: Segments {
+            segments: self.segments.replaced_by(Found {
                 list,
                 clean: begin.copied.clean,
                 newest: Some(Arc::new(map)),
-                queued: self.segments.queued,
-                learns_ends: self.segments.learns_ends,
-                replaced: self.segments.replaced + 1,
-                repair: Repair {
-                    may_have_former: self.has_lost_state,
-                    ..Repair::default()
-                },
-                ..Segments::default()
+                flushed_upto: None,
+            }),
+            is_queued: self.is_queued,
+            reads: Reads {
+                learns_ends: self.reads.learns_ends,
+                ..Reads::default()
             },
-            ..Self::new(self.topic, self.partition, self.config.clone())
+            repair: Repair {
+                may_have_former: self.has_lost_state,
+                ..Repair::default()
+            },
+            ..Self::new(dir, self.topic, self.partition, self.config.clone())
         }
     }
 }
@@ -132,19 +135,19 @@ impl Core {
         &mut self,
         group: GroupId,
         now: TimestampMs,
-    ) -> Result<(PathBuf, TimestampMs), Error> {
+    ) -> Result<(Folder, TimestampMs), Error> {
         if self.disk.is_fenced() {
             return Err(Error::new(Kind::Fenced, "install snapshot").group(group));
         }
         self.group(group)?;
-        let dir = self.options.dir.clone();
+
         let Some(state) = self.groups.get_mut(&group) else {
             return Err(Error::new(Kind::NoSuchGroup, "install snapshot").group(group));
         };
         state.is_replaced = true;
-        let begun = state.segments.newest.as_ref().map(|map| map.begun);
+        let begun = state.segments.newest().map(|map| map.begun);
         let after = begun.map_or(now, |begun| TimestampMs(begun.0 + 1));
-        let folder = folder(&dir, state.topic, state.partition);
+        let folder = state.segments.folder();
         Ok((folder, now.max(after)))
     }
 
@@ -159,7 +162,7 @@ impl Core {
         };
         self.journal.retain_waiting(stays);
         if let Some(state) = self.groups.get_mut(&group) {
-            let new = state.successor(map, begin);
+            let new = state.successor(&self.options.dir, map, begin);
             let old = std::mem::replace(state, new);
             self.give_back(&old);
         }
@@ -246,8 +249,8 @@ impl Log {
         let (folder, now) = self.with(|c| c.close_to_appends(group, now))?;
         // It writes to the segment by its name.
         self.end_bulk(group).await;
-        let next = beside(&folder);
-        let copied = self.with(|c| c.groups.get_mut(&group)?.segments.repair.copied.take());
+        let next = Folder::new(beside(&folder));
+        let copied = self.with(|c| c.groups.get_mut(&group)?.repair.copied.take());
         begin.copied = copied.unwrap_or_default();
         let mut map = begin.map(group, now);
         let is_alone = begin.copied.list.is_empty();
@@ -302,7 +305,7 @@ impl Log {
     /// Writes an empty segment and its map, durably, in a folder of their own.
     async fn write_first(
         &self,
-        folder: &Path,
+        folder: &Folder,
         map: &mut SegmentMap,
         is_alone: bool,
     ) -> Result<(), Error> {
@@ -310,10 +313,10 @@ impl Log {
             self.clear(folder).await?;
         }
         make_folder(&self.rt, folder).await?;
-        let path = segment_path(folder, map.base_offset, map.generation);
+        let path = folder.segment_of(map);
         let made = open_or_create(&self.rt, &path, true).await;
         made.map_err(|e| Error::io("create segment", &path, e))?;
-        let path = map_path(folder, map.base_offset);
+        let path = folder.map(map.base_offset);
         let block = self.with(|c| c.block);
         let written = replace_map(&self.rt, map, &path, block).await;
         written.map_err(|e| Error::io("write segment map", &path, e))?;

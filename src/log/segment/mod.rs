@@ -5,6 +5,7 @@
 
 pub(crate) mod buffers;
 pub(crate) mod cache;
+pub(crate) mod files;
 pub(crate) mod flights;
 pub(crate) mod framing;
 pub(crate) mod map;

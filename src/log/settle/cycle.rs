@@ -3,19 +3,18 @@
 //! A cycle is planned from the core's state, run by `settler.rs`, and applied when everything is
 //! flushed. See *Segment* and *Map* in the formats.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use corelog_base::{Entry, GroupId, TimestampMs};
 use corelog_rt::AlignedBuf;
 
 use crate::codec::{count, index, round_down};
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::journal::reference::{Place, Stored};
+use crate::segment::files::Folder;
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, KnownSum, SegmentMap};
-use crate::segment::meta::SegmentMeta;
+
 use crate::state::core::Core;
 use crate::state::group::Group;
 
@@ -25,7 +24,7 @@ const CYCLE_BYTES_MAX: u64 = 8 << 20;
 /// A planned cycle. Owns all that it needs.
 pub(crate) struct Cycle {
     pub group: GroupId,
-    pub folder: PathBuf,
+    pub folder: Folder,
     /// As it is on disk, or empty for a new segment.
     pub map: SegmentMap,
     /// The files are made by this cycle.
@@ -47,11 +46,11 @@ pub(crate) struct Cycle {
 
 impl Cycle {
     pub(crate) fn segment(&self) -> PathBuf {
-        segment_path(&self.folder, self.map.base_offset, self.map.generation)
+        self.folder.segment_of(&self.map)
     }
 
     pub(crate) fn map_path(&self) -> PathBuf {
-        map_path(&self.folder, self.map.base_offset)
+        self.folder.map(self.map.base_offset)
     }
 
     /// How much of the data goes into the file: the rest becomes the map's tail. The file's bytes may
@@ -206,9 +205,9 @@ impl Group {
     }
 
     /// The next cycle; None if there is nothing to do.
-    fn cycle(&self, group: GroupId, dir: &Path, now: TimestampMs) -> Option<Cycle> {
+    fn cycle(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
         let framing = Framing::of(group);
-        let current = self.segments.newest.as_deref().filter(|map| !map.sealed);
+        let current = self.segments.active();
         let is_new = current.is_none();
         let map = match current {
             Some(map) => map.clone(),
@@ -249,7 +248,7 @@ impl Group {
             entries.truncate(taken);
             sums = None;
         }
-        let begins = is_new && self.segments.next_due;
+        let begins = is_new && self.segments.is_next_due();
         if entries.is_empty() && !seals && !begins {
             return None;
         }
@@ -257,8 +256,8 @@ impl Group {
         Some(Cycle {
             group,
             known: self.known_sums(&map, entries.len()),
-            folder: folder(dir, self.topic, self.partition),
-            is_first: self.segments.list.is_empty(),
+            folder: self.segments.folder(),
+            is_first: self.segments.list().is_empty(),
             map,
             is_new,
             entries,
@@ -284,20 +283,20 @@ impl Core {
         if state.needs_cut_off(self.journal.flushed_through()) {
             return None;
         }
-        state.cycle(group, &self.options.dir, now)
+        state.cycle(group, now)
     }
 
     /// An empty segment behind the newest one, which is sealed and lies below the log start.
     pub(crate) fn plan_successor(&self, group: GroupId, now: TimestampMs) -> Option<Cycle> {
         let state = self.groups.get(&group)?;
-        let newest = state.segments.newest.as_ref()?;
+        let newest = state.segments.newest()?;
         if !newest.sealed || newest.whole == 0 || !state.is_below_start(newest.settled) {
             return None;
         }
         let terms = state.terms_upto_settled();
         Some(Cycle {
             group,
-            folder: folder(&self.options.dir, state.topic, state.partition),
+            folder: state.segments.folder(),
             map: SegmentMap::begin(group, state.settled, terms, now),
             is_new: true,
             is_first: false,
@@ -315,21 +314,8 @@ impl Core {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        let meta = SegmentMeta::of(&map);
-        let list = &mut state.segments.list;
-        match list.last_mut() {
-            Some(last) if last.base_offset == map.base_offset => *last = meta,
-            _ => {
-                list.push(meta);
-                state.segments.next_due = false;
-            }
-        }
-        if map.sealed {
-            state.segments.next_due |= std::mem::take(&mut state.segments.seal_due);
-        }
-        assert!(!state.segments.unsure, "made sure before the cycle");
         let settled = map.settled;
-        state.segments.newest = Some(Arc::new(map));
+        state.segments.settled(map);
         self.settled(group, settled);
         // The next frame says so: what a start need not make sure of again.
         self.queue_record(group);

@@ -32,7 +32,7 @@ impl Group {
 
     /// The entry that says that others were cut off, while it waits for its frame.
     fn cuts_off(&self) -> Option<&Entry> {
-        let from = self.segments.cut_off?;
+        let from = self.cut_off?;
         let tail = self.tail.get(self.place(from));
         let waits = |t: &&TailEntry| t.entry.index == from && t.sequence == UNFRAMED;
         tail.filter(waits).map(|t| &t.entry)

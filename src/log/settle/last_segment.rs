@@ -24,7 +24,7 @@ impl Core {
         };
         let mut placed = state.tail.iter().filter(|t| t.place.is_some());
         let end = placed.next_back().map(|t| t.entry.next_offset);
-        let newest = state.segments.newest.as_deref();
+        let newest = state.segments.newest();
         end <= Some(state.flushed_start.offset)
             && newest.is_some_and(|map| map.whole > bytes && state.is_below_start(map.settled))
     }

@@ -12,7 +12,6 @@ use corelog_rt::OpenMode;
 use crate::codec::round_up;
 use crate::disk::files::open_or_create;
 use crate::disk::folders::{list, make_folder};
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::journal::reference::{Place, Stored};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::replace_map;
@@ -38,10 +37,9 @@ impl Core {
                 let stored = Stored::Stale;
                 (entry.place, entry.sums) = (place.map(|place| Place { stored, ..place }), None);
             }
-            // Whatever is added to a corrupt chunk can't be read.
-            state.segments.seal_due |= !map.sealed && map.whole > 0;
+            state.segments.roll_corrupt();
         }
-        state.segments.newest = Some(Arc::new(map));
+        state.segments.map_rewritten(Arc::new(map));
     }
 }
 
@@ -57,8 +55,8 @@ impl Log {
         self.end_bulk(group).await;
         let found = self.with(|c| {
             let state = c.groups.get(&group)?;
-            let folder = folder(&c.options.dir, state.topic, state.partition);
-            Some((folder, state.segments.newest.clone()?, c.block))
+            let folder = state.segments.folder();
+            Some((folder, state.segments.newest().cloned()?, c.block))
         });
         let Some((folder, map, block)) = found else {
             return Err(error);
@@ -69,10 +67,10 @@ impl Log {
             return Err(error);
         }
         make_folder(&self.rt, &folder).await?;
-        let segment = segment_path(&folder, map.base_offset, map.generation);
+        let segment = folder.segment_of(&map);
         // The map first: where it finds no room, the segment is still missing when this is tried again.
         let mut map = SegmentMap::clone(&map);
-        let path = map_path(&folder, map.base_offset);
+        let path = folder.map(map.base_offset);
         let written = replace_map(&self.rt, &mut map, &path, block).await;
         written.map_err(|e| Error::io("replace missing segment map", &path, e))?;
         self.with(|c| c.apply_replaced(map.clone(), false));

@@ -15,7 +15,6 @@ use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 use crate::codec::{count, index, round_down, round_up};
 use crate::disk::bad_blocks::read_around;
 use crate::disk::files::seal;
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::replace_map;
 use crate::state::group::Group;
@@ -36,7 +35,7 @@ struct Unsure {
 impl Group {
     /// Whether the journal may have the only durable copy of something that the newest files should have.
     pub(crate) fn needs_reflush(&self) -> bool {
-        self.segments.unsure || self.has_stale_batches()
+        self.segments.is_unsure() || self.has_stale_batches()
     }
 }
 
@@ -67,13 +66,13 @@ pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
 
 async fn flush_unsure(log: &Log, group: GroupId) -> Result<(), Error> {
     let found = log.with(|c| {
-        let state = c.groups.get(&group).filter(|g| g.segments.unsure)?;
-        let map = state.segments.newest.clone()?;
-        let folder = folder(&c.options.dir, state.topic, state.partition);
+        let state = c.groups.get(&group).filter(|g| g.segments.is_unsure())?;
+        let map = state.segments.newest().cloned()?;
+        let folder = state.segments.folder();
         Some(Unsure {
-            sure: state.segments.sure,
-            segment: segment_path(&folder, map.base_offset, map.generation),
-            map_path: map_path(&folder, map.base_offset),
+            sure: state.segments.flushed_upto()?,
+            segment: folder.segment_of(&map),
+            map_path: folder.map(map.base_offset),
             map,
         })
     });
@@ -101,10 +100,10 @@ async fn flush(log: &Log, group: GroupId, unsure: Unsure) -> Result<(), Error> {
         .map_err(|e| Error::io("write segment map again", path, e))?;
     log.with(|c| {
         if let Some(state) = c.groups.get_mut(&group) {
-            state.segments.unsure = false;
-            // Whatever is added to a corrupt chunk can't be read.
-            state.segments.seal_due |= has_lost && !map.sealed && map.whole > 0;
-            state.segments.newest = Some(Arc::new(map));
+            state.segments.reflushed(map);
+            if has_lost {
+                state.segments.roll_corrupt();
+            }
         }
     });
     Ok(())

@@ -4,7 +4,6 @@ use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
 use super::reflush::reflush;
 use super::rollover::before;
-use crate::disk::layout::{folder, map_path, segment_path};
 use crate::journal::intake::Item;
 use crate::segment::framing::{Framing, is_bare, max_timestamp};
 use crate::segment::map::prune_terms;
@@ -44,10 +43,9 @@ impl Group {
     /// Whole segments go while what is left is still enough; the newest stays.
     fn retention_by_size(&self) -> Option<Position> {
         let keep = self.config.retention_bytes?;
-        let mut left = self.segment_bytes() + self.settleable_bytes;
+        let mut left = self.segments.bytes() + self.settleable_bytes;
         let mut found = None;
-        let older = self.segments.list.len().saturating_sub(1);
-        for segment in self.segments.list.iter().take(older) {
+        for segment in self.segments.older() {
             left -= segment.bytes;
             if left < keep {
                 break;
@@ -63,7 +61,7 @@ impl Group {
         let old = before(ages.now, self.config.retention_age?);
         let goes = |time: TimestampMs, end: Offset| time < old && end <= ages.fresh;
         let mut found = None;
-        for (at, segment) in self.segments.list.iter().enumerate() {
+        for (at, segment) in self.segments.list().iter().enumerate() {
             // Without its map, nobody knows how old it is.
             let Some(end) = segment.end else {
                 return found;
@@ -102,12 +100,12 @@ impl Group {
 
     /// Of records without a time: when the last one in a segment was written, at the latest.
     fn written_before(&self, at: usize, ages: &Ages) -> TimestampMs {
-        let next = self.segments.list.get(at + 1).and_then(|next| next.end);
+        let next = self.segments.list().get(at + 1).and_then(|next| next.end);
         next.map_or(ages.quiet, |next| next.begun)
     }
 
     fn has_unknown_ends(&self) -> bool {
-        self.segments.list.iter().any(|s| s.end.is_none())
+        self.segments.list().iter().any(|s| s.end.is_none())
     }
 
     pub(crate) fn is_below_start(&self, last: Position) -> bool {
@@ -117,8 +115,8 @@ impl Group {
 
     /// Whether a process that ended may have left something below the start.
     pub(crate) fn has_below_start(&self) -> bool {
-        let second = self.segments.list.get(1);
-        let newest = self.segments.newest.as_deref();
+        let second = self.segments.list().get(1);
+        let newest = self.segments.newest();
         second.is_some_and(|s| s.base_offset <= self.flushed_start.offset)
             || newest.is_some_and(|map| map.whole > 0 && self.is_below_start(map.settled))
     }
@@ -126,9 +124,9 @@ impl Group {
     /// Segments that lie wholly below the start, but for the newest; and for the one before, if a
     /// power loss may take the newest.
     fn below_start(&self) -> Vec<SegmentMeta> {
-        let kept = 1 + usize::from(self.segments.unsure);
-        let older = self.segments.list.len().saturating_sub(kept);
-        let (list, start) = (&self.segments.list, self.flushed_start);
+        let kept = 1 + usize::from(self.segments.is_unsure());
+        let older = self.segments.list().len().saturating_sub(kept);
+        let (list, start) = (self.segments.list(), self.flushed_start);
         let begins_below = |next: &SegmentMeta| {
             next.base_offset <= start.offset
                 && next.end.is_some_and(|end| end.base_index <= start.index)
@@ -192,7 +190,7 @@ impl Log {
                     };
                     if let Some(state) = c.groups.get_mut(&group).filter(is_it) {
                         state.flushed_start = start;
-                        state.segments.trim_due = true;
+                        state.segments.ask_to_trim();
                         prune_terms(&mut state.terms, start);
                     }
                     c.ask(group);
@@ -217,7 +215,7 @@ impl Log {
         let (found, loads, trims) = self.with(|c| {
             let state = c.groups.get(&group)?;
             let (found, loads) = (state.retention(group, ages), state.has_unknown_ends());
-            let trims = state.segments.trim_due;
+            let trims = state.segments.is_trim_due();
             if trims {
                 c.ask(group);
             }
@@ -240,7 +238,7 @@ impl Log {
         let id = hold.group();
         let due = self.with(|c| {
             let state = c.groups.get_mut(&id);
-            state.is_some_and(|g| std::mem::take(&mut g.segments.trim_due))
+            state.is_some_and(|g| g.segments.begin_trim())
         });
         if !due {
             return;
@@ -253,7 +251,7 @@ impl Log {
         }
         self.with(|c| {
             if let Some(state) = c.groups.get_mut(&id) {
-                state.segments.trim_due = true;
+                state.segments.ask_to_trim();
             }
         });
     }
@@ -264,7 +262,7 @@ impl Log {
         }
         let Some((folder, below)) = self.with(|c| {
             let state = c.groups.get(&id)?;
-            let folder = folder(&c.options.dir, state.topic, state.partition);
+            let folder = state.segments.folder();
             Some((folder, state.below_start()))
         }) else {
             return;
@@ -273,13 +271,12 @@ impl Log {
             self.with(|c| {
                 c.cache.forget(segment.id(id));
                 if let Some(state) = c.groups.get_mut(&id) {
-                    let gone = |s: &SegmentMeta| s.base_offset == segment.base_offset;
-                    state.segments.list.retain(|s| !gone(s));
+                    state.segments.trimmed(segment.base_offset);
                 }
             });
             let base_offset = segment.base_offset;
-            self.unlink(&map_path(&folder, base_offset)).await;
-            self.unlink(&segment_path(&folder, base_offset, segment.generation))
+            self.unlink(&folder.map(base_offset)).await;
+            self.unlink(&folder.segment(base_offset, segment.generation))
                 .await;
         }
     }
@@ -291,11 +288,11 @@ impl Log {
             let Some(state) = c.groups.get_mut(&id) else {
                 return false;
             };
-            let below = state.segments.newest.as_ref().is_some_and(|map| {
-                !map.sealed && map.whole > 0 && state.is_below_start(map.settled)
-            });
-            state.segments.seal_due |= below;
-            below
+            let is_below = state
+                .segments
+                .active()
+                .is_some_and(|map| state.is_below_start(map.settled));
+            state.segments.roll_if(|_| is_below)
         });
         if let Err(error) = reflush(self, hold).await {
             self.failed("trim", &error);

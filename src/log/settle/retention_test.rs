@@ -7,6 +7,7 @@ use corelog_record::{BatchBuilder, Codec};
 
 use super::*;
 use crate::GroupConfig;
+use crate::segment::files::Found;
 use crate::segment::meta::SegmentEnd;
 
 const GROUP: GroupId = GroupId(4);
@@ -46,12 +47,17 @@ fn batch(at: i64, time: i64) -> Entry {
 
 impl Records {
     fn group(&self) -> Group {
-        let mut group = Group::new(TopicId([1; 16]), PartitionIndex(0), GroupConfig::default());
-        let mut next = 0;
+        let mut group = Group::new(
+            "".as_ref(),
+            TopicId([1; 16]),
+            PartitionIndex(0),
+            GroupConfig::default(),
+        );
+        let (mut next, mut list) = (0, Vec::new());
         for (begun, times) in &self.segments {
             let base_offset = Offset(next);
             next += times.len() as i64;
-            group.segments.list.push(SegmentMeta {
+            list.push(SegmentMeta {
                 base_offset,
                 generation: 0,
                 bytes: 80 * times.len() as u64,
@@ -63,6 +69,10 @@ impl Records {
                 }),
             });
         }
+        group.segments = group.segments.replaced_by(Found {
+            list,
+            ..Found::default()
+        });
         group.settled = position(next);
         group.committed = group.settled.index;
         for (at, time) in (next..).zip(&self.tail) {
@@ -185,9 +195,14 @@ fn a_segment_without_records_stays_as_long_as_one_with_records_would() {
             tail: vec![],
         };
         let mut group = records.group();
-        let first = &mut group.segments.list[0];
+        let mut list = group.segments.list().to_vec();
+        let first = &mut list[0];
         (first.generation, first.bytes) = (1, 0);
         first.end.as_mut().unwrap().max_timestamp = TimestampMs::NONE;
+        group.segments = group.segments.replaced_by(Found {
+            list,
+            ..Found::default()
+        });
         let ages = Ages {
             now: TimestampMs(NOW),
             fresh: Offset(8),

@@ -26,7 +26,7 @@ impl Group {
         if !usable {
             return false;
         }
-        let open = self.segments.newest.as_deref().filter(|map| !map.sealed);
+        let open = self.segments.active();
         let bytes = open.map_or(0, |map| map.whole) + self.settleable_bytes;
         let kept = self.config.retention_bytes;
         if kept.is_some_and(|kept| bytes >= kept.max(KEPT_BYTES_MIN)) {
@@ -35,7 +35,7 @@ impl Group {
         let lag = self.config.compaction.and_then(|config| config.lag_max);
         let age = self.config.segment_age_max;
         let old = before(now, lag.map_or(age, |lag| lag.min(age)));
-        match self.segments.newest.as_deref() {
+        match self.segments.newest() {
             Some(map) if map.whole > 0 => map.begun <= old,
             // Old records that come late do not close a segment each time somebody looks.
             Some(map) if map.begun > old => false,
@@ -62,10 +62,7 @@ impl Log {
             let Some(state) = state.filter(|state| state.is_due_to_roll(group, now)) else {
                 return false;
             };
-            match state.segments.newest.as_deref() {
-                Some(map) if map.sealed => state.segments.next_due = true,
-                _ => state.segments.seal_due = true,
-            }
+            state.segments.roll();
             c.ask(group);
             true
         });
@@ -84,10 +81,7 @@ impl Log {
             let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
                 return false;
             };
-            let newest = state.segments.newest.as_deref();
-            let open = newest.filter(|map| !map.sealed && map.whole > 0);
-            let closes = open.is_some_and(|map| map.base_offset < corrupt.end);
-            state.segments.seal_due |= closes;
+            let closes = state.segments.roll_if(|map| map.base_offset < corrupt.end);
             if closes {
                 c.ask(group);
             }

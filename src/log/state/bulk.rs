@@ -146,7 +146,7 @@ impl Group {
     pub(crate) fn is_to_be_sealed(&self, begun: TimestampMs, now: TimestampMs) -> bool {
         let aged = now.0.saturating_sub(begun.0);
         let age_max = i64::try_from(self.config.segment_age_max.as_millis()).unwrap_or(i64::MAX);
-        self.segments.seal_due || aged >= age_max
+        self.segments.is_seal_due() || aged >= age_max
     }
 
     /// The last large entry from `first` on, and the bytes of all these large ones.
@@ -195,8 +195,8 @@ impl Group {
     }
 
     fn chain_from_map(&self) -> Option<Chain> {
-        let map = self.segments.newest.as_deref()?;
-        let is_sure = !map.sealed && !self.segments.unsure && map.settled == self.settled;
+        let map = self.segments.newest()?;
+        let is_sure = !map.sealed && !self.segments.is_unsure() && map.settled == self.settled;
         (is_sure && !self.has_placed()).then(|| Chain {
             base_offset: map.base_offset,
             next: self.settled.index.next(),
@@ -213,7 +213,7 @@ impl Group {
     /// The entries behind a chain that can follow it in its segment. An entry without records ends them: it has no
     /// reference, and is settled before anything is placed behind it.
     fn placeable(&self, chain: &Chain, now: TimestampMs) -> impl Iterator<Item = &Entry> {
-        let map = self.segments.newest.as_deref();
+        let map = self.segments.newest();
         let map = map.filter(|map| map.base_offset == chain.base_offset && !map.sealed);
         let map = map.expect("a chain ends before its segment does");
         let is_open = !self.is_to_be_sealed(map.begun, now);

@@ -140,7 +140,7 @@ impl Core {
         };
         // What took the place of others says that they were cut off, also if a release does not wait for
         // its turn.
-        let cuts_off = state.segments.cut_off == Some(index);
+        let cuts_off = state.cut_off == Some(index);
         let carried = carried && !(cuts_off && tail.sequence == UNFRAMED);
         let payload = match tail.place {
             Some(_) => Payload::Reference,
@@ -227,7 +227,7 @@ impl Core {
             {
                 continue;
             }
-            if state.segments.cut_off.is_some() {
+            if state.cut_off.is_some() {
                 is_due |= self.cut_is_said(row.group);
             }
             if row.first == LogIndex(0) || row.carried {

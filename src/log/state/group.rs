@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::{
@@ -9,11 +10,13 @@ use corelog_base::{
 };
 
 use super::bulk::Bulk;
-use super::segments::Segments;
+use super::segments::{Reads, Repair};
 use crate::codec::count;
+use crate::disk::layout::folder;
 use crate::journal::frame::RowHint;
 use crate::journal::group_record::{GroupRecord, start_within};
 use crate::journal::reference::{Place, Stored};
+use crate::segment::files::{Folder, SegmentFiles};
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, term_at};
 use crate::{CorruptRange, GroupConfig, Position, TermStart};
@@ -83,7 +86,14 @@ pub(crate) struct Group {
     pub tail: VecDeque<TailEntry>,
     pub terms: Vec<TermStart>,
     pub journaled: Journaled,
-    pub segments: Segments,
+    pub segments: SegmentFiles,
+    pub reads: Reads,
+    pub repair: Repair,
+    /// Waits in the queue of groups that are due to be settled.
+    pub is_queued: bool,
+    /// Entries from this one on were in the journal, or placed behind the newest segment's end, and were cut
+    /// off. Until the journal says so, a start finds them, and looks for the data of the latter there.
+    pub cut_off: Option<LogIndex>,
     /// Some once large entries were to go around the journal.
     pub bulk: Option<Box<Bulk>>,
     /// Memory of entries that are not settled.
@@ -128,7 +138,12 @@ pub(crate) fn memory_of(entry: &Entry) -> u64 {
 }
 
 impl Group {
-    pub(crate) fn new(topic: TopicId, partition: PartitionIndex, config: GroupConfig) -> Self {
+    pub(crate) fn new(
+        dir: &Path,
+        topic: TopicId,
+        partition: PartitionIndex,
+        config: GroupConfig,
+    ) -> Self {
         Self {
             name: None,
             topic,
@@ -148,7 +163,11 @@ impl Group {
             tail: VecDeque::new(),
             terms: Vec::new(),
             journaled: Journaled::default(),
-            segments: Segments::default(),
+            segments: SegmentFiles::new(Folder::new(folder(dir, topic, partition))),
+            reads: Reads::default(),
+            repair: Repair::default(),
+            is_queued: false,
+            cut_off: None,
             bulk: None,
             unsettled_bytes: 0,
             settleable_bytes: 0,
@@ -195,11 +214,7 @@ impl Group {
 
     /// What is settled and will still be after a power loss.
     pub(crate) fn flushed_settled(&self) -> Position {
-        if self.segments.unsure {
-            self.segments.sure
-        } else {
-            self.settled
-        }
+        self.segments.flushed_upto().unwrap_or(self.settled)
     }
 
     pub(crate) fn last(&self) -> Position {
@@ -266,8 +281,8 @@ impl Group {
         // before a framed entry is framed too.
         let is_found = self.tail.range(at..).any(|t| t.sequence != UNFRAMED);
         // An earlier cut below this one is in a frame then, which is flushed before that of what comes now.
-        if is_found || self.segments.cut_off.is_some_and(|before| before >= from) {
-            self.segments.cut_off = Some(from);
+        if is_found || self.cut_off.is_some_and(|before| before >= from) {
+            self.cut_off = Some(from);
         }
         let removed: u64 = self.tail.drain(at..).map(|t| memory_of(&t.entry)).sum();
         self.unsettled_bytes -= removed;
@@ -421,7 +436,7 @@ impl Group {
     /// Whether a start may find entries that were cut off: the journal does not hold what came in their
     /// place. What lies behind the newest segment's end may be needed then.
     pub(crate) fn needs_cut_off(&self, flushed_through: u64) -> bool {
-        self.segments.cut_off.is_some_and(|from| {
+        self.cut_off.is_some_and(|from| {
             let said = self
                 .tail
                 .get(self.place(from))

@@ -23,7 +23,7 @@ impl Log {
 
     /// A segment is there, and nobody can read it without its map. Tells the broker.
     pub(crate) fn lost_map(&self, group: GroupId, base_offset: Offset) -> Error {
-        let next = self.with(|c| c.groups.get(&group)?.segment_after(base_offset));
+        let next = self.with(|c| c.groups.get(&group)?.segments.after(base_offset));
         let range = base_offset..next.unwrap_or(Offset(i64::MAX));
         if self.has_segment(group, base_offset) {
             let range = range.clone();
@@ -50,7 +50,7 @@ impl Log {
             if offset >= state.settled.next_offset {
                 return Err(Error::new(Kind::OutOfRange, "find segment").group(group));
             }
-            Ok(state.segment_after(offset))
+            Ok(state.segments.after(offset))
         })?;
         let range = offset..next.unwrap_or(Offset(i64::MAX));
         let error = Error::corrupt("find segment", group, range);
@@ -61,7 +61,7 @@ impl Log {
     /// False once it was trimmed away: what a read of it says does not count.
     pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
         self.with(|c| {
-            let list = c.groups.get(&group).map(|g| &g.segments.list);
+            let list = c.groups.get(&group).map(|g| g.segments.list());
             list.is_some_and(|l| l.iter().any(|s| s.base_offset == base_offset))
         })
     }
@@ -107,7 +107,7 @@ impl Core {
                 continue;
             };
             let first = state.missing_first();
-            let missing = std::mem::take(&mut state.segments.repair.missing);
+            let missing = std::mem::take(&mut state.repair.missing);
             let missing = first.into_iter().chain(missing);
             let told = missing.map(|range| Event::Unreadable { group, range });
             self.events.extend(told);

@@ -20,9 +20,9 @@ impl Core {
     /// comes free by one record in a map.
     pub(crate) fn ask(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group)
-            && !state.segments.queued
+            && !state.is_queued
         {
-            state.segments.queued = true;
+            state.is_queued = true;
             match state.is_first_placed() {
                 true => self.due.push_front(group),
                 false => self.due.push_back(group),
@@ -43,7 +43,7 @@ impl Core {
             }
             self.due.remove(at);
             if let Some(state) = self.groups.get_mut(&group) {
-                state.segments.queued = false;
+                state.is_queued = false;
                 return self.take(group);
             }
         }
@@ -104,7 +104,7 @@ impl Core {
         let limit = self.options.settle_bytes;
         let groups = self.groups.iter();
         let mut due: Vec<GroupId> = groups
-            .filter(|(_, g)| g.settleable_bytes >= limit || g.segments.trim_due)
+            .filter(|(_, g)| g.settleable_bytes >= limit || g.segments.is_trim_due())
             .map(|(id, _)| *id)
             .collect();
         due.sort_unstable();
@@ -121,7 +121,7 @@ impl Core {
         let Some(state) = state.filter(|g| !g.needs_cut_off(flushed_through)) else {
             return false;
         };
-        state.segments.cut_off = None;
+        state.cut_off = None;
         self.ask(group);
         true
     }

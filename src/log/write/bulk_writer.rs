@@ -12,7 +12,6 @@ use corelog_rt::{AlignedBuf, File, Notify, OpenMode, Shared};
 use super::run_layout::lay_out;
 use crate::Log;
 use crate::codec::{count, index, round_down};
-use crate::disk::layout::{folder, segment_path};
 use crate::state::bulk::{Placed, Run};
 use crate::state::bulk_queue::Course;
 
@@ -154,15 +153,15 @@ fn fail(log: &Log, group: GroupId, error: &io::Error) {
 async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
     let found = log.with(|c| {
         let state = c.groups.get(&group)?;
-        let id = state.segments.newest.as_ref()?.id();
-        Some((id, state.topic, state.partition))
+        let id = state.segments.newest()?.id();
+        Some((id, state.segments.folder()))
     });
-    let (id, topic, partition) = found.ok_or(io::ErrorKind::NotFound)?;
+    let (id, folder) = found.ok_or(io::ErrorKind::NotFound)?;
     if let Some(file) = log.with(|c| c.cache.written.use_segment(id)) {
         return Ok(file);
     }
-    let folder = log.with(|c| folder(&c.options.dir, topic, partition));
-    let path = segment_path(&folder, id.base_offset, id.generation);
+
+    let path = folder.segment(id.base_offset, id.generation);
     let file = log.rt.open(&path, OpenMode::ReadWrite).await?;
     log.with(|c| c.cache.written.put_segment(id, file.clone()));
     Ok(file)
