@@ -187,6 +187,10 @@ pub enum In {
         group: GroupId,
         why: String,
     },
+    /// A follower without any entry is better sent a snapshot, although this log has all entries.
+    PreferSnapshot {
+        group: GroupId,
+    },
     /// What `Out::SnapshotNeeded` asked for.
     SendSnapshot {
         group: GroupId,

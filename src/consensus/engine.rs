@@ -55,6 +55,8 @@ pub(crate) struct Engine {
     pub(crate) life: u64,
     /// How many snapshots it has accepted.
     pub(crate) begun: u64,
+    /// See [`crate::In::PreferSnapshot`].
+    pub(crate) prefers_snapshot: bool,
     pub(crate) lost_state: LostState,
     pub(crate) contradiction: Contradiction,
     pub(crate) election: Election,
@@ -142,6 +144,7 @@ impl Engine {
             durable,
             life,
             begun: 0,
+            prefers_snapshot: false,
             lost_state,
             contradiction,
             election: Election::default(),

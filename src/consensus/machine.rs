@@ -137,9 +137,10 @@ impl Consensus {
             In::Compact { group, start } => {
                 self.call(now, group, out, |engine, _| engine.compact(start));
             }
-            In::Corrupt { .. } | In::DiscardLog { .. } | In::SendSnapshot { .. } => {
-                self.step_repair(now, input, out)
-            }
+            In::Corrupt { .. }
+            | In::DiscardLog { .. }
+            | In::PreferSnapshot { .. }
+            | In::SendSnapshot { .. } => self.step_repair(now, input, out),
         }
     }
 
@@ -149,6 +150,10 @@ impl Consensus {
             In::Corrupt { group, is_corrupt } => self.call(now, group, out, |engine, out| {
                 engine.members.is_corrupt = is_corrupt;
                 engine.unquiesce(now, out);
+                Ok(())
+            }),
+            In::PreferSnapshot { group } => self.call(now, group, out, |engine, _| {
+                engine.prefers_snapshot = true;
                 Ok(())
             }),
             In::DiscardLog { group, why } => self.call(now, group, out, |engine, out| {

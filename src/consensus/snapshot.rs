@@ -73,7 +73,12 @@ impl Engine {
         out: &mut Vec<Out>,
     ) {
         let (from, last) = answer;
-        let start = self.node.store().start().0;
+        let start = self
+            .node
+            .store()
+            .start()
+            .0
+            .max(1 + u64::from(self.prefers_snapshot));
         let end = self.node.raft.raft_log.last_index();
         let Some(peer) = self.members.get_mut(from) else {
             return;

@@ -1,7 +1,7 @@
 //! Creates groups, changes their settings, and answers questions about them from memory.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Slot, Term, TopicId};
+use corelog_base::{GroupId, LogIndex, LogStart, Offset, PartitionIndex, Slot, Term, TopicId};
 
 use crate::codec::count_u32;
 use crate::state::group::Group;
@@ -164,6 +164,10 @@ impl Log {
         })
     }
 
+    pub fn log_start(&self, group: GroupId) -> Option<LogStart> {
+        self.with(|c| Some(c.groups.get(&group)?.start))
+    }
+
     /// The last entry that was appended.
     pub fn last(&self, group: GroupId) -> Option<Position> {
         self.with(|c| c.groups.get(&group).map(Group::last))
@@ -172,8 +176,11 @@ impl Log {
     pub fn stats(&self, group: GroupId) -> Option<GroupStats> {
         self.with(|c| {
             let state = c.groups.get(&group)?;
+            let copied = state.repair.copied.iter().flat_map(|copied| &copied.list);
+            // A move shows its progress by these.
+            let copied_bytes: u64 = copied.map(|segment| segment.bytes).sum();
             Some(GroupStats {
-                bytes: state.segments.bytes() + state.settleable_bytes,
+                bytes: copied_bytes.max(state.segments.bytes() + state.settleable_bytes),
                 start: state.start.offset,
                 end: state.last().next_offset,
                 segments: count_u32(state.segments.list().len()),

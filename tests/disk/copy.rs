@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_base::{Entry, HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
-use corelog_log::{Kind, Log, SegmentFile, verify};
+use corelog_log::{Entries, GroupConfig, Kind, Log, SegmentFile, verify};
 use corelog_rt::Runtime;
 use corelog_sim::Simulated;
 
@@ -55,8 +55,9 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
 
 /// Copies what lies below the start, and begins there, or so many offsets behind it.
 async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, Kind> {
-    let (start, next_offset) = from.offset_at_start(GROUP).await.unwrap();
-    let files = from.segments_below_start(GROUP).await.unwrap();
+    let at_start = from.offset_at_start(GROUP).await.unwrap();
+    let (start, next_offset) = from.behind_sealed(GROUP).await.unwrap_or(at_start);
+    let files = from.segments_to_copy(GROUP).await.unwrap();
     assert!(!files.is_empty());
     to.begin_copy(GROUP).await.unwrap();
     for file in files {
@@ -101,7 +102,7 @@ fn check(compacts: bool) {
         assert_eq!(to.stats(GROUP).unwrap().start, Offset(0));
         to.close().await.unwrap();
 
-        let files = from.segments_below_start(GROUP).await.unwrap();
+        let files = from.segments_to_copy(GROUP).await.unwrap();
         let replaced = SegmentFile {
             generation: files[0].generation + 1,
             ..files[0]
@@ -122,6 +123,34 @@ fn segments_that_are_to_be_compacted_are_copied() {
     check(false);
 }
 
+#[test]
+fn a_log_of_copied_sealed_segments_has_all_their_entries() {
+    in_folder(|rt, path| async move {
+        let from = written(&rt, &path).await;
+        assert_eq!(
+            from.behind_sealed(GROUP).await,
+            None,
+            "compaction may merge them"
+        );
+        from.configure(GROUP, GroupConfig::default());
+        let other = path.join("other");
+        std::fs::create_dir(&other).unwrap();
+        let to = open(&rt, &other, true).await;
+        let start = begin(&from, &to, 0).await.unwrap();
+        assert!(start.index.0 > ENTRIES / 2);
+        to.close().await.unwrap();
+        drop(to);
+        let to = open(&rt, &other, false).await;
+        assert_eq!(to.log_start(GROUP), from.log_start(GROUP));
+        let Ok(Entries::Disk(plan)) = to.entries(GROUP, LogIndex(1), LogIndex(3), u32::MAX) else {
+            panic!("they are in a segment");
+        };
+        assert_eq!(plan.run(&to).await.unwrap(), [entry(1), entry(2)]);
+        to.close().await.unwrap();
+        from.close().await.unwrap();
+    });
+}
+
 /// Starts a copy of a log that is due for compaction, and asks for compaction for 300 ms. Gives the files to copy.
 async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
     let end = Offset(ENTRIES as i64 * RECORDS);
@@ -133,7 +162,7 @@ async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
         }
     };
     log.set_start(GROUP, start);
-    let files = log.segments_below_start(GROUP).await.unwrap();
+    let files = log.segments_to_copy(GROUP).await.unwrap();
     assert!(files.len() > 2);
     let until = rt.now() + Duration::from_millis(300);
     while rt.now() < until {

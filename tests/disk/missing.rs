@@ -163,7 +163,7 @@ fn a_trim_passes_a_segment_without_a_map() {
         let found = segments(&path);
         let log = open(&rt, &path, false).await;
         fs::remove_file(found[0].1.with_extension("map")).unwrap();
-        assert!(log.segments_below_start(GROUP).await.is_err());
+        assert!(log.segments_to_copy(GROUP).await.is_err());
         log.set_start(
             GROUP,
             log.start_at(GROUP, found[1].0, LogIndex(u64::MAX)).unwrap(),
@@ -213,7 +213,7 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
                 // All ends are known, so a sound log would ask for a new start index now.
                 let (now, end) = (TimestampMs(i64::MAX / 2), Offset(i64::MAX));
                 assert_eq!(log.compact(GROUP, now, end), None);
-                let listed = log.segments_below_start(GROUP).await;
+                let listed = log.segments_to_copy(GROUP).await;
                 assert_eq!(listed.unwrap_err().range, Some(gap.clone()));
                 assert_eq!(refused(&log, gap.start).await, Some(Kind::Corrupt));
                 log.close().await.unwrap();
@@ -226,7 +226,7 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
             missed(&log, gap.start).await;
             let behind = log.start_at(GROUP, gap.end, LogIndex(u64::MAX));
             log.set_start(GROUP, behind.unwrap());
-            assert!(log.segments_below_start(GROUP).await.is_ok());
+            assert!(log.segments_to_copy(GROUP).await.is_ok());
             log.close().await.unwrap();
         }
     });

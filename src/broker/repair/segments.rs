@@ -1,4 +1,4 @@
-//! The segments of a snapshot: what compaction has left below the index where the leader's log starts.
+//! The segments of a snapshot: the leader's sealed ones, or what compaction has left below its log start.
 //!
 //! Consensus doesn't send them. The replica that is rebuilt [`fetch`]es them piece by piece, and the leader's node
 //! [`serve`]s the pieces. Block repair fetches its bytes in the same way.
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, NodeId};
 use corelog_log::{Fill, Kind, Log, SegmentFile};
 use corelog_rt::timeout;
+use futures_lite::future::zip;
 
 use super::cx::Driver;
 use crate::Error;
@@ -111,7 +112,7 @@ async fn read(
     let data = match part {
         SegmentPart::List => {
             let aside = log.aside(group).await?;
-            let segments = log.segments_below_start(group).await?;
+            let segments = log.segments_to_copy(group).await?;
             return Ok(SegmentPiece::List { segments, aside });
         }
         SegmentPart::Map(file) => log.segment_to_copy(group, file).await?,
@@ -172,17 +173,20 @@ async fn fetch_segment(
 ) -> Result<(), Missed> {
     let map = ask_data(core, job, SegmentPart::Map(file)).await?;
     let mut copy = core.log().copy_segment(job.group, &map).await?;
+    let mut bytes = Bytes::new();
     loop {
         if core.log().fill() > Fill::Free {
             return Err(corelog_log::Error::new(Kind::DiskFull, "copy a segment").into());
         }
-        let part = SegmentPart::Bytes(file, copy.position());
-        let bytes = ask_data(core, job, part).await?;
+        // The leader reads the next piece while this one is written.
+        let part = SegmentPart::Bytes(file, copy.position() + bytes.len() as u64);
+        let (next, written) = zip(ask_data(core, job, part), copy.write(&bytes)).await;
+        written?;
+        bytes = next?;
         if bytes.is_empty() {
             return Ok(copy.finish().await?);
         }
         core.replicate(|cx| cx.state.yielding.note_repair_in());
-        copy.write(&bytes).await?;
     }
 }
 

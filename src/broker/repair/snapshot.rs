@@ -1,15 +1,15 @@
 //! Rebuilds a replica whose log is gone, corrupt or too old from its leader's snapshot.
 //!
-//! A snapshot holds no records. It says where the leader's log starts, and has the producers' state at that point.
+//! A snapshot holds no records. It names the leader's log start or the end of its sealed segments, and has the producers' state at that point.
 //!
 //! 1. Consensus on the leader finds that a follower cannot be continued, and the leader [`send`]s a snapshot.
-//! 2. The follower fetches the compacted segments below that start (`segments.rs`). Its old log still serves.
+//! 2. The follower fetches the segments below that point (`segments.rs`). Its old log still serves.
 //! 3. It leaves consensus, and the new log replaces the old one.
 //! 4. The shard starts the replica again, and the rest of the records comes by catch-up.
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, LogStart, Offset, TopicId};
+use corelog_base::{GroupId, Offset, TopicId};
 use corelog_consensus::{In, LogSnapshot, StateLoss};
 use corelog_log::{Checkpoint, JournalId, Kind, Log, RestoredGroup};
 
@@ -28,7 +28,11 @@ const STUCK_RETRY: Duration = Duration::from_secs(600);
 /// Sends a snapshot to a follower. If it gets lost, consensus asks for another one.
 pub(crate) async fn send(core: &impl Driver, job: SendSnapshotJob) {
     let SendSnapshotJob { group, to } = job;
-    let (start, next_offset) = match core.log().offset_at_start(group).await {
+    let found = match core.log().behind_sealed(group).await {
+        Some(found) => Ok(found),
+        None => core.log().offset_at_start(group).await,
+    };
+    let (start, next_offset) = match found {
         Ok(found) => found,
         Err(error) => {
             let partition = core.repair(|cx| cx.view.label(group));
@@ -116,7 +120,7 @@ pub(crate) async fn install(core: &impl Driver, mut job: InstallSnapshotJob) {
                     let (partition, leader) = (label(), job.leader);
                     tracing::warn!(
                         partition,
-                        "node {leader} can't give all of its compacted records, and is asked again: {why}"
+                        "node {leader} can't give all of its segments, and is asked again: {why}"
                     );
                     told = why;
                 }
@@ -208,17 +212,13 @@ fn restored(log: &Log, job: &InstallSnapshotJob, key: PartitionKey) -> RestoredG
     let group = job.group;
     let settled = job.settled();
 
-    let first = log.stats(group).map(|stats| stats.start);
     RestoredGroup {
         group,
         topic: key.topic,
         partition: key.partition,
         journal: JournalId(0),
         hard_state: job.hard_state,
-        start: LogStart {
-            offset: first.unwrap_or(settled.next_offset),
-            ..job.beginning.start
-        },
+        start: log.log_start(group).unwrap_or(job.beginning.start),
         settled,
         entries: Vec::new(),
         terms: log.terms(group),

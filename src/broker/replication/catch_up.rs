@@ -3,7 +3,7 @@
 //! A read waits for three things: the rate that an operator has set (`throttle.rs`), room on the way to the follower's
 //! node (`room.rs`), and a turn at the disk.
 
-use corelog_base::{Entry, NodeId};
+use corelog_base::{Entry, LogIndex, NodeId};
 use corelog_consensus::In;
 use corelog_log::Entries;
 
@@ -15,6 +15,10 @@ use crate::job::CatchUpJob;
 
 pub(crate) async fn run(core: &impl Driver, job: CatchUpJob) {
     let group = job.group;
+    if job.from == LogIndex(1) && core.log().behind_sealed(group).await.is_some() {
+        core.replicate(|cx| cx.fx.inputs.push(In::PreferSnapshot { group }));
+        return give(core, &job, Vec::new());
+    }
     let may_wait = |node| core.replicate(|cx| throttle::may_wait(&cx.view, group, node));
     let mut turn = None;
     if follower(core, &job).is_some_and(may_wait) {

@@ -1,10 +1,10 @@
 //! Sealed segments of one replica's log, copied to another one as files.
 //!
-//! Consensus sends entries from the log's start index on. What compaction has left of those before it lies
-//! in whole segments. They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
+//! A replica without a log gets whole segments, with one flush for each. Compacted ones can't be sent as entries at all.
+//! They are written beside the group's folder, where [`Log::install_snapshot`] takes them over.
 
 use bytes::Bytes;
-use corelog_base::{GroupId, Offset, TimestampMs};
+use corelog_base::{GroupId, LogIndex, LogStart, Offset, Term, TimestampMs};
 use corelog_rt::{AlignedBuf, File};
 
 use crate::codec::{count, index};
@@ -16,14 +16,16 @@ use crate::segment::files::Folder;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::parse_map;
 use crate::segment::map_file::replace_map;
-use crate::segment::meta::SegmentMeta;
+use crate::segment::meta::{SegmentEnd, SegmentMeta};
 use crate::state::core::Core;
 use crate::state::group::Group;
 use crate::state::segments::Copied;
-use crate::{Error, Kind, Log, Position};
+use crate::{Error, Fill, Kind, Log, Position};
 
 /// What a copied map is padded to.
 const MAP_BLOCK: u32 = 4096;
+/// The active segment is sealed for a copy if it has the bytes of so many settle cycles, and more than all others.
+const ROLL_CYCLES: u64 = 16;
 
 /// A sealed segment that another replica may copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,16 +54,32 @@ impl SegmentFile {
 }
 
 impl Group {
-    /// Segments with records that are still to be read, and none that consensus sends.
-    fn below_start_index(&self) -> Vec<SegmentFile> {
-        let older = self.segments.list().len().saturating_sub(1);
-        let list = self.segments.list().iter().take(older);
-        let below = list.filter(|s| {
-            s.end.is_some_and(|end| {
-                end.last.index < self.start.index && end.last.next_offset > self.start.offset
-            })
-        });
-        below.filter_map(SegmentFile::of).collect()
+    /// Sealed segments with records that are still to be read. Compaction may merge those from the start's index on.
+    fn to_copy(&self) -> Vec<SegmentFile> {
+        let is_final =
+            |last: Position| self.config.compaction.is_none() || last.index < self.start.index;
+        let files = self.segments.older().iter().filter_map(SegmentFile::of);
+        files
+            .filter(|file| is_final(file.last) && file.last.next_offset > self.start.offset)
+            .collect()
+    }
+
+    fn may_copy_entries(&self, id: GroupId) -> bool {
+        // A trim into a segment may have given up corrupt bytes, with which no copy of that file succeeds.
+        let is_cut = |end: SegmentEnd| {
+            end.base_index < self.start.index && self.start.index <= end.last.index
+        };
+        id != GroupId::METADATA
+            && self.config.compaction.is_none()
+            && self.corruption.is_empty()
+            && self.first_gap().is_none()
+            && !self.has_lost_aside()
+            && !self
+                .segments
+                .list()
+                .iter()
+                .filter_map(|s| s.end)
+                .any(is_cut)
     }
 }
 
@@ -77,6 +95,12 @@ impl Core {
         if before.is_some_and(|before| before.last.next_offset != map.base_offset) {
             return Err(refused(Kind::OutOfRange));
         }
+        if before.is_none() {
+            copied.term_before = match map.base_index.0 {
+                0 | 1 => Some(Term(0)),
+                first => map.term_at(LogIndex(first - 1)),
+            };
+        }
         copied.list.push(SegmentMeta::of(map));
         copied.terms.clone_from(&map.terms);
         copied.clean = copied.clean.max(map.clean);
@@ -85,16 +109,47 @@ impl Core {
 }
 
 impl Log {
-    /// The segments that lie wholly below the start's index and hold records from the start's offset on,
-    /// ascending. Without compaction there are none.
+    /// As [`Log::offset_at_start`], but behind the sealed segments. None if a replica without a log is better sent entries.
+    pub async fn behind_sealed(&self, group: GroupId) -> Option<(LogStart, Offset)> {
+        let bytes_min = self.with(|c| c.options.settle_bytes);
+        let is_worth_it =
+            |state: &Group| state.segments.bytes() >= bytes_min && state.may_copy_entries(group);
+        let rolls = self.with(|c| {
+            let files = &mut c
+                .groups
+                .get_mut(&group)
+                .filter(|state| is_worth_it(state))?
+                .segments;
+            let least = (ROLL_CYCLES * bytes_min).max(files.bytes() / 2);
+            Some(files.roll_if(|map| map.whole > least))
+        })?;
+        if rolls && self.fill() == Fill::Free && !self.with(|c| c.disk.is_stopping()) {
+            let hold = self.hold(group).await;
+            self.settle(&hold).await;
+            self.release_hold(hold);
+        }
+        self.load_ends(group).await.ok()?;
+        self.with(|c| {
+            let state = c.group(group).ok().filter(|state| is_worth_it(state))?;
+            let last = state.to_copy().pop()?.last;
+            let start = LogStart {
+                index: last.index.next(),
+                term_before: last.term,
+                ..state.start
+            };
+            (start.index > state.start.index).then_some((start, last.next_offset))
+        })
+    }
+
+    /// The segments that a snapshot may name, ascending.
     ///
     /// # Errors
     /// `NoSuchGroup`; `Corrupt` or `Io` if a map cannot be read; `Corrupt` if a segment is missing.
-    pub async fn segments_below_start(&self, group: GroupId) -> Result<Vec<SegmentFile>, Error> {
+    pub async fn segments_to_copy(&self, group: GroupId) -> Result<Vec<SegmentFile>, Error> {
         self.lend(group);
         self.load_ends(group).await?;
         self.check_tiling(group)?;
-        self.with(|c| c.group(group).map(Group::below_start_index))
+        self.with(|c| c.group(group).map(Group::to_copy))
     }
 
     /// What the other replica needs to know of a segment: for [`Log::copy_segment`].
@@ -264,6 +319,9 @@ impl SegmentCopy {
     /// # Errors
     /// `Corrupt` if they are not what the map says: nothing was written. `DiskFull`, `Io`.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
         let first = self.written / CHUNK_BYTES;
         let chunks = (first..).zip(bytes.chunks(index(CHUNK_BYTES)));
         let mut unsound = chunks.filter(|(number, chunk)| !self.map.is_sound(*number, chunk));
@@ -274,10 +332,9 @@ impl SegmentCopy {
         let mut buf = AlignedBuf::with_capacity(bytes.len().next_multiple_of(block));
         buf.extend_from_slice(bytes);
         buf.pad_to(block);
-        if !buf.is_empty() {
-            let written = self.file.write(buf, self.written).await.0;
-            written.map_err(|e| Error::io("write copied segment", &self.folder, e))?;
-        }
+
+        let written = self.file.write(buf, self.written).await.0;
+        written.map_err(|e| Error::io("write copied segment", &self.folder, e))?;
         self.written += count(bytes.len());
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::disk::folders::{flush_name, list, make_folder, remove_folder};
 use crate::disk::layout::{beside, former};
 use crate::journal::intake::Item;
 use crate::segment::files::{Folder, Found};
-use crate::segment::map::SegmentMap;
+use crate::segment::map::{SegmentMap, term_at};
 use crate::segment::map_file::replace_map;
 use crate::segment::meta::SegmentMeta;
 use crate::state::core::Core;
@@ -50,6 +50,19 @@ impl Snapshot {
     fn follows_copied(&self) -> bool {
         let last = self.copied.list.last().and_then(|last| last.end);
         last.is_none_or(|end| end.last == self.settled())
+    }
+
+    /// Segments that were never compacted have all their entries, which this log can then send to others.
+    fn first_entry(&self) -> Option<LogStart> {
+        let copied = &self.copied;
+        let (index, term_before) = (copied.list.first()?.end?.base_index, copied.term_before?);
+        let has_all = copied.list.iter().all(|segment| segment.generation == 0)
+            && term_at(&copied.terms, index).is_some();
+        has_all.then_some(LogStart {
+            index,
+            term_before,
+            ..self.start
+        })
     }
 
     /// Of the first segment for its entries, which is empty.
@@ -85,7 +98,7 @@ impl Group {
         let oldest = first.map_or(settled.next_offset, |first| first.max(begin.start.offset));
         let start = LogStart {
             offset: oldest.min(settled.next_offset),
-            ..begin.start
+            ..begin.first_entry().unwrap_or(begin.start)
         };
         list.push(SegmentMeta::of(&map));
         Self {

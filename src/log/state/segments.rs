@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use corelog_base::{LogIndex, Offset};
+use corelog_base::{LogIndex, Offset, Term};
 
 use super::group::Group;
 use super::loan::Loan;
@@ -45,6 +45,8 @@ pub(crate) struct Copied {
     pub list: Vec<SegmentMeta>,
     /// Of the last one: every term since the log start.
     pub terms: Vec<TermStart>,
+    /// Of the entry before the first one, if its map tells.
+    pub term_before: Option<Term>,
     /// Compaction has looked at every record below.
     pub clean: Offset,
 }
