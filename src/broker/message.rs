@@ -174,6 +174,7 @@ impl Request {
                 query,
             }]),
             Forwarded::Append(group, header, batch) => Request::Produce(ProduceVisit {
+                timed: None,
                 acks: Acks::InSync,
                 wait: now..now + FORWARDED_WAIT_MAX,
                 items: smallvec::smallvec![ProduceItem {
@@ -258,6 +259,7 @@ pub(crate) struct CoordinateVisit {
 }
 
 pub(crate) struct ProduceVisit {
+    pub(crate) timed: Option<Box<crate::sample::Timed>>,
     pub(crate) acks: Acks,
     /// From when until when the producer waits for the answer.
     pub(crate) wait: std::ops::Range<Monotonic>,

@@ -109,15 +109,28 @@ fn summary(status: &Status) -> Vec<String> {
         let phases = status.phases;
         let phases = [
             phases.queue_us,
+            phases.hop_us,
             phases.flush_us,
             phases.replication_us,
             phases.send_us,
         ];
-        let [queue, flush, replication, send] = phases.map(micros);
+        let [queue, hop, flush, replication, send] = phases.map(micros);
         lines.push(format!(
-            "produce p99 {} on node {node}: queue {queue}, flush {flush}, replication {replication}, send {send}",
+            "produce p99 {} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}, send {send}",
             micros(status.produce.p99_us)
         ));
+    }
+    for one in &status.slowest_produces {
+        let [total, queue, hop, flush, replication] = [
+            one.total_us,
+            one.queue_us,
+            one.hop_us,
+            one.flush_us,
+            one.replication_us,
+        ]
+        .map(micros);
+        let node = one.node;
+        lines.push(format!("slowest {total} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}"));
     }
     if !status.is_upgrade_finalized && status.nodes.len() > 1 {
         let node = status.answered_by;

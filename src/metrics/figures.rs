@@ -31,6 +31,8 @@ pub struct Figures {
     pub connections: u64,
     /// The APIs that were used in the interval.
     pub requests: Vec<RequestFigures>,
+    /// Of those that were timed, and committed in the interval.
+    pub slowest_produce: Option<SlowProduce>,
     pub disk: DiskFigures,
     /// The largest first, and [`REST`] last.
     pub topics: Vec<TopicFigures>,
@@ -137,7 +139,9 @@ pub enum Phase {
     Queue,
     /// From there until its response is ready. A fetch waits for records here.
     Handle,
-    /// Of a produce, and a part of `Handle`: until the batch is durable on the leader.
+    /// Of a produce, and a part of `Handle`: until the core that owns the partition has appended the batch.
+    Hop,
+    /// Of a produce, and a part of `Handle`: from there until the batch is durable on the leader.
     Flush,
     /// Of a produce, and a part of `Handle`: from there until a quorum has the batch.
     Replication,
@@ -174,6 +178,20 @@ pub struct DiskFigures {
     pub flushes: Latencies,
     /// For how long the oldest flush has run that has not ended yet.
     pub flush_running_seconds: f64,
+}
+
+/// The phases of one produce request, up to its commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowProduce {
+    pub node: i32,
+    /// The end of its interval.
+    pub at_ms: i64,
+    pub total_us: u64,
+    pub queue_us: u64,
+    pub hop_us: u64,
+    pub flush_us: u64,
+    pub replication_us: u64,
 }
 
 /// What clients have written and read on this node. So the sum over all nodes is that of the cluster.
@@ -290,6 +308,7 @@ impl Phase {
         match self {
             Self::Queue => "queue",
             Self::Handle => "handle",
+            Self::Hop => "hop",
             Self::Flush => "flush",
             Self::Replication => "replication",
             Self::Send => "send",

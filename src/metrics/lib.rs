@@ -15,7 +15,7 @@ pub use arrivals::Arrivals;
 pub use figures::{
     ClientFigures, ClusterFigures, CoreFigures, Count, Degraded, DiskFigures, Figures,
     GroupFigures, HOT_PARTITIONS_MAX, MoveFigures, NAMED_MAX, PartitionFigures, PeerFigures, Phase,
-    REST, RequestFigures, TopicFigures, TopicShare, Traffic,
+    REST, RequestFigures, SlowProduce, TopicFigures, TopicShare, Traffic,
 };
 pub use latencies::{Latencies, Recorder};
 pub use ranking::{Ranked, Ranking};

@@ -1,5 +1,6 @@
 //! What one node has measured in the last few seconds.
 
+use corelog_metrics::SlowProduce;
 use serde::{Deserialize, Serialize};
 
 /// The fields that say "derived" are filled in by [`crate::History`].
@@ -13,6 +14,8 @@ pub struct RecentFigures {
     pub out_bytes_per_second: u64,
     pub produce: Timing,
     pub phases: Phases,
+    /// The slowest first, and one per second at most.
+    pub slowest_produces: Vec<SlowProduce>,
     pub flush: Timing,
     /// Derived: the median flush while the disk was well, in microseconds.
     pub usual_flush_us: Option<u64>,
@@ -68,6 +71,7 @@ pub struct Timing {
 #[serde(default)]
 pub struct Phases {
     pub queue_us: u64,
+    pub hop_us: u64,
     pub flush_us: u64,
     pub replication_us: u64,
     pub send_us: u64,
@@ -127,6 +131,16 @@ pub struct Client {
     /// Of its produce requests.
     pub in_bytes_per_second: u64,
     pub out_bytes_per_second: u64,
+}
+
+/// So many slow requests are listed.
+const SLOWEST_MAX: usize = 3;
+
+pub(crate) fn slowest(all: impl Iterator<Item = SlowProduce>) -> Vec<SlowProduce> {
+    let mut all = Vec::from_iter(all);
+    all.sort_by_key(|one| std::cmp::Reverse(one.total_us));
+    all.truncate(SLOWEST_MAX);
+    all
 }
 
 impl Disk {

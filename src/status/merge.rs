@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::figures::{Client, Group, RecentFigures};
+use crate::figures::{Client, Group, RecentFigures, slowest};
 use crate::hint::Hint;
 use crate::history::{POINT_SECONDS, POINTS_MAX};
 use crate::outage::outages;
@@ -79,6 +79,7 @@ impl Status {
             self.phases = slowest.report.figures.phases;
             self.slowest_node = Some(slowest.node);
         }
+        self.slowest_produces = slowest(figures.iter().flat_map(|f| &f.slowest_produces).copied());
         self.add_topics(&figures);
         self.groups = groups(&figures);
         self.clients = clients(&figures);

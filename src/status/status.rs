@@ -1,5 +1,6 @@
 //! The whole cluster, as one node sees it.
 
+use corelog_metrics::SlowProduce;
 use serde::{Deserialize, Serialize};
 
 use crate::figures::{Client, Group, Phases, RecentFigures, Timing};
@@ -48,6 +49,8 @@ pub struct Status {
     pub produce: Timing,
     pub phases: Phases,
     pub slowest_node: Option<i32>,
+    /// Of all nodes, the slowest first.
+    pub slowest_produces: Vec<SlowProduce>,
     /// One per [`crate::POINT_SECONDS`], the oldest first.
     pub history: Vec<Point>,
     /// The busiest first. The counts include those that are not listed.

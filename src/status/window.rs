@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use corelog_metrics::{Figures, Latencies, Phase, REST};
+use corelog_metrics::{Figures, Latencies, Phase, REST, SlowProduce};
 
 use crate::figures::{
-    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad,
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad, slowest,
 };
 
 /// Each is about a second long.
@@ -35,10 +35,18 @@ impl Window {
             produce: self.produce(Phase::Total),
             phases: Phases {
                 queue_us: p99_us(Phase::Queue),
+                hop_us: p99_us(Phase::Hop),
                 flush_us: p99_us(Phase::Flush),
                 replication_us: p99_us(Phase::Replication),
                 send_us: p99_us(Phase::Send),
             },
+            slowest_produces: slowest(self.0.iter().filter_map(|f| {
+                Some(SlowProduce {
+                    node: f.node,
+                    at_ms: f.at_ms,
+                    ..f.slowest_produce?
+                })
+            })),
             flush: self.flush(latest.disk.flush_running_seconds),
             usual_flush_us: None,
             disk: Disk {

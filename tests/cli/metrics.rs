@@ -84,7 +84,15 @@ fn metrics_tell_what_clients_have_done() {
         of("client_produce_requests_total", "User:ANONYMOUS"),
         produces
     );
-    for phase in ["queue", "handle", "flush", "replication", "send", "total"] {
+    for phase in [
+        "queue",
+        "handle",
+        "hop",
+        "flush",
+        "replication",
+        "send",
+        "total",
+    ] {
         let labels = format!("api=\"Produce\",phase=\"{phase}\"");
         let count = value(&text, "request_duration_seconds_count", &labels);
         assert_eq!(count, Some(produces), "{phase}");

@@ -13,7 +13,7 @@ use super::testing::{Bench, NODE, TOPIC, check, member};
 use crate::Broker;
 use crate::api::{Acks, PartitionKey, ProducePart, ProduceRequest, Verified};
 use crate::metadata::Fresh;
-use crate::sample::{Degraded, SLICE_STEPS};
+use crate::sample::{Degraded, SLICE_STEPS, Timed};
 
 const STEP: Duration = Duration::from_millis(1);
 
@@ -58,7 +58,17 @@ async fn submit(bench: &Bench, key: PartitionKey) -> u64 {
             batch,
         }],
     };
-    drop(Broker(bench.here.clone()).submit_produce(request).await);
+    let began = bench.here.rt.now();
+    let timed = Box::new(Timed {
+        weight: 1,
+        read: began,
+        began,
+    });
+    drop(
+        Broker(bench.here.clone())
+            .submit_timed(request, Some(timed))
+            .await,
+    );
     bytes
 }
 

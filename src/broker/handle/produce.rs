@@ -12,6 +12,7 @@ use crate::core::{Core, route, spread};
 use crate::findings::{Finding, FindingKind, Subject};
 use crate::items::ProduceItem;
 use crate::message::{ProduceVisit, Reply, Request};
+use crate::sample::Timed;
 use crate::{Broker, Error, Outcomes};
 
 const TAKES_NO_WRITES: FindingKind = FindingKind::problem("takes_no_writes");
@@ -40,6 +41,15 @@ impl Broker {
     /// connection awaits this in order and the outcomes side by side. Not cancel-safe: a drop
     /// before it returns may have sent some of the batches.
     pub async fn submit_produce(&self, request: ProduceRequest) -> SubmittedProduce {
+        self.submit_timed(request, None).await
+    }
+
+    /// The same, and the owners of its partitions time a request that the listener has chosen.
+    pub async fn submit_timed(
+        &self,
+        request: ProduceRequest,
+        timed: Option<Box<Timed>>,
+    ) -> SubmittedProduce {
         let now = self.0.rt.now();
         let mut submitted = SubmittedProduce {
             here: Rc::clone(&self.0),
@@ -49,14 +59,16 @@ impl Broker {
             visits: SmallVec::new(),
         };
         let mut waiting = Vec::new();
-        submitted.plan(request, now, |submitted, core, places, visit| {
-            match self.0.admit(core) {
+        submitted.plan(
+            request,
+            (now, timed),
+            |submitted, core, places, visit| match self.0.admit(core) {
                 Some(admitted) => submitted
                     .visits
                     .push((places, self.0.send(admitted, Request::Produce(visit)))),
                 None => waiting.push((core, places, visit)),
-            }
-        });
+            },
+        );
         if !waiting.is_empty() {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
@@ -82,7 +94,7 @@ impl SubmittedProduce {
     fn plan(
         &mut self,
         request: ProduceRequest,
-        now: Monotonic,
+        (now, timed): (Monotonic, Option<Box<Timed>>),
         mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
     ) {
         let refusal = self.here.shard.with(|shard| {
@@ -93,6 +105,7 @@ impl SubmittedProduce {
         });
         let (acks, deadline) = (request.acks, self.deadline);
         let visit = |item| ProduceVisit {
+            timed: timed.clone(),
             acks,
             wait: now..deadline,
             items: SmallVec::from_buf([item]),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{IdMap, NodeId, Offset, TopicId};
+use corelog_base::{IdMap, Monotonic, NodeId, Offset, TopicId};
 use corelog_cluster::Image;
 use corelog_consensus::ElectionReason;
 use corelog_coordinator::Progress;
@@ -51,11 +51,25 @@ pub struct PeerLag {
     pub is_yielding: bool,
 }
 
-/// The way of one produced batch from its append to its commit.
+/// A produce request that its listener has chosen to time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Timed {
+    /// For how many it stands.
+    pub weight: u64,
+    pub read: Monotonic,
+    /// Its handler began.
+    pub began: Monotonic,
+}
+
+/// The way of a request's first batch from the socket to its commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommitTime {
     /// For how many it stands.
     pub weight: u64,
+    /// Behind earlier requests of its connection.
+    pub queue: Duration,
+    /// Until the core that owns its partition appended it.
+    pub hop: Duration,
     /// Until it was durable here, or committed without that.
     pub flush: Duration,
     /// The rest.

@@ -5,18 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 use corelog_base::{Entry, GroupId, IdMap, LogIndex, Monotonic};
 use corelog_consensus::ElectionReason;
 
-use super::data::{CommitTime, CoreSample};
-use super::sampler::Sampler;
+use super::data::{CommitTime, CoreSample, Timed};
 use crate::api::PartitionKey;
 
 /// So many batches are timed at once. Each append, flush and commit looks through them, so they are few.
 const PROBES_MAX: usize = 16;
-/// More times than the sampler chooses in an interval, unless nobody takes them.
+/// More times than the listeners choose in an interval, unless nobody takes them.
 const COMMITS_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(crate) struct Meter {
-    sampler: Sampler,
     /// The oldest first.
     probes: VecDeque<Probe>,
     commits: Vec<CommitTime>,
@@ -27,7 +25,7 @@ pub(crate) struct Meter {
 /// A batch that is timed.
 struct Probe {
     group: GroupId,
-    weight: u64,
+    timed: Timed,
     /// The last entry of its append, and when that was. None while it is only proposed.
     appended: Option<(LogIndex, Monotonic)>,
     flushed: Option<Monotonic>,
@@ -35,16 +33,13 @@ struct Probe {
 
 impl Meter {
     /// A produce request has come, with its first batch for this group.
-    pub(crate) fn produced(&mut self, group: GroupId) {
-        let Some(weight) = self.sampler.choose() else {
-            return;
-        };
+    pub(crate) fn produced(&mut self, group: GroupId, timed: Timed) {
         // A partition that commits nothing must not take all probes.
         let of_group = self.probes.iter().filter(|probe| probe.group == group);
         if self.probes.len() < PROBES_MAX && of_group.count() < PROBES_MAX / 4 {
             return self.probes.push_back(Probe {
                 group,
-                weight,
+                timed,
                 appended: None,
                 flushed: None,
             });
@@ -52,7 +47,7 @@ impl Meter {
         // The batch waits for what the last probe waits for. A later probe would count it as fast.
         let last = self.probes.iter().rposition(|probe| probe.group == group);
         let last = last.unwrap_or(self.probes.len() - 1);
-        self.probes[last].weight += weight;
+        self.probes[last].timed.weight += timed.weight;
     }
 
     pub(crate) fn appended(
@@ -103,7 +98,9 @@ impl Meter {
                 let now = now();
                 let flushed = probe.flushed.unwrap_or(now);
                 commits.push(CommitTime {
-                    weight: probe.weight,
+                    weight: probe.timed.weight,
+                    queue: probe.timed.began.since(probe.timed.read),
+                    hop: began.since(probe.timed.began),
                     flush: flushed.since(began),
                     replication: now.since(flushed),
                 });
@@ -127,7 +124,6 @@ impl Meter {
 
     /// Hands over what was counted, and makes room for as much again.
     pub(crate) fn take(&mut self) -> CoreSample {
-        self.sampler.restart();
         let commits = Vec::with_capacity(self.commits.len());
         let mut delivered = IdMap::default();
         delivered.reserve(self.delivered.len());
@@ -170,7 +166,13 @@ mod tests {
         };
         let (stalled, other) = (GroupId(1), GroupId(2));
         for (group, index) in (1..=100).map(|index| (stalled, index)).chain([(other, 1)]) {
-            meter.produced(group);
+            meter.produced(
+                group,
+                Timed {
+                    weight: 1,
+                    ..Timed::default()
+                },
+            );
             meter.appended(group, &[entry(index)], at(0));
             meter.end_turn();
         }

@@ -5,15 +5,15 @@
 
 mod data;
 mod meter;
-mod sampler;
+
 mod slices;
 pub(crate) mod survey;
 
 pub use corelog_consensus::ElectionReason;
 pub use corelog_coordinator::Progress;
 pub use data::{
-    ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample,
+    ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample, Timed,
 };
 pub(crate) use meter::Meter;
-pub use sampler::Sampler;
+
 pub use slices::{SLICE_STEPS, Slices};

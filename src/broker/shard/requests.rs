@@ -93,8 +93,8 @@ fn count<T>(items: &[T]) -> u32 {
 fn produce(shard: &mut Shard, to: ReplyTo, visit: ProduceVisit, fx: &mut Effects) {
     let id = shard.waiting.produces.open(to, count(&visit.items));
     shard.waiting.produces.limit(id, visit.wait);
-    if let Some(first) = visit.items.first() {
-        shard.meter.produced(first.group);
+    if let (Some(first), Some(timed)) = (visit.items.first(), visit.timed) {
+        shard.meter.produced(first.group, *timed);
     }
     for (index, item) in (0u32..).zip(visit.items) {
         let append = Append {

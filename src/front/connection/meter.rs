@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::Principal;
-use corelog_broker::sample::{Sampler, Slices};
+use corelog_broker::sample::Slices;
 use corelog_rt::{Runtime, Shared};
+
+use super::sampler::Sampler;
 
 /// So many clients a core keeps apart. Further ones are counted together.
 const CLIENTS_MAX: usize = 4096;

@@ -15,6 +15,7 @@ mod meter;
 mod options;
 mod places;
 mod pushes;
+mod sampler;
 mod service;
 mod session;
 mod stopwatch;

@@ -5,11 +5,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::Monotonic;
+use corelog_broker::sample::Timed;
 use corelog_rt::Credit;
 
 use super::frames::Framing;
-use super::meter::ApiId;
+
 use super::pushes::Pushes;
 use crate::quota::Admission;
 
@@ -20,16 +20,8 @@ pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) struct Frame {
     pub(crate) bytes: BytesMut,
     pub(crate) credit: Credit,
-    /// Of a request that was chosen to be timed, until it starts.
-    pub(super) timed: Option<Timed>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Timed {
-    pub(super) api: ApiId,
-    /// For how many requests it stands.
-    pub(super) weight: u64,
-    pub(super) read: Monotonic,
+    /// Of a request that was chosen to be timed. Boxed, for few are.
+    pub(crate) timed: Option<Box<Timed>>,
 }
 
 /// May a request start while earlier ones of its connection run?

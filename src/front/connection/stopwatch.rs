@@ -6,10 +6,11 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_broker::sample::Timed;
 use corelog_rt::{Runtime, Shared};
 
 use super::meter::{Account, ApiId, ClientCost, ClientName, Meter, RequestTime};
-use super::service::{Frame, Reply, Service, Started, Task, Timed};
+use super::service::{Frame, Reply, Service, Started, Task};
 use super::session::Session;
 
 /// The first so many requests of a connection are asked who sends them: a login and a greeting are over by then. Of the
@@ -70,10 +71,13 @@ impl Stopwatch {
     pub(super) fn read(&self, frame: &mut Frame) {
         self.state.with(|state| {
             let api = (state.labels.api)(&frame.bytes);
-            frame.timed = self.meter.request(api).map(|weight| Timed {
-                api,
-                weight,
-                read: self.rt.now(),
+            frame.timed = self.meter.request(api).map(|weight| {
+                let read = self.rt.now();
+                Box::new(Timed {
+                    weight,
+                    read,
+                    began: read,
+                })
             });
             state.requests += 1;
             if frame.timed.is_some() || state.requests <= FIRST_REQUESTS {
@@ -91,17 +95,19 @@ impl Stopwatch {
 
     /// [`Service::start`].
     pub(super) fn start(&self, service: &dyn Service, mut frame: Frame) -> Task<Started> {
-        let Some(timed) = frame.timed.take() else {
+        let Some(timed) = frame.timed.as_deref_mut() else {
             return service.start(frame);
         };
-        let (watch, began) = (self.clone(), self.rt.now());
+        timed.began = self.rt.now();
+        let (watch, timed) = (self.clone(), *timed);
+        let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
         let task = service.start(frame);
         Box::pin(async move {
             match watch.work(timed, task).await {
-                Started::Done(reply) => Started::Done(watch.ready(timed, began, reply)),
+                Started::Done(reply) => Started::Done(watch.ready(timed, api, reply)),
                 Started::Later(task) => Started::Later(Box::pin(async move {
                     let reply = watch.work(timed, task).await;
-                    watch.ready(timed, began, reply)
+                    watch.ready(timed, api, reply)
                 })),
             }
         })
@@ -146,13 +152,13 @@ impl Stopwatch {
         done
     }
 
-    fn ready(&self, timed: Timed, began: Monotonic, reply: Reply) -> Reply {
+    fn ready(&self, timed: Timed, api: ApiId, reply: Reply) -> Reply {
         let now = self.rt.now();
         let time = RequestTime {
-            api: timed.api,
+            api,
             weight: timed.weight,
-            queue: began.since(timed.read),
-            handle: now.since(began),
+            queue: timed.began.since(timed.read),
+            handle: now.since(timed.began),
             send: None,
         };
         match reply {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use corelog_broker::sample::Timed;
 use corelog_rt::Credit;
 use corelog_wire::kafka::{Encoder, Message, RequestHeader};
 
@@ -32,6 +33,7 @@ pub(super) struct Call {
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
     correlation_id: i32,
+    pub(super) timed: Option<Box<Timed>>,
     frame: BytesMut,
     body_at: usize,
     /// For the frame, as long as it is held.
@@ -53,6 +55,7 @@ impl Call {
             peer: session.peer(),
             session,
             correlation_id: header.correlation_id,
+            timed: frame.timed,
             frame: frame.bytes,
             body_at: header.body_at,
             credit: frame.credit,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use corelog_broker::sample::Timed;
 use corelog_rt::Credit;
 use corelog_wire::native::{Api, Header, Outbound, View};
 
@@ -45,6 +46,7 @@ pub(super) struct Call {
     pub(super) peer: SocketAddr,
     pub(super) session: Session,
     pub(super) header: Header,
+    pub(super) timed: Option<Box<Timed>>,
     frame: BytesMut,
     /// For the frame, as long as it is held.
     credit: Credit,
@@ -65,6 +67,7 @@ impl Call {
             peer: session.peer(),
             session,
             header,
+            timed: frame.timed,
             frame: frame.bytes,
             credit: frame.credit,
         })

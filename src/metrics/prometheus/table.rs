@@ -162,7 +162,7 @@ metrics! {
 
     Counter "api_requests_total" [api] "Requests of both protocols" Source::Lasting(requests);
     Counter "api_errors_total" [api, error] "Responses with an error, by their first one" Source::Lasting(errors);
-    Histogram "request_duration_seconds" [api, phase] "Time of requests: total, which is queue, handle and send; flush and replication are parts of a produce's handle"
+    Histogram "request_duration_seconds" [api, phase] "Time of requests: total, which is queue, handle and send; hop, flush and replication are parts of a produce's handle"
         Source::Lasting(durations);
     Counter "core_busy_seconds_total" [core] "Time in which a core has worked, and not waited or spun"
         Source::Lasting(busy);

@@ -111,6 +111,7 @@ impl Observer {
             cores,
             connections: self.connections,
             requests: requests::figures(&self.cores),
+            slowest_produce: requests::slowest_produce(&self.cores),
             disk: self.disk_figures(now),
             topics: traffic.topics,
             hot_partitions: traffic.hot,

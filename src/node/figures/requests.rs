@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_front::{ApiId, api_name, error_name};
-use corelog_metrics::{Count, Phase, Recorder, RequestFigures};
+use corelog_metrics::{Count, Phase, Recorder, RequestFigures, SlowProduce};
 
 use super::sampling::Interval;
 
@@ -44,6 +44,7 @@ pub(super) fn figures(cores: &[Interval]) -> Vec<RequestFigures> {
         if !core.broker.commits.is_empty() {
             let sum = sums.all.entry("Produce".to_owned()).or_default();
             for commit in &core.broker.commits {
+                sum.record(Phase::Hop, commit.hop, commit.weight);
                 sum.record(Phase::Flush, commit.flush, commit.weight);
                 sum.record(Phase::Replication, commit.replication, commit.weight);
             }
@@ -66,6 +67,23 @@ pub(super) fn figures(cores: &[Interval]) -> Vec<RequestFigures> {
         }
     });
     all.collect()
+}
+
+/// Without its node and its time, which the interval has.
+pub(super) fn slowest_produce(cores: &[Interval]) -> Option<SlowProduce> {
+    let all = cores.iter().flat_map(|core| &core.broker.commits);
+    let all = all.map(|one| [one.queue, one.hop, one.flush, one.replication]);
+    let slowest = all.max_by_key(|phases| phases.iter().sum::<Duration>())?;
+    let phases = slowest.map(|took| u64::try_from(took.as_micros()).unwrap_or(0));
+    let [queue_us, hop_us, flush_us, replication_us] = phases;
+    Some(SlowProduce {
+        total_us: phases.iter().sum(),
+        queue_us,
+        hop_us,
+        flush_us,
+        replication_us,
+        ..SlowProduce::default()
+    })
 }
 
 impl Sums {

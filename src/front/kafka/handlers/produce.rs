@@ -57,7 +57,7 @@ struct Pending {
 type TopicAnswer = (String, TopicId, SmallVec<[Answer; 1]>);
 
 /// Decodes, checks and submits. When the task ends, the batches have their place in the order.
-pub(in super::super) fn start(call: Call) -> Task<Started> {
+pub(in super::super) fn start(mut call: Call) -> Task<Started> {
     Box::pin(async move {
         let mut plan = Plan::default();
         if let Err(malformed) = plan.read(&call).await {
@@ -67,6 +67,7 @@ pub(in super::super) fn start(call: Call) -> Task<Started> {
             // Boxed, so that the future of any other request stays small.
             Box::pin(plan.verify(&call)).await;
         }
+        let timed = call.timed.take();
         let (caller, body, credit) = call.take_body();
         let (parts, recompressed) = plan.batches.split(body);
         let (acks, timeout) = match plan.acks {
@@ -76,11 +77,14 @@ pub(in super::super) fn start(call: Call) -> Task<Started> {
         let submitted = caller
             .context
             .broker
-            .submit_produce(ProduceRequest {
-                acks,
-                timeout,
-                parts,
-            })
+            .submit_timed(
+                ProduceRequest {
+                    acks,
+                    timeout,
+                    parts,
+                },
+                timed,
+            )
             .await;
         let pending = Pending {
             caller,

@@ -78,12 +78,13 @@ impl Version for V2 {
     }
 }
 
-pub(in super::super) fn start<V: Version>(call: Call) -> Task<Started> {
+pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
     Box::pin(async move {
         let mut plan = match Plan::of::<V>(&call).await {
             Ok(plan) => plan,
             Err(malformed) => return Started::Done(call.refuse(&malformed)),
         };
+        let timed = call.timed.take();
         let (caller, payload, credit) = call.take_payload();
         let (parts, recompressed) = plan.batches.split(payload);
         let request = ProduceRequest {
@@ -91,7 +92,7 @@ pub(in super::super) fn start<V: Version>(call: Call) -> Task<Started> {
             timeout: plan.timeout,
             parts,
         };
-        let submitted = caller.context.broker.submit_produce(request).await;
+        let submitted = caller.context.broker.submit_timed(request, timed).await;
         let answers = plan.answers;
         Started::Later(Box::pin(async move {
             let outcomes = submitted.outcomes().await;

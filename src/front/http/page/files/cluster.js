@@ -20,6 +20,7 @@ const LEADS = {
 };
 const PHASES = [
   ["queue", "waits behind earlier requests"],
+  ["hop", "checked, and taken to its core"],
   ["flush", "written and flushed"],
   ["replication", "waits for a quorum"],
   ["send", "answer sent"],
@@ -126,7 +127,11 @@ function phases(status) {
   const legend = PHASES.map(([phase, words]) =>
     el("span", el(`i.${phase}`), el(time(phase) === longest ? "b" : "span", `${words} ${micros(time(phase))}`)));
   const where = status.nodes.length > 1 ? ` on node ${status.slowest_node}, the slowest` : "";
-  return section("phases", title, `p99 of each step in the last 10 s${where}`, el("div.phases", bars), el("p.legend", legend));
+  const slowest = status.slowest_produces.length > 0 && table([
+    ["slowest requests", (one) => `node ${one.node}, ${seconds(Math.max(status.now_ms - one.at_ms, 0) / 1000)} ago`, "words"],
+    ...["total", "queue", "hop", "flush", "replication"].map((phase) => [phase, (one) => micros(one[`${phase}_us`])]),
+  ], status.slowest_produces);
+  return section("phases", title, `p99 of each step in the last 10 s${where}`, el("div.phases", bars), el("p.legend", legend), slowest);
 }
 
 function nodes(status) {

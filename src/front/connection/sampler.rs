@@ -6,7 +6,7 @@ const STRIDE_EVENTS: u64 = 1024;
 
 /// For events of one kind.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Sampler {
+pub(super) struct Sampler {
     /// In this interval.
     seen: u64,
     /// Since the last one that was chosen.
@@ -16,7 +16,7 @@ pub struct Sampler {
 impl Sampler {
     /// Counts an event. If it is to be measured, gives for how many events it stands.
     #[inline]
-    pub fn choose(&mut self) -> Option<u64> {
+    pub(super) fn choose(&mut self) -> Option<u64> {
         let stride = self.seen / STRIDE_EVENTS;
         self.seen += 1;
         self.passed += 1;
@@ -24,7 +24,7 @@ impl Sampler {
     }
 
     /// Begins the next interval, and gives the count of the last one.
-    pub fn restart(&mut self) -> u64 {
+    pub(super) fn restart(&mut self) -> u64 {
         std::mem::take(&mut self.seen)
     }
 }
