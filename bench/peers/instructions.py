@@ -21,7 +21,9 @@ PORTS_OF_A_NODE = 10
 WARM_UP_SECONDS = 3
 TRIES = 4
 # Partitions, records in a batch, connections, and requests in flight on each.
-LOADS = {"100kB": (6, 100, 6, 4), "16kB": (6, 16, 6, 4), "single": (6, 1, 12, 16), "spread": (100, 1, 48, 16)}
+LOADS = {"100kB": (6, 100, 6, 4), "16kB": (6, 16, 6, 4), "single": (6, 1, 12, 16), "spread": (100, 1, 48, 16), "tail": (1, 1, 1, 1)}
+# A consumer reads each record of this load at the end of the log.
+CONSUMED = "tail"
 # Valgrind counts `rep movsb` as one instruction per byte, so glibc shall copy and fill with vectors.
 VECTORS = f"GLIBC_TUNABLES=glibc.cpu.x86_rep_movsb_threshold={1 << 40}:glibc.cpu.x86_rep_stosb_threshold={1 << 40}"
 
@@ -83,7 +85,7 @@ def produce(options: Namespace, load: str, nodes: int, seconds: int) -> int | No
     out = os.path.join(options.build, "instructions-run")
     partitions, batch, connections, in_flight = LOADS[load]
     topic = ["--topic", load, "--partitions", str(partitions), "--replicas", str(nodes), "--size", str(SIZE)]
-    how = ["--mode", "produce", "--rate", "max", "--warmup", "0s", "--duration", f"{seconds}s"]
+    how = [*([] if load == CONSUMED else ["--mode", "produce"]), "--rate", "max", "--warmup", "0s", "--duration", f"{seconds}s"]
     how += ["--batch", str(batch), "--connections", str(connections), "--in-flight", str(in_flight)]
     command = [options.binary, "bench", "run", "--bootstrap", f"127.0.0.1:{options.port}", "--out", out, *topic, *how]
     if subprocess.run(command, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL).returncode:

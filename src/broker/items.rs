@@ -6,6 +6,9 @@ use corelog_record::BatchHeader;
 
 use crate::api::{EndMarker, Isolation, MarkerEpoch, OffsetQuery, Verified};
 
+/// A list that mostly has one item, which then needs no allocation.
+pub(crate) type Few<T> = smallvec::SmallVec<[T; 1]>;
+
 pub(crate) struct ProduceItem {
     pub(crate) group: GroupId,
     pub(crate) verified: Verified,

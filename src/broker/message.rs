@@ -22,7 +22,7 @@ use crate::api::{
     Verified,
 };
 use crate::items::{
-    EpochItem, FetchItem, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
+    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
 };
 use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
 use crate::report::Report;
@@ -159,7 +159,7 @@ impl Request {
                 isolation: Isolation::Uncommitted,
                 bytes_min: 0,
                 bytes_max,
-                items: vec![FetchItem {
+                items: smallvec::smallvec![FetchItem {
                     group,
                     offset,
                     leader_epoch: None,
@@ -263,7 +263,7 @@ pub(crate) struct ProduceVisit {
     pub(crate) acks: Acks,
     /// From when until when the producer waits for the answer.
     pub(crate) wait: std::ops::Range<Monotonic>,
-    pub(crate) items: smallvec::SmallVec<[ProduceItem; 1]>,
+    pub(crate) items: Few<ProduceItem>,
 }
 
 pub(crate) struct FetchVisit {
@@ -271,7 +271,7 @@ pub(crate) struct FetchVisit {
     pub(crate) isolation: Isolation,
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: u64,
-    pub(crate) items: Vec<FetchItem>,
+    pub(crate) items: Few<FetchItem>,
     /// If less than `bytes_min` is there now, and that is all that can be read.
     pub(crate) arm: Option<Arm>,
 }

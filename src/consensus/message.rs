@@ -295,6 +295,7 @@ impl PeerMessage {
         }
         let context = bytes.get_u32_le();
         m.context = take(&mut bytes, context)?;
+        m.entries = Vec::with_capacity((entries as usize).min(bytes.len() / ENTRY_BYTES)).into();
         let mut before = (m.index, m.log_term);
         for _ in 0..entries {
             let entry = decode_entry(&mut bytes)?;

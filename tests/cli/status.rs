@@ -245,3 +245,16 @@ fn a_key_is_found_in_whichever_partition_it_is() {
         2
     );
 }
+
+#[test]
+fn top_has_the_phases_of_the_slowest_requests() {
+    let (_nodes, _, brokers) = cluster(3);
+    until(&brokers, &["topic", "create", "slow", "-r", "3"]);
+    until_json(&brokers, &["top"], |status| {
+        // They are listed for ten seconds only.
+        assert_eq!(run(&brokers, &["produce", "slow"], "a\n").0, 0);
+        let micros = |phase| status["slowest_produces"][0][format!("{phase}_us")].as_u64();
+        let phases = ["queue", "hop", "flush", "replication"].map(micros);
+        micros("flush") > Some(0) && micros("total") == phases.into_iter().sum()
+    });
+}

@@ -1,5 +1,6 @@
 //! One core of the broker: it runs the steps of its shard, and asks other cores. Everything that it has lives on this core.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -56,7 +57,9 @@ pub(crate) struct Core {
     /// Work in flight: jobs, and requests from the listeners.
     pub(crate) gate: Gate,
     /// `effects::carry_out`. Effects start jobs and jobs run steps, so naming it here would make all of them one circle.
-    pub(super) carry_out: fn(&Rc<Self>, Effects),
+    pub(super) carry_out: fn(&Rc<Self>, &mut Effects),
+    /// Empty, with the capacity that earlier steps have needed. None during a step.
+    pub(super) effects: Cell<Option<Box<Effects>>>,
 }
 
 /// A request's place in the lane to another core. One for the own core needs none.
@@ -180,9 +183,10 @@ impl Core {
 
     /// One step of the shard, then its effects.
     pub(crate) fn run<O>(self: &Rc<Self>, step: impl FnOnce(&mut Shard, &mut Effects) -> O) -> O {
-        let mut effects = Effects::default();
+        let mut effects = self.effects.take().unwrap_or_default();
         let out = self.shard.with(|shard| shard.run(&mut effects, step));
-        (self.carry_out)(self, effects);
+        (self.carry_out)(self, &mut effects);
+        self.effects.set(Some(effects));
         out
     }
 

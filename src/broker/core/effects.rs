@@ -1,5 +1,6 @@
 //! Carries out the effects of a step, after the step has given the shard back.
 
+use std::mem::take;
 use std::rc::Rc;
 
 use super::core::Core;
@@ -8,52 +9,56 @@ use crate::effects::Effects;
 use crate::message::Message;
 use crate::shard::lifecycle::applied;
 
-pub(super) fn carry_out(here: &Rc<Core>, effects: Effects) {
-    let me = here.rt.core();
-    if let Some(why) = effects.fatal
+/// A list keeps room for so many effects.
+const KEPT_MAX: usize = 1024;
+
+/// Leaves them empty.
+pub(super) fn carry_out(here: &Rc<Core>, effects: &mut Effects) {
+    if let Some(why) = effects.fatal.take()
         && !here.stopping()
     {
         panic!("{why}");
     }
-    for (to, message) in effects.peers {
-        peers::send_raft(here, to, message);
-    }
-    for node in effects.nodes {
-        here.peers.know(&node);
-    }
+    drain(&mut effects.peers, |(to, message)| {
+        peers::send_raft(here, to, message)
+    });
+    drain(&mut effects.nodes, |node| here.peers.know(&node));
     if !effects.removed.is_empty() || !effects.deleted.is_empty() {
-        let (nodes, groups) = (effects.removed, effects.deleted);
+        let (nodes, groups) = (take(&mut effects.removed), take(&mut effects.deleted));
         here.shard.with(|shard| {
             shard.status_mut().forget(&nodes, &groups);
             shard.findings_mut().forget(&groups);
         });
     }
-    for update in effects.metadata {
-        here.post_to_others(|| Message::Metadata(update.clone()));
-    }
+    drain(&mut effects.metadata, |update| {
+        here.post_to_others(|| Message::Metadata(update.clone()))
+    });
     if !effects.leaders.is_empty() {
-        here.post_to_others(|| Message::Leaders(effects.leaders.clone()));
-        announce::tell_nodes(here, &effects.leaders);
-        let resigned = effects.resigned;
+        let (leaders, resigned) = (take(&mut effects.leaders), &effects.resigned);
+        here.post_to_others(|| Message::Leaders(leaders.clone()));
+        announce::tell_nodes(here, &leaders);
         if !resigned.is_empty() {
             here.post_to_others(|| Message::Resigned(here.node, resigned.clone()));
-            announce::tell_resigned(here, &resigned, &here.other_nodes());
+            announce::tell_resigned(here, resigned, &here.other_nodes());
         }
     }
-    for (to, version) in effects.applied {
-        if to == me {
-            here.run(|shard, fx| applied(shard, me, version, fx));
-        } else {
-            here.post(to, Message::MetadataApplied { version });
+    effects.resigned.clear();
+    drain(&mut effects.applied, |(to, version)| {
+        match to == here.rt.core() {
+            true => here.run(|shard, fx| applied(shard, to, version, fx)),
+            false => here.post(to, Message::MetadataApplied { version }),
         }
-    }
-    for (to, reply) in effects.replies {
-        here.deliver(to, reply);
-    }
-    for job in effects.jobs {
-        jobs::spawn(here, job);
-    }
-    if effects.flush {
+    });
+    drain(&mut effects.replies, |(to, reply)| here.deliver(to, reply));
+    drain(&mut effects.jobs, |job| jobs::spawn(here, job));
+    if take(&mut effects.flush) {
         here.proposals.notify();
+    }
+}
+
+fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
+    if !list.is_empty() {
+        list.drain(..).for_each(each);
+        list.shrink_to(KEPT_MAX);
     }
 }

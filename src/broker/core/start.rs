@@ -139,6 +139,7 @@ impl Opened {
             replication_turns: Turns::new(REPLICATION_TURNS),
             gate: Gate::new(),
             carry_out: effects::carry_out,
+            effects: Default::default(),
         });
         Ok(Opened {
             here,

@@ -10,7 +10,7 @@ use corelog_rt::local::Receiver;
 
 use crate::api::{FetchRequest, Fetched};
 use crate::core::{Core, route, spread};
-use crate::items::FetchItem;
+use crate::items::{FetchItem, Few};
 use crate::message::{Arm, FetchVisit, Message, Reply, ReplyTo, Request};
 use crate::{Broker, Error, Outcomes, Result};
 
@@ -34,8 +34,8 @@ impl Broker {
 /// One core's share of a fetch.
 struct Visit {
     core: CoreId,
-    parts: Vec<usize>,
-    items: Vec<FetchItem>,
+    parts: Few<usize>,
+    items: Few<FetchItem>,
     /// Where the core says that there is more, while it waits.
     armed: Option<(ReplyTo, Receiver<Reply>)>,
     /// It says so once this much has come.
@@ -50,7 +50,7 @@ struct Fetch {
     here: Rc<Core>,
     request: FetchRequest,
     outcomes: Vec<Option<Result<Fetched>>>,
-    visits: Vec<Visit>,
+    visits: Few<Visit>,
 }
 
 /// How much must come to one of so many cores before it says so. What all of them keep to themselves
@@ -65,15 +65,19 @@ fn share(missing: u64, cores: usize) -> u64 {
 
 impl Fetch {
     fn plan(here: Rc<Core>, request: FetchRequest) -> Self {
-        let mut outcomes = Vec::new();
-        let mut visits: Vec<Visit> = (0..here.cores)
-            .map(|core| Visit::new(CoreId(core)))
-            .collect();
+        let mut outcomes = Vec::with_capacity(request.parts.len());
+        let mut visits: Few<Visit> = Few::new();
         for (index, part) in request.parts.iter().enumerate() {
             match route(&here, part.key) {
                 Ok((group, core)) => {
                     outcomes.push(None);
-                    let visit = &mut visits[usize::from(core.0)];
+                    let at = visits
+                        .binary_search_by_key(&core.0, |visit| visit.core.0)
+                        .unwrap_or_else(|at| {
+                            visits.insert(at, Visit::new(core));
+                            at
+                        });
+                    let visit = &mut visits[at];
                     visit.parts.push(index);
                     visit.items.push(FetchItem {
                         group,
@@ -85,7 +89,7 @@ impl Fetch {
                 Err(error) => outcomes.push(Some(Err(error))),
             }
         }
-        visits.retain(|visit| !visit.items.is_empty());
+
         Self {
             here,
             request,
@@ -98,7 +102,7 @@ impl Fetch {
     async fn wait(&mut self) {
         let here = Rc::clone(&self.here);
         let mut deadline = pin!(here.rt.sleep(self.request.wait_max));
-        let mut due: Vec<usize> = (0..self.visits.len()).collect();
+        let mut due: Few<usize> = (0..self.visits.len()).collect();
         loop {
             let waits = !self.request.wait_max.is_zero() && !self.is_final();
             let arm_bytes = waits.then(|| share(self.missing(), self.visits.len()));
@@ -121,13 +125,15 @@ impl Fetch {
     async fn read_again(&mut self) {
         let visits = self.visits.iter().enumerate();
         let due = visits.filter(|(_, v)| v.is_let_go || v.armed.is_some() && v.armed_bytes > 1);
-        let due: Vec<usize> = due.map(|(index, _)| index).collect();
-        self.visit(&due, None).await;
+        let due: Few<usize> = due.map(|(index, _)| index).collect();
+        if !due.is_empty() {
+            self.visit(&due, None).await;
+        }
     }
 
     /// Asks the cores of these visits, all of them before the first answer is awaited.
     async fn visit(&mut self, due: &[usize], arm_bytes: Option<u64>) {
-        let mut asked = Vec::new();
+        let mut asked = Few::new();
         for index in due {
             self.disarm(*index);
             let armed = arm_bytes.map(|_| self.here.open_slot());
@@ -194,11 +200,11 @@ impl Fetch {
 
     /// The visits whose cores wait for more than their share of what is missing now, if what they all
     /// keep to themselves could be enough.
-    fn too_patient(&self) -> Vec<usize> {
+    fn too_patient(&self) -> Few<usize> {
         let missing = self.missing();
         let kept = self.visits.iter().map(|v| v.armed_bytes.saturating_sub(1));
         if kept.sum::<u64>() < missing {
-            return Vec::new();
+            return Few::new();
         }
         let share = share(missing, self.visits.len());
         let visits = self.visits.iter().enumerate();
@@ -285,8 +291,8 @@ impl Visit {
     fn new(core: CoreId) -> Self {
         Self {
             core,
-            parts: Vec::new(),
-            items: Vec::new(),
+            parts: Few::new(),
+            items: Few::new(),
             armed: None,
             armed_bytes: 0,
             bytes: 0,

@@ -4,7 +4,7 @@ use corelog_base::{GroupId, IdMap};
 
 use crate::api::Isolation;
 use crate::effects::Effects;
-use crate::items::FetchItem;
+use crate::items::{FetchItem, Few};
 use crate::message::{Arm, Reply, ReplyTo};
 use crate::replica::Replicas;
 
@@ -16,7 +16,7 @@ struct Wait {
     fire: ReplyTo,
     isolation: Isolation,
     missing: u64,
-    groups: Vec<GroupId>,
+    groups: Few<GroupId>,
 }
 
 impl Waits {
@@ -28,7 +28,7 @@ impl Waits {
         replicas: &mut Replicas,
     ) {
         let id = arm.fire.wait_id();
-        let mut groups = Vec::new();
+        let mut groups = Few::new();
         for item in items {
             if let Some(replica) = replicas.get_mut(&item.group) {
                 replica.readers().arm(id);
@@ -66,7 +66,7 @@ impl Waits {
         fx: &mut Effects,
     ) {
         let readers = replicas.get_mut(&at).map(|replica| replica.readers());
-        let armed: Vec<u64> = readers.map_or_else(Vec::new, |readers| readers.ids().collect());
+        let armed: Few<u64> = readers.map_or_else(Few::new, |readers| readers.ids().collect());
         for id in armed {
             let Some(wait) = self.0.get_mut(&id).filter(|w| w.isolation == isolation) else {
                 continue;

@@ -197,7 +197,7 @@ fn trim(shard: &mut Shard, to: ReplyTo, items: Vec<TrimItem>, fx: &mut Effects) 
 fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effects) {
     let mut left = visit.bytes_max;
     let mut found = 0;
-    let mut parts = Vec::new();
+    let mut parts = Vec::with_capacity(visit.items.len());
     for item in &visit.items {
         let share = Share {
             source: visit.source,
@@ -231,7 +231,7 @@ fn fetch(shard: &mut Shard, reply_to: ReplyTo, visit: FetchVisit, fx: &mut Effec
             source: visit.source,
             isolation: visit.isolation,
             bytes_max: visit.bytes_max,
-            items: visit.items,
+            items: visit.items.into_vec(),
             parts,
             armed,
         }));

@@ -4,6 +4,7 @@
 //! *finish* drives those that run beside each other; *stream* drives what sends without being asked
 //! each time; *write* sends what is finished, in order. Consecutive Produces overlap; any other
 //! request starts once the earlier ones have finished, but for those that concern streams.
+//! Each poll of the task polls the loops in this order, on which `lane.rs` relies.
 
 use std::future::{poll_fn, ready};
 use std::task::Poll;
@@ -14,6 +15,7 @@ use corelog_base::Monotonic;
 use corelog_rt::{Credit, Runtime, Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
+use smallvec::{SmallVec, smallvec};
 
 use super::door::Counters;
 use super::frames::{Ended, Frames};
@@ -304,12 +306,12 @@ impl Gathered {
 }
 
 /// Cuts parts into pieces of at most [`SEND_BYTES_MAX`], without a copy.
-fn pieces(parts: Vec<Bytes>) -> Vec<Vec<Bytes>> {
+fn pieces(parts: Vec<Bytes>) -> SmallVec<[Vec<Bytes>; 1]> {
     let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
     if total <= SEND_BYTES_MAX {
-        return vec![parts];
+        return smallvec![parts];
     }
-    let mut pieces = Vec::new();
+    let mut pieces = SmallVec::new();
     let mut piece = Vec::new();
     let mut room = SEND_BYTES_MAX as usize;
     for mut part in parts {

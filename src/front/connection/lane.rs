@@ -58,6 +58,8 @@ struct State {
     clock: Clock,
     /// The connection's task: all its loops are one task, so there is one to wake.
     waker: Option<Waker>,
+    /// A loop waits for a later one to make room.
+    is_held_up: bool,
 }
 
 /// What the sweep looks at.
@@ -119,15 +121,38 @@ impl Lane {
 
     /// Changes the state, then wakes the connection's task: any of its loops may go on.
     fn change<O>(&self, step: impl FnOnce(&mut State) -> O) -> O {
-        let (out, waker) = self.0.with(|state| (step(state), state.waker.take()));
+        let (out, waker) = self.0.with(|state| {
+            state.is_held_up = false;
+            (step(state), state.waker.take())
+        });
         if let Some(waker) = waker {
             waker.wake();
         }
         out
     }
 
+    /// The same for a loop that moves a request down. The next loop is polled after it anyway.
+    fn pass_on(&self, step: impl FnOnce(&mut State)) {
+        match self.0.with(|state| state.is_held_up) {
+            true => self.change(step),
+            false => self.0.with(step),
+        }
+    }
+
     /// Waits until `look` finds what it looks for. It is asked at every poll of the task.
     fn until<O>(&self, mut look: impl FnMut(&mut State) -> Option<O>) -> impl Future<Output = O> {
+        self.until_given(move |state| {
+            let found = look(state);
+            state.is_held_up |= found.is_none();
+            found
+        })
+    }
+
+    /// The same for what comes from an earlier loop, or from another task.
+    fn until_given<O>(
+        &self,
+        mut look: impl FnMut(&mut State) -> Option<O>,
+    ) -> impl Future<Output = O> {
         let state = self.0.clone();
         poll_fn(move |cx| {
             state.with(|state| match look(state) {
@@ -236,16 +261,17 @@ impl Lane {
     }
 
     pub(crate) fn push(&self, frame: Frame) {
-        self.change(|state| state.read.push_back(frame));
+        self.pass_on(|state| state.read.push_back(frame));
     }
 
     /// The next request, once responses have room. None when no more will come.
     pub(crate) fn next_request(&self) -> impl Future<Output = Option<Frame>> {
-        self.until(|state| {
+        self.until_given(|state| {
             debug_assert!(!state.taken);
             let is_full = state.finished_bytes >= FINISHED_BYTES_MAX
                 || state.own_finished_bytes >= OWN_FINISHED_BYTES_MAX;
             if is_full && state.end.is_none() {
+                state.is_held_up = true;
                 return None;
             }
             match state.read.pop_front() {
@@ -266,7 +292,7 @@ impl Lane {
 
     /// The request that was taken last now runs beside others.
     pub(crate) fn run(&self, task: Task<Reply>) {
-        self.change(|state| {
+        self.pass_on(|state| {
             state.taken = false;
             state.running_bytes += state.taken_bytes;
             state.running.push_back((state.taken_bytes, task));
@@ -275,7 +301,7 @@ impl Lane {
 
     /// The request that was taken last has its reply, and nothing before it runs.
     pub(crate) fn finish_taken(&self, reply: Reply) {
-        self.change(|state| {
+        self.pass_on(|state| {
             debug_assert!(state.running.is_empty() && !state.first_runs);
             state.taken = false;
             state.finish(reply);
@@ -290,14 +316,14 @@ impl Lane {
     /// Drives the requests that run beside each other. Never returns.
     pub(crate) async fn finish_running(&self) {
         loop {
-            let first = self.until(|state| {
+            let first = self.until_given(|state| {
                 let first = state.running.pop_front();
                 state.first_runs = first.is_some();
                 first
             });
             let (bytes, task) = first.await;
             let reply = task.await;
-            self.change(|state| {
+            self.pass_on(|state| {
                 state.running_bytes -= bytes;
                 state.first_runs = false;
                 state.finish(reply);
@@ -334,7 +360,7 @@ impl Lane {
 
     /// All that is finished, in order; at least one.
     pub(crate) fn outgoing(&self) -> impl Future<Output = Vec<Outgoing>> {
-        self.until(|state| {
+        self.until_given(|state| {
             if state.finished.is_empty() {
                 return None;
             }
@@ -346,7 +372,7 @@ impl Lane {
 
     /// What [`Lane::outgoing`] gave has left.
     pub(crate) fn sent(&self) {
-        self.change(|state| {
+        self.pass_on(|state| {
             state.finished_bytes -= std::mem::take(&mut state.sending_bytes);
             state.own_finished_bytes -= std::mem::take(&mut state.own_sending_bytes);
         });
@@ -365,7 +391,7 @@ impl Lane {
 
     /// Waits for the end.
     pub(crate) fn ended(&self) -> impl Future<Output = End> {
-        self.until(|state| state.end)
+        self.until_given(|state| state.end)
     }
 
     /// Waits until everything has been answered and sent, or the peer has gone.

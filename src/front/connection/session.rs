@@ -23,6 +23,7 @@ struct Inner {
     is_node: Cell<bool>,
     grants: RefCell<Grants>,
     hurry: Hurry,
+    is_at_end: Cell<bool>,
 }
 
 impl Session {
@@ -35,6 +36,7 @@ impl Session {
             is_node: Cell::new(false),
             grants: RefCell::default(),
             hurry: Hurry::default(),
+            is_at_end: Cell::new(false),
         }))
     }
 
@@ -58,6 +60,11 @@ impl Session {
 
     pub(crate) fn hurry(&self) -> &Hurry {
         &self.0.hurry
+    }
+
+    /// Its last fetch has found few records, and left none.
+    pub(crate) fn is_at_end(&self) -> &Cell<bool> {
+        &self.0.is_at_end
     }
 
     pub(crate) fn principal(&self) -> Principal {

@@ -10,6 +10,7 @@ use futures_lite::future::or;
 
 use super::elections::{lacks_leader, outlast};
 use super::rights::{Denied, Rights, WATCH_EVERY};
+use crate::connection::Session;
 
 /// The most that one response carries, whatever the client permits; less where memory is short.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
@@ -57,7 +58,7 @@ impl Read {
         wait_limit: Duration,
     ) -> (Outcomes<Fetched>, Option<Credit>) {
         if !rights.access.is_enforced() {
-            return self.run(memory, wait_limit).await;
+            return self.run_in(rights.session, memory, wait_limit).await;
         }
         // Boxed, so that the future of a node without ACLs doesn't grow.
         Box::pin(async {
@@ -70,7 +71,11 @@ impl Read {
                     rights.changed(watched).await;
                     None
                 };
-                let found = or(async { Some(self.run(memory, wait_limit).await) }, changed).await;
+                let found = or(
+                    async { Some(self.run_in(rights.session, memory, wait_limit).await) },
+                    changed,
+                )
+                .await;
                 match found.filter(|_| rights.revision() == revision) {
                     Some(found) => return found,
                     None => self.wait_max = Duration::ZERO,
@@ -78,6 +83,26 @@ impl Read {
             }
         })
         .await
+    }
+
+    /// A connection whose last read found little is at the end of its logs, so its next one waits at once.
+    async fn run_in(
+        &self,
+        session: &Session,
+        memory: &Memory<'_>,
+        wait_limit: Duration,
+    ) -> (Outcomes<Fetched>, Option<Credit>) {
+        let is_plain = !self.parts.is_empty()
+            && self.parts.iter().all(Result::is_ok)
+            && self.bytes_min <= OWN_BYTES;
+        let (found, credit) = match session.is_at_end().get() && is_plain {
+            true => self.follow(memory, wait_limit).await,
+            false => self.run(memory, wait_limit).await,
+        };
+        session
+            .is_at_end()
+            .set(bytes_of(&found) <= OWN_BYTES / 2 && !is_cut(&found));
+        (found, credit)
     }
 
     fn judge(&mut self, rights: &Rights<'_>) {
@@ -204,7 +229,11 @@ impl Read {
         allowance: &Allowance,
     ) -> Outcomes<Fetched> {
         let request = self.request(self.sound_parts(), wait_max, allowance.bytes);
-        let mut read = memory.broker.fetch(request).await.into_iter();
+        let read = memory.broker.fetch(request).await;
+        if read.len() == self.parts.len() {
+            return read;
+        }
+        let mut read = read.into_iter();
         let outcomes = self.parts.iter().map(|part| match part {
             Ok(_) => read.next().unwrap_or(Err(Error::Stopping)),
             Err(error) => Err(error.clone()),

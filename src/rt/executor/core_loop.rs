@@ -305,6 +305,8 @@ pub(super) struct Sleep<R: Reactor> {
     core: Rc<Core<R>>,
     deadline: Monotonic,
     number: u64,
+    /// The one that the timers have.
+    waker: Option<Waker>,
 }
 
 impl<R: Reactor> Sleep<R> {
@@ -313,6 +315,7 @@ impl<R: Reactor> Sleep<R> {
             core: Rc::clone(core),
             deadline: sys::monotonic() + duration,
             number: core.timers.number(),
+            waker: None,
         }
     }
 }
@@ -320,18 +323,27 @@ impl<R: Reactor> Sleep<R> {
 impl<R: Reactor> Future for Sleep<R> {
     type Output = ();
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if sys::monotonic() >= self.deadline {
             return Poll::Ready(());
         }
-        self.core.timers.set(self.deadline, self.number, cx);
+        if !self
+            .waker
+            .as_ref()
+            .is_some_and(|known| known.will_wake(cx.waker()))
+        {
+            self.core.timers.set(self.deadline, self.number, cx);
+            self.waker = Some(cx.waker().clone());
+        }
         Poll::Pending
     }
 }
 
 impl<R: Reactor> Drop for Sleep<R> {
     fn drop(&mut self) {
-        self.core.timers.clear(self.deadline, self.number);
+        if self.waker.is_some() {
+            self.core.timers.clear(self.deadline, self.number);
+        }
     }
 }
 

@@ -24,12 +24,10 @@ impl Timers {
     }
 
     pub(super) fn set(&self, deadline: Monotonic, number: u64, cx: &mut Context<'_>) {
-        let mut waiting = self.waiting.borrow_mut();
-        let old = match waiting.get(&(deadline, number)) {
-            Some(waker) if waker.will_wake(cx.waker()) => None,
-            _ => waiting.insert((deadline, number), cx.waker().clone()),
-        };
-        drop(waiting);
+        let old = self
+            .waiting
+            .borrow_mut()
+            .insert((deadline, number), cx.waker().clone());
         // Dropping a waker may run code that comes back here.
         drop(old);
     }

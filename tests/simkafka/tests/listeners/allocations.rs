@@ -1,12 +1,13 @@
-//! How often a small produce request allocates. The count includes the simulator's own share, and the client's.
+//! How often a small request allocates. The count includes the simulator's own share, and the client's.
 
 use bytes::Bytes;
+use corelog_base::TopicId;
 use corelog_fuzz::measure;
-use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode};
+use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode, FetchPartition, FetchRequest, FetchTopic};
 use corelog_wire::native::{Outbound, v2};
 
 use crate::fixtures::node::{Node, batch, check};
-use crate::fixtures::{kafka, native};
+use crate::fixtures::{kafka, native, trio};
 
 #[global_allocator]
 static ALLOCATOR: corelog_fuzz::Counting = corelog_fuzz::Counting;
@@ -15,15 +16,8 @@ const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 100;
 
 /// Compares two runs, so that the node's start doesn't count.
-fn check_per_request<F: Future<Output = ()> + 'static>(
-    produce: fn(Node, usize) -> F,
-    allocations_max: f64,
-) {
-    let count = |rounds| {
-        measure(|| check(move |node| produce(node, rounds)))
-            .1
-            .allocations as f64
-    };
+fn check_per_request(run: fn(usize), allocations_max: f64) {
+    let count = |rounds| measure(|| run(rounds)).1.allocations as f64;
     let (short, long) = (count(ROUNDS), count(2 * ROUNDS));
     let each = (long - short) / (ROUNDS * IN_FLIGHT) as f64;
     assert!(
@@ -36,25 +30,79 @@ fn pipelined(frame: &[Bytes]) -> Bytes {
     frame.concat().repeat(IN_FLIGHT).into()
 }
 
-#[test]
-fn a_kafka_request_allocates_little() {
-    async fn produce(node: Node, rounds: usize) {
-        let (topic, mut client) = (node.topic("t", &[]).await, node.client(0).await);
-        let mut encoder = Encoder::request(ApiKey::Produce, 9, 1, Some("test"));
-        kafka::produce_request("t", topic, 0, &batch(&["a"])).encode(9, &mut encoder);
-        let requests = pipelined(&encoder.finish().unwrap());
-        for _ in 0..rounds {
-            client.send_raw(vec![requests.clone()]).await;
-            for _ in 0..IN_FLIGHT {
-                // Behind the correlation id and its tags.
-                assert_eq!(
-                    kafka::produced(&client.frame().await.unwrap()[5..]).0,
-                    ErrorCode::NONE
-                );
-            }
+async fn produce(topic: TopicId, mut client: kafka::Client, rounds: usize) {
+    let mut encoder = Encoder::request(ApiKey::Produce, 9, 1, Some("test"));
+    kafka::produce_request("t", topic, 0, &batch(&["a"])).encode(9, &mut encoder);
+    let requests = pipelined(&encoder.finish().unwrap());
+    for _ in 0..rounds {
+        client.send_raw(vec![requests.clone()]).await;
+        for _ in 0..IN_FLIGHT {
+            // Behind the correlation id and its tags.
+            assert_eq!(
+                kafka::produced(&client.frame().await.unwrap()[5..]).0,
+                ErrorCode::NONE
+            );
         }
     }
-    check_per_request(produce, 15.0);
+}
+
+#[test]
+fn a_kafka_request_allocates_little() {
+    let run = |rounds| {
+        check(async move |node| {
+            produce(node.topic("t", &[]).await, node.client(0).await, rounds).await
+        })
+    };
+    check_per_request(run, 1.1);
+}
+
+#[test]
+fn two_followers_add_few_allocations() {
+    let run = |rounds| {
+        trio::check(async move |trio| {
+            produce(
+                trio.topic("t", &[0, 1, 2]).await,
+                trio.client(0).await,
+                rounds,
+            )
+            .await
+        })
+    };
+    check_per_request(run, 1.2);
+}
+
+/// Each fetch waits for its record. The count is of both requests, one at a time.
+#[test]
+fn a_consumer_at_the_end_allocates_little() {
+    async fn follow(node: Node, rounds: usize) {
+        node.topic("t", &[]).await;
+        let (mut producer, mut consumer, records) =
+            (node.client(0).await, node.client(0).await, batch(&["a"]));
+        for fetch_offset in 0..(rounds * IN_FLIGHT) as i64 {
+            let partitions = [FetchPartition {
+                fetch_offset,
+                partition_max_bytes: 1 << 20,
+                ..Default::default()
+            }];
+            let topics = [FetchTopic {
+                topic: "t",
+                partitions: partitions[..].into(),
+                ..Default::default()
+            }];
+            let request = FetchRequest {
+                max_wait_ms: 500,
+                min_bytes: 1,
+                max_bytes: 1 << 20,
+                topics: topics[..].into(),
+                ..Default::default()
+            };
+            consumer.send(11, &request).await;
+            assert_eq!(producer.produce("t", 0, &records).await.1, fetch_offset);
+            // Behind the base offset and the leader epoch, which the broker sets.
+            assert!(consumer.frame().await.unwrap().ends_with(&records[16..]));
+        }
+    }
+    check_per_request(|rounds| check(move |node| follow(node, rounds)), 1.3);
 }
 
 #[test]
@@ -75,5 +123,5 @@ fn a_native_request_allocates_little() {
             }
         }
     }
-    check_per_request(produce, 15.0);
+    check_per_request(|rounds| check(move |node| produce(node, rounds)), 1.4);
 }
