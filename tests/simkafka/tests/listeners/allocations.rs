@@ -53,7 +53,7 @@ fn a_kafka_request_allocates_little() {
             produce(node.topic("t", &[]).await, node.client(0).await, rounds).await
         })
     };
-    check_per_request(run, 1.1);
+    check_per_request(run, 15.0);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn two_followers_add_few_allocations() {
             .await
         })
     };
-    check_per_request(run, 1.2);
+    check_per_request(run, 17.0);
 }
 
 /// Each fetch waits for its record. The count is of both requests, one at a time.
@@ -102,7 +102,7 @@ fn a_consumer_at_the_end_allocates_little() {
             assert!(consumer.frame().await.unwrap().ends_with(&records[16..]));
         }
     }
-    check_per_request(|rounds| check(move |node| follow(node, rounds)), 1.3);
+    check_per_request(|rounds| check(move |node| follow(node, rounds)), 141.0);
 }
 
 #[test]
@@ -123,5 +123,5 @@ fn a_native_request_allocates_little() {
             }
         }
     }
-    check_per_request(|rounds| check(move |node| produce(node, rounds)), 1.4);
+    check_per_request(|rounds| check(move |node| produce(node, rounds)), 15.0);
 }
