@@ -4,7 +4,9 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use corelog_base::{GroupId, HardState, LeaderEpoch, LogIndex, NodeId, Offset, TimestampMs};
+use corelog_base::{
+    GroupId, HardState, LeaderEpoch, LogIndex, Monotonic, NodeId, Offset, TimestampMs,
+};
 use corelog_consensus::{LogSnapshot, StateLoss};
 use corelog_coordinator::shares::DeadLetters;
 use corelog_coordinator::transactions::Mark;
@@ -78,7 +80,8 @@ pub(crate) struct InstallSnapshotJob {
     pub(crate) beginning: LogSnapshot,
     /// Consensus has let go of the group, and the new log is about to take its place.
     pub(crate) is_detached: bool,
-    /// The leader's compacted segments that are here already.
+    pub(crate) began: Monotonic,
+    /// The leader's segments that are here already.
     pub(crate) copied: Vec<SegmentFile>,
 }
 

@@ -241,7 +241,7 @@ impl Consensus {
     /// the group leaves the machine until it is created again. Gives what it has voted for by now, and what is
     /// forgotten.
     ///
-    /// None if that log is of no use any more, because another leader may have been elected: the group stays as it
+    /// None if that log is of no use any more, because this one has gone on: the group stays as it
     /// is. `term` is that of the leader who has offered it.
     pub fn end(
         &mut self,

@@ -451,7 +451,7 @@ fn a_member_votes_until_its_new_log_is_there() {
     assert_eq!(said(&mut consensus, begins(8)), ["begins anew at 9"]);
     let none: [&str; 0] = [];
     assert_eq!(said(&mut consensus, begins(9)), none, "once at a time");
-    let offered = (Term(1), LogIndex(8));
+
     let vote = from_peer(MessageType::MsgRequestVote, 2, |m| {
         (m.index, m.log_term) = (9, 1);
         // Its leader has asked it to stand.
@@ -462,9 +462,13 @@ fn a_member_votes_until_its_new_log_is_there() {
         voted.iter().any(|out| out.starts_with("append state 2 12")),
         "{voted:?}"
     );
-    // The new leader's log may begin elsewhere.
+    // The old leader's node doesn't answer.
     let number = consensus.begins(GROUP).expect("it is awaited");
-    assert_eq!(consensus.end(GROUP, offered, Term(1)), None);
+    assert_eq!(
+        consensus.end(GROUP, (Term(0), LogIndex(8)), Term(0)),
+        None,
+        "a later leader has written"
+    );
     consensus.retry_snapshot(GROUP, number);
     assert_eq!(consensus.begins(GROUP), None);
     said(

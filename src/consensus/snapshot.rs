@@ -129,7 +129,8 @@ impl Engine {
         context.put_slice(&beginning.state);
         message.context = context.freeze();
         if let Some(peer) = self.members.get_mut(to) {
-            peer.begins = Some(message.index);
+            // It holds none of the sealed segments yet.
+            peer.begins = Some(message.index.min(self.node.store().start().0 - 1));
         }
         out.push(Out::Send {
             to: member.node,
@@ -166,13 +167,14 @@ impl Engine {
         });
     }
 
-    /// Whether this log is still to begin behind this entry, as a leader of this term has said.
+    /// Whether this log is still to begin behind this entry, as a leader of this term has said. A snapshot is of committed
+    /// entries, so it outlasts its leader, unless a later one has written here.
     pub(crate) fn still_needs_snapshot(
         &self,
         (term, index): (Term, LogIndex),
         term_before: Term,
     ) -> bool {
-        let is_of_now = self.node.raft.term == term.0 && !self.leads();
+        let is_of_now = self.node.raft.raft_log.last_term() <= term.0 && !self.leads();
         is_of_now && self.needs_snapshot(index.0, term_before.0)
     }
 

@@ -452,6 +452,7 @@ fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateL
             members: None,
         },
         is_detached: true,
+        began: Default::default(),
         copied: Vec::new(),
     };
     here.run(|_, fx| fx.inputs.push(In::Remove { group }));

@@ -32,12 +32,16 @@ const LATE_MAX: Duration = Duration::from_secs(1);
 /// Until it is asked again where it cannot be reached.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// How long a copy that has got somewhere waits for a node that leads no more: enough for a restart. Another leader has
+/// other files, so the copy would start over.
+const RETURN_MAX: Duration = Duration::from_secs(60);
+
 /// Why a snapshot was not installed.
 #[derive(Debug)]
 pub(super) enum Missed {
     /// Its partition has left this core, or this core stops.
     Gone,
-    /// Its leader's log begins elsewhere by now, or it has another leader.
+    /// Its leader's log begins elsewhere by now, or its node is gone and another one leads.
     Moved,
     /// Something was replaced while it was copied, or the leader's node cannot read it.
     Refused(String),
@@ -147,7 +151,11 @@ pub(super) async fn fetch(core: &impl Driver, job: &mut InstallSnapshotJob) -> R
         return Err(Missed::Moved);
     }
     // An earlier try may have come as far as a segment that the leader cannot read.
-    if job.copied.is_empty() || !below.starts_with(&job.copied) {
+    // Retention may have deleted the first ones there since.
+    let end = job.copied.last().map(|file| file.last.next_offset);
+    let mut done = below.partition_point(|file| Some(file.base_offset) < end);
+    if done == 0 || !job.copied.ends_with(&below[..done]) {
+        done = 0;
         job.copied.clear();
         core.log().begin_copy(group).await?;
     }
@@ -159,7 +167,7 @@ pub(super) async fn fetch(core: &impl Driver, job: &mut InstallSnapshotJob) -> R
             core.log().copy_aside(group, name, &data).await?;
         }
     }
-    for file in below.into_iter().skip(job.copied.len()) {
+    for file in below.into_iter().skip(done) {
         fetch_segment(core, job, file).await?;
         job.copied.push(file);
     }
@@ -201,7 +209,7 @@ async fn ask_data(
     }
 }
 
-/// Asks until there is an answer, or another leader. What the replica was told of aborted transactions names
+/// Asks until there is an answer, or another leader is the better source. What the replica was told of aborted transactions names
 /// files of this leader, and each replica has its own.
 async fn ask(
     core: &impl Driver,
@@ -209,6 +217,9 @@ async fn ask(
     part: SegmentPart,
 ) -> Result<SegmentPiece, Missed> {
     let (group, leader) = (job.group, job.leader);
+    let asked = core.rt().now();
+    // No longer than starting over would take.
+    let patience = asked.since(job.began).min(RETURN_MAX);
     loop {
         let (is_here, epoch) = core.repair(|cx| {
             let is_here = cx.view.replicas.contains_key(&group) && !is_over(&cx.view, job);
@@ -217,7 +228,8 @@ async fn ask(
         if !is_here || core.is_stopping() {
             return Err(Missed::Gone);
         }
-        if epoch > LeaderEpoch::of(job.hard_state.term) {
+        let is_deposed = epoch > LeaderEpoch::of(job.hard_state.term);
+        if is_deposed && (job.copied.is_empty() || core.rt().now().since(asked) > patience) {
             return Err(Missed::Moved);
         }
         match core.fetch_part(leader, group, part, ANSWER_MAX).await {
@@ -225,6 +237,8 @@ async fn ask(
             Some(Answer::Segment(_)) if core.repair(|cx| is_over(&cx.view, job)) => {
                 return Err(Missed::Gone);
             }
+            // Its node may still be starting.
+            Some(Answer::Segment(Err(_))) if is_deposed => core.rt().sleep(RETRY).await,
             Some(Answer::Segment(told)) => {
                 return told.map_err(|error| Missed::Refused(error.to_string()));
             }

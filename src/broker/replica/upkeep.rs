@@ -65,6 +65,8 @@ impl Upkeep {
     /// A read has found corruption in a segment. Reads of these offsets are refused; everything
     /// else goes on, as it does after a start, which does not read its segments.
     pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
+        // If it was trimmed already, the log start can pass it now.
+        self.start_held = true;
         // Each try of a client finds it again.
         if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
             && self.corrupt_ranges.insert(range.start, range.end).is_none()

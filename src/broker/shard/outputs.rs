@@ -165,6 +165,7 @@ fn take_repair_news(shard: &mut Shard, out: Out, fx: &mut Effects) {
                 forgot,
                 beginning,
                 is_detached: false,
+                began: shard.site.rt.now(),
                 copied: Vec::new(),
             };
             repair(shard, fx, |cx| snapshot::receive(cx, job));

@@ -2,16 +2,32 @@
 
 use corelog_base::{GroupId, LogIndex, LogStart, Offset};
 
+use crate::segment::map::SegmentMap;
 use crate::state::group::Group;
 use crate::{Entries, Error, Kind, Log, Position};
 
 impl Log {
     /// The start at which `offset` is the first that may be read. Its index is at most `upto`, because
     /// other replicas may need what follows. It is at or before the entry that holds the offset, as near as is known without reading from disk: exact in
-    /// memory, a mark of the newest segment, or the begin of an older one. None for an unknown
+    /// memory, a mark of the newest or a corrupt segment, or the begin of an older one. None for an unknown
     /// group or an offset outside of the log.
     pub fn start_at(&self, group: GroupId, offset: Offset, upto: LogIndex) -> Option<LogStart> {
-        self.with(|c| c.groups.get(&group)?.start_at(offset, upto))
+        self.with(|c| {
+            let state = c.groups.get(&group)?;
+            // New replicas are sent all from the start's index on, so it has to pass corrupt bytes that were trimmed.
+            let corrupt = state
+                .segments
+                .holding(offset)
+                .filter(|s| state.repair.corrupt.contains(&s.base_offset));
+            let map = corrupt
+                .and_then(|segment| c.cache.map(segment.id(group)))
+                .filter(|map| map.generation == 0);
+            state.start_at(
+                offset,
+                upto,
+                map.as_deref().or(state.segments.newest().map(|map| &**map)),
+            )
+        })
     }
 
     /// The log's start, and the offset before the entry at its index: with these another log may
@@ -41,7 +57,12 @@ impl Log {
 }
 
 impl Group {
-    fn start_at(&self, offset: Offset, upto: LogIndex) -> Option<LogStart> {
+    fn start_at(
+        &self,
+        offset: Offset,
+        upto: LogIndex,
+        map: Option<&SegmentMap>,
+    ) -> Option<LogStart> {
         let last = self.last();
         if offset < self.start.offset || offset > last.next_offset {
             return None;
@@ -49,7 +70,7 @@ impl Group {
         let index = if offset == last.next_offset {
             last.index.next()
         } else {
-            self.index_before(offset)
+            self.index_before(offset, map)
         };
         let index = index.min(upto);
         if index <= self.start.index {
@@ -72,7 +93,7 @@ impl Group {
     }
 
     /// An index at or before that of the entry with the record `offset`.
-    fn index_before(&self, offset: Offset) -> LogIndex {
+    fn index_before(&self, offset: Offset, map: Option<&SegmentMap>) -> LogIndex {
         let in_memory = self
             .tail
             .front()
@@ -84,7 +105,7 @@ impl Group {
                 .get(at)
                 .map_or(self.start.index, |t| t.entry.index);
         }
-        if let Some(map) = self.segments.newest()
+        if let Some(map) = map
             && map.base_offset <= offset
         {
             return map

@@ -55,9 +55,9 @@ impl SegmentFile {
 
 impl Group {
     /// Sealed segments with records that are still to be read. Compaction may merge those from the start's index on.
-    fn to_copy(&self) -> Vec<SegmentFile> {
-        let is_final =
-            |last: Position| self.config.compaction.is_none() || last.index < self.start.index;
+    fn to_copy(&self, id: GroupId) -> Vec<SegmentFile> {
+        let has_entries = self.may_copy_entries(id);
+        let is_final = |last: Position| has_entries || last.index < self.start.index;
         let files = self.segments.older().iter().filter_map(SegmentFile::of);
         files
             .filter(|file| is_final(file.last) && file.last.next_offset > self.start.offset)
@@ -72,6 +72,11 @@ impl Group {
         id != GroupId::METADATA
             && self.config.compaction.is_none()
             && self.corruption.is_empty()
+            && self
+                .repair
+                .corrupt
+                .iter()
+                .all(|base| self.segments.find(*base).is_none())
             && self.first_gap().is_none()
             && !self.has_lost_aside()
             && !self
@@ -131,7 +136,7 @@ impl Log {
         self.load_ends(group).await.ok()?;
         self.with(|c| {
             let state = c.group(group).ok().filter(|state| is_worth_it(state))?;
-            let last = state.to_copy().pop()?.last;
+            let last = state.to_copy(group).pop()?.last;
             let start = LogStart {
                 index: last.index.next(),
                 term_before: last.term,
@@ -149,7 +154,7 @@ impl Log {
         self.lend(group);
         self.load_ends(group).await?;
         self.check_tiling(group)?;
-        self.with(|c| c.group(group).map(Group::to_copy))
+        self.with(|c| c.group(group).map(|state| state.to_copy(group)))
     }
 
     /// What the other replica needs to know of a segment: for [`Log::copy_segment`].

@@ -81,6 +81,12 @@ impl Log {
             let Some(state) = state.filter(|state| state.corruption.is_empty()) else {
                 return false;
             };
+            state.repair.corrupt.extend(
+                state
+                    .segments
+                    .holding(corrupt.start)
+                    .map(|segment| segment.base_offset),
+            );
             let closes = state.segments.roll_if(|map| map.base_offset < corrupt.end);
             if closes {
                 c.ask(group);

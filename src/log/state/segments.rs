@@ -27,6 +27,8 @@ pub(crate) struct Reads {
 pub(crate) struct Repair {
     /// Offsets of which a start has found nothing, though their maps are there: nobody was told yet.
     pub missing: Vec<Range<Offset>>,
+    /// The segments in which no replica can repair something, by their base offsets.
+    pub corrupt: BTreeSet<Offset>,
     /// Names of files that were put aside, and were missing or corrupt when they were last read. At most all that the
     /// owner names.
     pub lost_aside: BTreeSet<Offset>,

@@ -10,5 +10,6 @@ mod offsets;
 mod replacing;
 mod restoring;
 mod rivals;
+mod sealed_segments;
 mod waits;
 mod world;
