@@ -121,9 +121,8 @@ impl Core {
         let Some((group, state)) = self.groups.find_mut(key) else {
             return false;
         };
-        let least = self
-            .options
-            .settle_bytes
+        let least = state
+            .settles_at(group, self.options.settle_bytes)
             .min(state.config.segment_bytes_max);
         let due = state.commit(group, index) >= least || state.is_bulk_blocked();
         if let Some(moved) = &mut self.moved_commits

@@ -17,6 +17,8 @@ use crate::Log;
 const SLICE_BYTES_MIN: usize = 64 << 10;
 /// The same beside producers, without a repair.
 const BUSY_SLICE_BYTES_MIN: usize = 1 << 20;
+/// Slices cost a copy and more writes, which pays only if more partitions than this settle at once.
+const UNSLICED_JOBS_MAX: usize = 3;
 
 /// Who uses the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -114,7 +116,9 @@ impl Core {
         let has_time = eighths < 6 && !self.journal.is_blocked() && !self.disk.is_closing();
         let bytes_min = match (users.producers, users.repair_in) {
             (true, true) => SLICE_BYTES_MIN,
-            (_, false) if !self.journal.is_quiet(now) => BUSY_SLICE_BYTES_MIN,
+            (_, false) if self.busy.len() > UNSLICED_JOBS_MAX && !self.journal.is_quiet(now) => {
+                BUSY_SLICE_BYTES_MIN
+            }
             _ => return None,
         };
         has_time.then(|| {

@@ -1,6 +1,6 @@
 //! Which groups are due to be settled, and in which order.
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Random};
 
 use super::core::Core;
 use super::group::Group;
@@ -14,6 +14,19 @@ const WAVES: usize = 8;
 
 /// While memory is short, the settler looks for such groups each time that 1/64 of the budget was filled.
 const LOOKS: u64 = 64;
+
+impl Group {
+    /// At how many bytes its next cycle is due. Partitions and replicas that get the same load would be due together, and
+    /// a producer would wait for all of them. So each cycle comes early, by up to a quarter.
+    pub(super) fn settles_at(&self, id: GroupId, bytes_max: u64) -> u64 {
+        // A cycle of placed batches writes no data.
+        if self.is_first_placed() {
+            return bytes_max;
+        }
+        let chance = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
+        bytes_max - bytes_max / 1024 * chance
+    }
+}
 
 impl Core {
     /// Puts a group into the queue, once. What goes around the journal comes first: much memory
