@@ -80,14 +80,17 @@ class Load:
             return self.end()
 
     def p99_ms(self) -> float:
+        return self.quantile_ms(0.99)
+
+    def quantile_ms(self, quantile: float) -> float:
         with open(os.path.join(self.out, "publish.hgrm")) as file:
-            return p99_of(file)
+            return quantile_of(file, quantile)
 
 
-def p99_of(lines: Iterable[str]) -> float:
+def quantile_of(lines: Iterable[str], quantile: float = 0.99) -> float:
     """Of a percentile distribution, however few samples it has."""
     rows = [line.split() for line in lines]
-    return next(float(row[0]) for row in rows if row and row[0][0].isdigit() and float(row[1]) >= 0.99)
+    return next(float(row[0]) for row in rows if row and row[0][0].isdigit() and float(row[1]) >= quantile)
 
 
 def errors(result: dict[str, Any]) -> int:

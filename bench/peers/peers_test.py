@@ -91,7 +91,7 @@ class Peers(unittest.TestCase):
 
     def test_a_percentile_is_read_of_few_samples(self):
         lines = ["       Value     Percentile\n", "\n", " 2.5 0.980000000000 98 50.00\n", " 7.5 0.990625 100 106.67\n"]
-        self.assertEqual(loads.p99_of([*lines, " 9.0 1.0 100\n", "#[Mean = 2]\n"]), 7.5)
+        self.assertEqual(loads.quantile_of([*lines, " 9.0 1.0 100\n", "#[Mean = 2]\n"]), 7.5)
 
     def test_percentiles_of_transactions_are_of_all_turns(self):
         hundred = list(range(1, 101))

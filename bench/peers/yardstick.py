@@ -30,7 +30,8 @@ Runs = Iterator[tuple[str, str, dict[str, float]]]
 ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
 THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
-SHORT = {"rounds": 1, "seconds": 3, "warm_up": 12, "parts": ["one"], "durabilities": ["flushed", "written"]}
+SMALL_SECONDS = 5
+SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 
 def arguments_of(load: str) -> tuple[int, list[str]]:
@@ -90,16 +91,19 @@ def one(options: Namespace) -> Runs:
             kafka = stack.enter_context(Cluster(KafkaNode, options, [2]))
             compile_java(kafka, options)
         for load in chosen(options, ONE_NODE):
-            for durability in options.durabilities:
+            # Long runs are for loads that fill Apache Kafka's page cache.
+            is_small = load.split(":")[1] == "1"
+            own = Namespace(**{**vars(options), "seconds": min(options.seconds, SMALL_SECONDS)}) if is_small else options
+            for durability in options.durabilities or ["flushed", "written", *["memory"] * is_small]:
                 for name, cluster in clusters.items():
-                    yield f"{name}, {durability}", load, measure(cluster, options, load, f"durability={DURABILITIES[durability]}")
+                    yield f"{name}, {durability}", load, measure(cluster, own, load, f"durability={DURABILITIES[durability]}")
             if options.alone:
                 continue
-            yield "Apache Kafka", load, measure(kafka, options, load)
+            yield "Apache Kafka", load, measure(kafka, own, load)
             if load == "1:1:50:16":
-                yield "Redis, flushed", load, redis(options)
+                yield "Redis, flushed", load, redis(own)
             if load == "1:1:1:1":
-                yield "flush + round trip", load, flush_and_round_trip(options)
+                yield "flush + round trip", load, flush_and_round_trip(own)
 
 
 def three(options: Namespace) -> Runs:
@@ -126,8 +130,9 @@ def retention(options: Namespace) -> Runs:
         def run(topic: str, load: str, rate: str) -> dict[str, float]:
             partitions, arguments = arguments_of(load)
             arguments += ["--mode", "produce", "--rate", rate, "--partitions", str(partitions), "--warmup", "3s"]
-            result = Load(cluster, options, topic, arguments, options.seconds).result()
-            return figures_of(checked(result) if rate == "max" else result)
+            running = Load(cluster, options, topic, arguments, options.seconds)
+            result = running.result()
+            return figures_of(checked(result)) if rate == "max" else figures_of(result) | {"p99.9": running.quantile_ms(0.999)}
 
         for _ in range(options.rounds):
             with deleting(cluster, 6) as topic:
@@ -158,7 +163,7 @@ def repair(options: Namespace) -> Runs:
 
 def counts(options: Namespace) -> Runs:
     cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("16 cores", 1, 16, "spread")]
-    for name, nodes, cores, load in cases:
+    for name, nodes, cores, load in [*cases, ("one node and a consumer", 1, 1, instructions.CONSUMED)]:
         own = Namespace(**{**vars(options), "loads": [load], "seconds": min(options.seconds, 5)})
         counted = instructions.per_record(own, nodes, cores)[load]
         yield name, ":".join(map(str, instructions.LOADS[load])), counted._asdict()
@@ -170,10 +175,10 @@ PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, 30, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one node in three minutes, for tuning")
+    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
-    parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, default=list(DURABILITIES))
+    parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
     parser.add_argument("--before", help="an older binary, which takes turns too")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of corelog's nodes")
