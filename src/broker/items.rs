@@ -1,13 +1,23 @@
 //! What is asked of one partition's replica, as requests carry it.
 
 use bytes::BytesMut;
-use corelog_base::{GroupId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId};
 use corelog_record::BatchHeader;
 
 use crate::api::{EndMarker, Isolation, MarkerEpoch, OffsetQuery, Verified};
 
 /// A list that mostly has one item, which then needs no allocation.
 pub(crate) type Few<T> = smallvec::SmallVec<[T; 1]>;
+
+/// A produce request that its listener has chosen to time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Timed {
+    /// For how many it stands.
+    pub weight: u64,
+    pub read: Monotonic,
+    /// Its handler began.
+    pub began: Monotonic,
+}
 
 pub(crate) struct ProduceItem {
     pub(crate) group: GroupId,

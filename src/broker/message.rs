@@ -22,7 +22,7 @@ use crate::api::{
     Verified,
 };
 use crate::items::{
-    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, TrimItem,
+    EpochItem, FetchItem, Few, MarkerItem, OffsetItem, ProduceItem, StandingItem, Timed, TrimItem,
 };
 use crate::remote::{Answer, Forwarded, Question, SegmentPart, SegmentPiece};
 use crate::report::Report;
@@ -259,7 +259,7 @@ pub(crate) struct CoordinateVisit {
 }
 
 pub(crate) struct ProduceVisit {
-    pub(crate) timed: Option<Box<crate::sample::Timed>>,
+    pub(crate) timed: Option<Box<Timed>>,
     pub(crate) acks: Acks,
     /// From when until when the producer waits for the answer.
     pub(crate) wait: std::ops::Range<Monotonic>,

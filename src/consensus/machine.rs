@@ -134,17 +134,15 @@ impl Consensus {
                 engine.fetched(from, entries);
                 Ok(())
             }),
-            In::Compact { group, start } => {
-                self.call(now, group, out, |engine, _| engine.compact(start));
-            }
-            In::Corrupt { .. }
+            In::Compact { .. }
+            | In::Corrupt { .. }
             | In::DiscardLog { .. }
             | In::PreferSnapshot { .. }
             | In::SendSnapshot { .. } => self.step_repair(now, input, out),
         }
     }
 
-    /// Something of a log is lost, here or at another member.
+    /// Something of a log is gone, here or at another member.
     fn step_repair(&mut self, now: Monotonic, input: In, out: &mut Vec<Out>) {
         match input {
             In::Corrupt { group, is_corrupt } => self.call(now, group, out, |engine, out| {
@@ -156,6 +154,9 @@ impl Consensus {
                 engine.prefers_snapshot = true;
                 Ok(())
             }),
+            In::Compact { group, start } => {
+                self.call(now, group, out, |engine, _| engine.compact(start));
+            }
             In::DiscardLog { group, why } => self.call(now, group, out, |engine, out| {
                 engine.discard_log(now, why, out);
                 Ok(())

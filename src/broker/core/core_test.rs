@@ -431,15 +431,12 @@ fn a_partition_that_is_written_anew_still_gets_its_copies() {
 
 /// Its log is to begin at offset 50, as node 2 says in term 3. Records from `offset` on are copied before.
 fn install_snapshot(here: &Rc<Core>, group: GroupId, offset: i64, forgot: StateLoss) {
+    let (term, vote, commit) = (Term(3), 0, LogIndex(8));
     let job = InstallSnapshotJob {
         group,
         number: 1,
         leader: NodeId(2),
-        hard_state: HardState {
-            term: Term(3),
-            vote: 0,
-            commit: LogIndex(8),
-        },
+        hard_state: HardState { term, vote, commit },
         forgot,
         beginning: LogSnapshot {
             start: LogStart {

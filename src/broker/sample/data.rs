@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{IdMap, Monotonic, NodeId, Offset, TopicId};
+use corelog_base::{IdMap, NodeId, Offset, TopicId};
 use corelog_cluster::Image;
 use corelog_consensus::ElectionReason;
 use corelog_coordinator::Progress;
@@ -49,16 +49,6 @@ pub struct PeerLag {
     pub time: Duration,
     /// The node gets what it lacks more slowly, for the sake of producers.
     pub is_yielding: bool,
-}
-
-/// A produce request that its listener has chosen to time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Timed {
-    /// For how many it stands.
-    pub weight: u64,
-    pub read: Monotonic,
-    /// Its handler began.
-    pub began: Monotonic,
 }
 
 /// The way of a request's first batch from the socket to its commit.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use corelog_base::{Entry, GroupId, IdMap, LogIndex, Monotonic};
 use corelog_consensus::ElectionReason;
 
-use super::data::{CommitTime, CoreSample, Timed};
+use super::data::{CommitTime, CoreSample};
 use crate::api::PartitionKey;
+use crate::items::Timed;
 
 /// So many batches are timed at once. Each append, flush and commit looks through them, so they are few.
 const PROBES_MAX: usize = 16;

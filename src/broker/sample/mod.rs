@@ -9,10 +9,11 @@ mod meter;
 mod slices;
 pub(crate) mod survey;
 
+pub use crate::items::Timed;
 pub use corelog_consensus::ElectionReason;
 pub use corelog_coordinator::Progress;
 pub use data::{
-    ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample, Timed,
+    ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample,
 };
 pub(crate) use meter::Meter;
 

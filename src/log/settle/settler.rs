@@ -158,7 +158,7 @@ async fn write_segment(
     if has_work && let Some(file) = open.take() {
         if file_bytes > 0 {
             buf.set_len((head.len() + file_bytes).next_multiple_of(block as usize));
-            (result, buf) = write_data(log, &file, buf, position).await;
+            (result, buf) = write_data(log, (cycle.group, &file), buf, position).await;
         }
         if result.is_ok() {
             result = if cycle.seals {

@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, timeout};
 
 use crate::Log;
@@ -13,17 +14,22 @@ use crate::codec::count;
 
 /// A write that hangs keeps its turn. After this time the others go on without one.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Between two cycles of a fast stream.
+const STREAM_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// As [`File::write`].
 pub(super) async fn write_data(
     log: &Log,
-    file: &File,
+    (group, file): (GroupId, &File),
     buf: AlignedBuf,
     position: u64,
 ) -> (io::Result<()>, AlignedBuf) {
+    let now = log.rt.now();
+    let before = log.with(|c| c.groups.get_mut(&group)?.cycled.replace(now));
+    let is_stream = before.is_some_and(|before| now.since(before) < STREAM_PAUSE_MAX);
     let mut done = 0;
     while done < buf.len() {
-        let (_turn, end) = match log.with(|c| c.slicing(log.rt.now())) {
+        let (_turn, end) = match log.with(|c| c.slicing(log.rt.now(), is_stream)) {
             Some((bytes, turn)) => match timeout(&log.rt, TURN_WAIT_MAX, turn.take(1)).await {
                 Ok(turn) => (Some(turn), buf.len().min(done + bytes)),
                 Err(_) => (None, buf.len()),

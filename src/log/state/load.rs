@@ -17,7 +17,7 @@ use crate::Log;
 const SLICE_BYTES_MIN: usize = 64 << 10;
 /// The same beside producers, without a repair.
 const BUSY_SLICE_BYTES_MIN: usize = 1 << 20;
-/// Slices cost a copy and more writes, which pays only if more partitions than this settle at once.
+/// Slices cost a copy and more writes, so fast streams do without, unless more partitions than this settle at once.
 const UNSLICED_JOBS_MAX: usize = 3;
 
 /// Who uses the disk.
@@ -110,13 +110,16 @@ impl Core {
     ///
     /// Slices are slower, so they double with each eighth of the memory that is used, and end at three quarters. Flushes
     /// then take longer, which slows the repair down before producers have to wait for memory.
-    pub(crate) fn slicing(&self, now: Monotonic) -> Option<(usize, Credits)> {
+    pub(crate) fn slicing(&self, now: Monotonic, is_stream: bool) -> Option<(usize, Credits)> {
         let users = self.claims.loads.users;
         let eighths = 8 * self.memory.unsettled_bytes / self.options.unsettled_bytes_max.max(1);
         let has_time = eighths < 6 && !self.journal.is_blocked() && !self.disk.is_closing();
         let bytes_min = match (users.producers, users.repair_in) {
             (true, true) => SLICE_BYTES_MIN,
-            (_, false) if self.busy.len() > UNSLICED_JOBS_MAX && !self.journal.is_quiet(now) => {
+            (_, false)
+                if (!is_stream || self.busy.len() > UNSLICED_JOBS_MAX)
+                    && !self.journal.is_quiet(now) =>
+            {
                 BUSY_SLICE_BYTES_MIN
             }
             _ => return None,
