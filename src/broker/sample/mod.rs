@@ -5,7 +5,6 @@
 
 mod data;
 mod meter;
-
 mod slices;
 pub(crate) mod survey;
 
@@ -16,5 +15,4 @@ pub use data::{
     ClusterSample, CommitTime, CoreSample, Degraded, GroupsSample, PeerLag, ReplicaSample,
 };
 pub(crate) use meter::Meter;
-
 pub use slices::{SLICE_STEPS, Slices};

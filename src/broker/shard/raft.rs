@@ -1,7 +1,7 @@
 //! The Raft engines of a core, with the buffers around them.
 
 use corelog_base::Monotonic;
-use corelog_consensus::{Consensus, In, Out};
+use corelog_consensus::{Consensus, Out};
 
 use crate::effects::Effects;
 
@@ -9,8 +9,6 @@ pub(super) struct Raft {
     pub(super) consensus: Consensus,
     /// When consensus wants to be asked again, if nothing happens before.
     due: Option<Monotonic>,
-    /// Empty between steps, and kept for its memory.
-    inputs: Vec<In>,
     /// What consensus has put out since the last turn of the flush loop.
     outs: Vec<Out>,
 }
@@ -20,14 +18,8 @@ impl Raft {
         Self {
             consensus,
             due: None,
-            inputs: Vec::new(),
             outs: Vec::new(),
         }
-    }
-
-    /// Lends the buffer for inputs to a step's effects, or takes it back.
-    pub(super) fn swap_inputs(&mut self, fx: &mut Effects) {
-        std::mem::swap(&mut fx.inputs, &mut self.inputs);
     }
 
     /// Gives consensus its inputs. Its outputs are taken when the flush loop runs, so that all inputs of a turn share one

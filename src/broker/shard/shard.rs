@@ -121,10 +121,8 @@ impl Shard {
         fx: &mut Effects,
         step: impl FnOnce(&mut Self, &mut Effects) -> O,
     ) -> O {
-        self.raft.swap_inputs(fx);
         let out = step(self, fx);
         self.raft.step(|| self.site.rt.now(), fx);
-        self.raft.swap_inputs(fx);
         out
     }
 

@@ -9,7 +9,6 @@ use corelog_broker::sample::Timed;
 use corelog_rt::Credit;
 
 use super::frames::Framing;
-
 use super::pushes::Pushes;
 use crate::quota::Admission;
 

@@ -14,7 +14,6 @@ use crate::segment::flights::FLIGHT_BYTES_MAX;
 use crate::segment::framing::{Framing, Unit};
 use crate::segment::map::{CHUNK_BYTES, Mark, SegmentMap};
 use crate::segment::map_file::read_map;
-
 use crate::{Error, Kind, Log};
 
 /// One segment, opened for reading.

@@ -4,7 +4,6 @@ use corelog_base::{LogIndex, Offset};
 
 use super::replay::Finished;
 use crate::journal::group_record::GroupRecord;
-
 use crate::{CorruptRange, Position, RestoredGroup};
 
 pub(crate) fn all_after(last: Position) -> CorruptRange {

@@ -17,7 +17,6 @@ use crate::read::segment_reader::Segment;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_codec::{MapRead, parse_map};
 use crate::segment::map_file::{put_in_place, read_map_file, write_beside};
-
 use crate::state::core::Core;
 use crate::state::holds::Hold;
 use crate::{Error, Kind, Log, ScrubOptions};

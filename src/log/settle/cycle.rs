@@ -14,7 +14,6 @@ use crate::journal::reference::{Place, Stored};
 use crate::segment::files::Folder;
 use crate::segment::framing::{Framing, is_bare};
 use crate::segment::map::{ChunkSum, KnownSum, SegmentMap};
-
 use crate::state::core::Core;
 use crate::state::group::Group;
 

@@ -66,11 +66,12 @@ pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
 
 async fn flush_unsure(log: &Log, group: GroupId) -> Result<(), Error> {
     let found = log.with(|c| {
-        let state = c.groups.get(&group).filter(|g| g.segments.is_unsure())?;
+        let state = c.groups.get(&group)?;
+        let sure = state.segments.flushed_upto()?;
         let map = state.segments.newest().cloned()?;
         let folder = state.segments.folder();
         Some(Unsure {
-            sure: state.segments.flushed_upto()?,
+            sure,
             segment: folder.segment_of(&map),
             map_path: folder.map(map.base_offset),
             map,

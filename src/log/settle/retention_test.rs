@@ -79,7 +79,7 @@ impl Records {
             let _ = group.push(batch(at, *time));
         }
         let last = group.last().index;
-        let _ = group.commit(GROUP, last);
+        group.commit(GROUP, last);
         group
     }
 

@@ -121,10 +121,8 @@ impl Core {
         let Some((group, state)) = self.groups.find_mut(key) else {
             return false;
         };
-        let least = state
-            .settles_at(group, self.options.settle_bytes)
-            .min(state.config.segment_bytes_max);
-        let due = state.commit(group, index) >= least || state.is_bulk_blocked();
+        state.commit(group, index);
+        let due = state.has_cycle(group, self.options.settle_bytes) || state.is_bulk_blocked();
         if let Some(moved) = &mut self.moved_commits
             && !std::mem::replace(&mut state.journaled.has_commit_moved, true)
         {

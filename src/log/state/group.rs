@@ -296,8 +296,8 @@ impl Group {
         removed
     }
 
-    /// Moves the committed index; returns the bytes that may be settled now.
-    pub(crate) fn commit(&mut self, group: GroupId, index: LogIndex) -> u64 {
+    /// Moves the committed index.
+    pub(crate) fn commit(&mut self, group: GroupId, index: LogIndex) {
         let index = index.min(self.last().index);
         if index > self.committed {
             let framing = Framing::of(group);
@@ -314,7 +314,6 @@ impl Group {
             }
             self.committed = index;
         }
-        self.settleable_bytes
     }
 
     /// After a settle: returns the memory that went from unsettled to cached.

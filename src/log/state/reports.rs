@@ -61,8 +61,8 @@ impl Log {
     /// False once it was trimmed away: what a read of it says does not count.
     pub(crate) fn has_segment(&self, group: GroupId, base_offset: Offset) -> bool {
         self.with(|c| {
-            let list = c.groups.get(&group).map(|g| g.segments.list());
-            list.is_some_and(|l| l.iter().any(|s| s.base_offset == base_offset))
+            let state = c.groups.get(&group);
+            state.is_some_and(|state| state.segments.find(base_offset).is_some())
         })
     }
 

@@ -7,7 +7,6 @@ use corelog_base::{LogIndex, Offset, Term};
 
 use super::group::Group;
 use super::loan::Loan;
-
 use crate::TermStart;
 use crate::segment::meta::SegmentMeta;
 

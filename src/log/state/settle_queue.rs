@@ -16,15 +16,14 @@ const WAVES: usize = 8;
 const LOOKS: u64 = 64;
 
 impl Group {
-    /// At how many bytes its next cycle is due. Partitions and replicas that get the same load would be due together, and
+    /// Whether enough is committed for a cycle. Partitions and replicas that get the same load would be due together, and
     /// a producer would wait for all of them. So each cycle comes early, by up to a quarter.
-    pub(super) fn settles_at(&self, id: GroupId, bytes_max: u64) -> u64 {
-        // A cycle of placed batches writes no data.
-        if self.is_first_placed() {
-            return bytes_max;
-        }
+    pub(super) fn has_cycle(&self, id: GroupId, bytes_max: u64) -> bool {
         let chance = Random::new(id.0 << 32 ^ self.journaled.record_sequence).next_u64() >> 56;
-        bytes_max - bytes_max / 1024 * chance
+        let early = bytes_max - bytes_max / 1024 * chance;
+        // A cycle of placed batches writes no data, and need not come early.
+        self.settleable_bytes >= bytes_max.min(self.config.segment_bytes_max)
+            || self.settleable_bytes >= early && !self.is_first_placed()
     }
 }
 
