@@ -7,7 +7,7 @@ use corelog_base::{LogIndex, Offset, TimestampMs};
 use corelog_log::{Event, Kind, Log, Options, Read, ScrubOptions, salvage, verify};
 use corelog_rt::Runtime;
 
-use crate::common::{GROUP, in_folder};
+use crate::common::{GROUP, in_folder, poll_pause};
 use crate::compact::{RECORDS, compact, entry, open, open_with, options, write_from, written};
 use crate::mend::segments;
 
@@ -170,7 +170,7 @@ fn a_trim_passes_a_segment_without_a_map() {
         );
         assert_eq!(log.offset_at_start(GROUP).await.unwrap().1, found[1].0);
         while found[0].1.exists() {
-            rt.sleep(std::time::Duration::from_millis(1)).await;
+            poll_pause(&rt).await;
         }
         log.close().await.unwrap();
     });

@@ -34,7 +34,10 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 fn all_entries_are_read_and_nothing_is_written() {
     in_folder(|rt, path| async move {
         let log = first(&rt, &path).await;
-        write(&log, 1..=150, SIZE).await;
+        write(&log, 1..=149, SIZE).await;
+        // Not committed, so no cycle settles it.
+        log.append(GROUP, vec![entry(150, SIZE)], None).unwrap();
+        assert!(log.flush().await);
         log.close().await.unwrap();
         let before = files(&path);
         let (groups, log) = peek(&rt, &path).await;
