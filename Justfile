@@ -119,7 +119,7 @@ coordinate ADDRESS="127.0.0.1:9092" WHAT="classic" *ARGUMENTS:
     cargo run --release -p corelog-client --example coordinate -- {{ADDRESS}} {{WHAT}} {{ARGUMENTS}}
 
 # Rates, latencies and costs beside Apache Kafka, Redis and fio. With --page FILE, the marked tables in it are replaced.
-# For tuning, in two minutes: just yardstick --short
+# For tuning, in a few minutes: just yardstick --short
 yardstick *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
 

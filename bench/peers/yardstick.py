@@ -30,7 +30,6 @@ Runs = Iterator[tuple[str, str, dict[str, float]]]
 ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
 THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
-SMALL_SECONDS = 5
 SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 
@@ -93,7 +92,7 @@ def one(options: Namespace) -> Runs:
         for load in chosen(options, ONE_NODE):
             # Long runs are for loads that fill Apache Kafka's page cache.
             is_small = load.split(":")[1] == "1"
-            own = Namespace(**{**vars(options), "seconds": min(options.seconds, SMALL_SECONDS)}) if is_small else options
+            own = Namespace(**{**vars(options), "seconds": min(options.seconds, yardstick_report.SMALL_SECONDS)}) if is_small else options
             for durability in options.durabilities or ["flushed", "written", *["memory"] * is_small]:
                 for name, cluster in clusters.items():
                     yield f"{name}, {durability}", load, measure(cluster, own, load, f"durability={DURABILITIES[durability]}")
@@ -175,7 +174,7 @@ PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, 30, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning")
+    parser.add_argument("--short", action="store_true", help="one node in a few minutes, for tuning")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")

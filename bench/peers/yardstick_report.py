@@ -11,6 +11,8 @@ Cell = tuple[str, str, str]
 
 FLUSHED, WRITTEN, KAFKA = "corelog, flushed", "corelog, written", "Apache Kafka"
 TAIL = "1000:16:12, half rate"
+# The part `one` runs its loads of single records no longer.
+SMALL_SECONDS = 5
 COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "bytes": "bytes written per byte",
     "cpu": "CPU per record, µs", "instructions": "instructions per record", "allocations": "allocations per record",
@@ -130,5 +132,6 @@ def rewrite(page: str, part: str, runs: list[Run], seconds: float) -> None:
     method = f"Medians of {count} rounds" if count > 1 else "One run"
     pieces[1] = f"{method}{'' if part in ('repair', 'counts') else f' of {seconds} s'}.\n\n{tables(part, runs)}\n"
     if part == "one":
+        pieces[1] += f"Loads of single records run for {min(seconds, SMALL_SECONDS)} s.\n\n"
         path.with_name("one-node.svg").write_text(plot(runs))
     path.write_text(mark.join(pieces))
