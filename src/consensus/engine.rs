@@ -329,7 +329,8 @@ impl Engine {
                 if !is_late {
                     self.quiesce_if_asked(now, leader.asks_to_quiesce, out);
                 }
-                self.discard_if_held(out);
+                let by_quorum = leader.held_without_receiver().filter(|_| !is_late);
+                self.discard_if_held(by_quorum, out);
                 self.answer_heartbeats(out);
             }
             _ => self.see(*message.raft),
@@ -369,6 +370,10 @@ impl Engine {
     /// # Errors
     /// If the log does not reach to the new start, or what lies before it was not applied.
     pub(crate) fn compact(&mut self, start: LogStart) -> Result<(), String> {
+        // The engine of a corrupt log knows none of its entries.
+        if self.lost_state.forgot == StateLoss::Everything && start.index > self.applied.next() {
+            return Ok(());
+        }
         if start.index > self.applied.next() {
             let applied = self.applied;
             return Err(format!("a log start at {}, after {applied}", start.index));
@@ -428,6 +433,9 @@ impl Engine {
                 leader.asks_to_quiesce = is_heartbeat && self.asks_to_quiesce();
                 leader.held = self.members.held;
                 let last = LogIndex(self.node.raft.raft_log.last_index());
+                if is_heartbeat && self.members.is_corrupt(raft.to) {
+                    leader.recover_upto = self.members.held_by_sound_quorum(&self.node);
+                }
                 if let Some(peer) = self.members.get_mut(raft.to) {
                     peer.told = peer.told.max(raft.commit);
                     peer.lost_state.tell(leader, last);

@@ -334,6 +334,22 @@ impl Members {
         LogIndex(waited_for.map(holds).min().unwrap_or(u64::MAX))
     }
 
+    /// The last entry that a quorum holds durably, of voters that are not corrupt and have lost nothing.
+    pub(crate) fn held_by_sound_quorum(&self, node: &RawNode<Store>) -> LogIndex {
+        let held = |id| {
+            let sound = self
+                .get(id)
+                .filter(|peer| peer.lost_state.is_intact() && !self.is_corrupt(id));
+            sound.map_or(0, |peer| matched(node, peer))
+        };
+        let by_quorum = |index: &u64| {
+            self.configuration()
+                .has_quorum(|voter| held(voter.id) >= *index)
+        };
+        let all = self.all.iter().map(|peer| held(peer.member.id));
+        LogIndex(all.filter(by_quorum).max().unwrap_or(0))
+    }
+
     /// The last entry that so many voters hold durably, or all if they are fewer.
     pub(crate) fn held_by(&self, node: &RawNode<Store>, count: usize) -> LogIndex {
         let voters = self.all.iter().filter(|peer| peer.is_voter);

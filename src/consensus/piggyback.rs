@@ -34,7 +34,16 @@ pub(crate) struct FromLeader {
     /// doesn't trust it yet.
     pub(crate) known_life: u64,
     /// Such a receiver has recovered once it holds the log up to here.
+    ///
+    /// For a corrupt receiver that has lost nothing, see [`FromLeader::held_without_receiver`].
     pub(crate) recover_upto: LogIndex,
+}
+
+impl FromLeader {
+    /// In a heartbeat for a corrupt member: a quorum of sound voters holds the log up to here. Older leaders say 0.
+    pub(crate) fn held_without_receiver(&self) -> Option<LogIndex> {
+        (self.known_life == 0).then_some(self.recover_upto)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

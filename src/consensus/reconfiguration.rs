@@ -161,6 +161,9 @@ impl Engine {
         if self.alone.is_some() {
             return self.end_alone();
         }
+        self.late_since = self
+            .late_since
+            .filter(|_| self.leads() && self.opening.is_none());
         let raft = &self.node.raft;
         let is_busy = raft.has_pending_conf() || raft.lead_transferee.is_some();
         if !self.leads() || self.opening.is_some() || is_busy || self.said != Some(self.said_now())

@@ -233,6 +233,7 @@ impl World {
             "replace" | "lost" | "wipe" | "forgets" | "loses" => self.harm(words[0], at, number(2)),
             // Nothing can make the log of this member whole.
             "damaged" => self.forget(at),
+            "corrupt" => self.corrupt(at),
             "campaign" => self.step(at, vec![In::Campaign { group }]),
             "propose" => self.propose(at, number(2) as usize),
             "transfer" => self.step(
@@ -292,6 +293,11 @@ impl World {
     fn replace(&mut self, at: usize) {
         self.nodes[at].up = false;
         self.nodes[at].disk.replace();
+    }
+
+    fn corrupt(&mut self, at: usize) {
+        let (group, is_corrupt) = (GROUP, true);
+        self.step(at, vec![In::Corrupt { group, is_corrupt }]);
     }
 
     fn forget(&mut self, at: usize) {

@@ -40,7 +40,7 @@ impl Discard {
 }
 
 impl Engine {
-    /// This log cannot be repaired. It is discarded once all other members hold what it has acknowledged.
+    /// This log cannot be repaired. It is discarded once all other members, or a quorum of sound ones, hold what it has acknowledged.
     pub(crate) fn discard_log(&mut self, now: Monotonic, why: String, out: &mut Vec<Out>) {
         if self.leads() || self.lost_state.forgot != StateLoss::Nothing {
             return;
@@ -51,12 +51,16 @@ impl Engine {
             ticks: DISCARD_TICKS,
             why,
         });
-        self.discard_if_held(out);
+        self.discard_if_held(None, out);
     }
 
-    /// Gives this log up if its leader has said that all members hold what is in it.
-    pub(crate) fn discard_if_held(&mut self, out: &mut Vec<Out>) {
-        let held = self.members.held.0;
+    /// Gives this log up if its leader has said that enough members hold what is in it.
+    pub(crate) fn discard_if_held(&mut self, by_quorum: Option<LogIndex>, out: &mut Vec<Out>) {
+        let held = self
+            .members
+            .held
+            .0
+            .max(by_quorum.map_or(0, |index| index.0));
         let discard = &mut self.lost_state.discard;
         if let Some(discard) = discard.take_if(|discard| discard.last <= held) {
             self.note_lost_state(StateLoss::Everything, discard.why, out);

@@ -82,6 +82,10 @@ impl Broker {
     /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core
     /// reserves, so most calls wait for nothing; an id is given once, ever.
     pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
+        // The client may take the id to the other cluster, whose partitions would drop its batches as repeated ones.
+        if let Some(why) = super::produce::write_refusal(&self.0) {
+            return Err(crate::Error::ReadOnly(why));
+        }
         loop {
             if let Some(id) = self.0.producer_ids.with(|ids| ids.next()) {
                 return Ok((id, ProducerEpoch(0)));

@@ -79,6 +79,9 @@ impl Broker {
         limit: Duration,
     ) -> Result<Answer> {
         let here = &self.0;
+        if !request.only_reads() && super::produce::write_refusal(here).is_some() {
+            return Err(Error::Unavailable);
+        }
         let (group, core) = route(here, partition).map_err(|error| refusal(&error))?;
         if let Some(question) = from_leader(group, &request)
             && let Some(leader) = led_elsewhere(here, partition)

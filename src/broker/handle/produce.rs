@@ -31,7 +31,7 @@ pub struct SubmittedProduce {
 type Places = SmallVec<[usize; 2]>;
 
 impl Broker {
-    /// This core refuses all batches of its clients while there is a reason. They and the cluster's health are told why.
+    /// This core refuses batches, commits and producer ids while there is a reason. They and the cluster's health are told why.
     pub fn refuse_writes(&self, why: Option<Finding>) {
         self.put_finding(TAKES_NO_WRITES, Subject::Node, why);
     }
@@ -89,6 +89,16 @@ impl Broker {
     }
 }
 
+/// See [`Broker::refuse_writes`].
+pub(super) fn write_refusal(core: &Core) -> Option<String> {
+    core.shard.with(|shard| {
+        shard
+            .findings_mut()
+            .why(TAKES_NO_WRITES, Subject::Node)
+            .map(str::to_owned)
+    })
+}
+
 impl SubmittedProduce {
     /// Makes one visit for each core that owns some of the parts.
     fn plan(
@@ -97,12 +107,7 @@ impl SubmittedProduce {
         (now, timed): (Monotonic, Option<Box<Timed>>),
         mut send: impl FnMut(&mut Self, CoreId, Places, ProduceVisit),
     ) {
-        let refusal = self.here.shard.with(|shard| {
-            shard
-                .findings_mut()
-                .why(TAKES_NO_WRITES, Subject::Node)
-                .map(str::to_owned)
-        });
+        let refusal = write_refusal(&self.here);
         let (acks, deadline) = (request.acks, self.deadline);
         let visit = |item| ProduceVisit {
             timed: timed.clone(),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use corelog_base::NodeId;
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, LEVELS};
 
+use super::reassignments::METADATA_BEHIND;
 use super::{Answers, controller};
 use crate::findings::{Finding, FindingKind, Findings, Subject, Summary};
 use crate::view::View;
@@ -15,6 +16,8 @@ const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 const NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 const SHARED_RACK: FindingKind = FindingKind::warning("shared_rack");
+
+const NO_ELECTION: FindingKind = FindingKind::warning("no_election");
 
 const FINALIZE: &str = "corelog cluster upgrade finalize";
 
@@ -30,6 +33,12 @@ pub(crate) fn find(view: &View<'_>, answers: &Answers<'_>, silent: &[NodeId]) ->
     }
     let level = not_finalized(image).map(|why| Finding::new(why).with_command(FINALIZE));
     found.put(NOT_FINALIZED, Subject::Cluster, level);
+    found.put(
+        METADATA_BEHIND,
+        Subject::Cluster,
+        controller::unheard(view, answers).map(Finding::new),
+    );
+    no_election(answers, &mut found);
     two_replicas(image, &mut found);
     shared_racks(image, &mut found);
     let reported = found.report(view.node, image);
@@ -105,6 +114,17 @@ fn shared_addresses(image: &Image, kind: FindingKind) -> Option<Finding> {
          with an advertised address of its own",
         listed(nodes)
     )))
+}
+
+/// Whatever the cause is, the command says what each replica has, and changes nothing while an election is possible.
+fn no_election(answers: &Answers<'_>, found: &mut Findings) {
+    let why = "the partition is offline although all its nodes answer. If this lasts and no other finding explains it, \
+               its replicas can't elect a leader";
+    let partitions = answers.image.topics().flat_map(|topic| topic.partitions());
+    for partition in partitions.filter(|partition| answers.is_unled(partition)) {
+        let finding = Finding::new(why).with_command("corelog cluster recover");
+        found.set(NO_ELECTION, Subject::Group(partition.group), finding);
+    }
 }
 
 fn two_replicas(image: &Image, found: &mut Findings) {

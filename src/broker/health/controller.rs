@@ -63,3 +63,12 @@ pub(super) fn trouble(
     );
     Some((QUORUM_LOST, why))
 }
+
+/// The controller answers this node, and doesn't send it the metadata. A controller writes an entry when its term starts.
+pub(super) fn unheard(view: &View<'_>, answers: &Answers<'_>) -> Option<String> {
+    let led = answers.led(GroupId::METADATA)?;
+    let (term, _) = view.consensus.last(GroupId::METADATA)?;
+    (u64::try_from(led.epoch.0) != Ok(term.0)).then(|| format!(
+"node {} has no metadata of the present controller. If this lasts although all nodes reach each other, the \
+             controller quorum was restored from backups that don't know it: keep all data directories, {RECOVER}", view.node))
+}

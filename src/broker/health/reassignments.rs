@@ -6,7 +6,7 @@ use crate::view::View;
 
 const STUCK: FindingKind = FindingKind::problem("reassignment_stuck");
 
-const METADATA_BEHIND: FindingKind = FindingKind::warning("metadata_behind");
+pub(super) const METADATA_BEHIND: FindingKind = FindingKind::warning("metadata_behind");
 const CANCEL: &str = "corelog cluster moves --cancel {topic}:{partition}";
 
 pub(super) fn find(view: &View<'_>, found: &mut Findings) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::{Endpoint, Image, core_of};
+use corelog_cluster::{Endpoint, Image, Partition, core_of};
 
 use crate::api::Leadership;
 use crate::findings::{Finding, FindingKind, Findings, Severity, Subject, Summary};
@@ -84,6 +84,14 @@ impl<'a> Answers<'a> {
 
     pub(super) fn led(&self, group: GroupId) -> Option<&'a Led> {
         self.leaders.get(&group).map(|(_, led)| *led)
+    }
+
+    /// Whether nobody leads a partition although each node with a replica has answered.
+    pub(super) fn is_unled(&self, partition: &Partition) -> bool {
+        self.led(partition.group).is_none()
+            && partition
+                .members()
+                .all(|member| self.reports.contains_key(&member.node))
     }
 
     /// Whether a node is said to lead a group, and has not claimed it. Leadership may have moved between two reports.

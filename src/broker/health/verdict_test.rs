@@ -99,6 +99,21 @@ fn any_one_node_of_a_healthy_cluster_may_stop() {
 }
 
 #[test]
+fn a_partition_is_unled_only_if_all_its_nodes_have_answered() {
+    let is_unled = |cluster: &Cluster| {
+        let partition = &cluster.image.topics().next().unwrap().partitions()[0];
+        Answers::new(&cluster.image, &ClusterStatus::default(), &cluster.reports)
+            .is_unled(partition)
+    };
+    let mut cluster = cluster(3, "1");
+    assert!(!is_unled(&cluster));
+    cluster.report(1).led.clear();
+    assert!(is_unled(&cluster));
+    cluster.reports.remove(&NodeId(2));
+    assert!(!is_unled(&cluster));
+}
+
+#[test]
 fn a_broken_link_between_two_other_nodes_counts_on_any_core() {
     for (core, address, harmed) in [(0, "n3:9292", "controller"), (1, "n3:9293", "orders-0")] {
         let mut cluster = cluster(3, "1");

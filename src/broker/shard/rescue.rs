@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use corelog_base::{GroupId, Offset, Term};
-use corelog_consensus::{In, StateLoss, TargetConfiguration};
+use corelog_consensus::{In, Spec, StateLoss, TargetConfiguration};
 use corelog_coordinator::Kind;
 use corelog_log::RestoredGroup;
 
@@ -116,7 +116,15 @@ pub(crate) fn restart_empty(shard: &mut Shard, id: GroupId, term: Term, fx: &mut
     let found = empty_log(id, key, term);
     let known = (Some(&found), StateLoss::Nothing);
     let wish = wish_for(shard, &placed, placed.me.id);
-    shard.start_engine(placed.spec(), wish, known, fx);
+    // After a recovery, the metadata names the former voters until the partition has its replicas again.
+    let spec = match placed.survives() {
+        true => Spec {
+            voters: vec![placed.me],
+            ..placed.spec()
+        },
+        false => placed.spec(),
+    };
+    shard.start_engine(spec, wish, known, fx);
 }
 
 /// The log has all that it shall have, and others may get it.

@@ -51,7 +51,7 @@ pub fn plan_file(image: &Image, report: &FileReport) -> Vec<Record> {
     files.insert(report.node, file);
     let settings = match (image.cluster_settings(), before) {
         (None, _) => first_settings(image, &files),
-        (Some(held), Some(before)) => edit(held, before, &mut files),
+        (Some(held), Some(before)) => edit(image, held, before, &mut files),
         (Some(_), None) => Vec::new(),
     };
     let changed = files.into_values();
@@ -121,8 +121,10 @@ fn for_all_brokers<'a>(
 }
 
 /// A member has reported again. `files` has what it says now.
-fn edit(held: &Configs, before: &NodeFile, files: &mut Files) -> Vec<Record> {
+fn edit(image: &Image, held: &Configs, before: &NodeFile, files: &mut Files) -> Vec<Record> {
     let mut next = held.clone();
+    let mut members = image.voters().iter().chain(image.learners());
+    let have_all_reported = members.all(|member| files.contains_key(&member.node));
     for shared in SHARED {
         let file = files.get_mut(&before.node).expect("it has just reported");
         let is_edited = shared.part(&file.values) != shared.part(&before.values);
@@ -134,7 +136,14 @@ fn edit(held: &Configs, before: &NodeFile, files: &mut Files) -> Vec<Record> {
         if !is_edited && !file.proposes.contains(shared.name) {
             continue;
         }
-        if let Some(part) = agreed(shared, files) {
+        // The file of a member that has not reported may name the value that holds.
+        let keeps_no_less = |part: &Configs| {
+            let [old, new] = [held, part].map(|file| shared.value(&image.file_layers(file)));
+            shared.keeping_most([old, new.clone()].into_iter()) == Some(new)
+        };
+        if let Some(part) =
+            agreed(shared, files).filter(|part| have_all_reported || keeps_no_less(part))
+        {
             next.retain(|name, _| !shared.has(name));
             next.extend(part);
             for file in files.values_mut() {

@@ -211,3 +211,16 @@ fn nothing_is_recorded_while_there_is_a_way_back() {
     assert_eq!((image.cluster_settings(), image.files().count()), (None, 0));
     assert!(image.knows_own_file());
 }
+
+#[test]
+fn while_a_member_has_not_reported_only_an_edit_that_keeps_more_holds() {
+    let mut image = formed(&[&[(MS, "50")]]);
+    let _ = image.apply(&Record::Learners(vec![crate::testing::voter(1)]));
+    start(&mut image, 0, &[(MS, "90")]);
+    assert_eq!(retention(&image), Some(90));
+    start(&mut image, 0, &[(MS, "9")]);
+    assert_eq!(retention(&image), Some(90));
+    join(&mut image, 1, &[]);
+    start(&mut image, 0, &[(MS, "9")]);
+    assert_eq!(retention(&image), Some(9));
+}

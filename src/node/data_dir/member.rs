@@ -8,6 +8,7 @@
 //! id of a cluster. Version 5 has `"tls"`, the stage of TLS between nodes.
 //! Earlier programs don't know what that means, so they must not read it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -150,6 +151,22 @@ impl Member {
         let (learners, voters) = numbered.partition(|member| member.is_learner);
         self.voters = peers(voters);
         self.learners = peers(learners);
+        self.without_twins()
+    }
+
+    /// A restored node may give a replica id a second time, and lists of both histories may meet. This node keeps its id.
+    /// Otherwise the first member does, until the metadata decides.
+    fn without_twins(mut self) -> Self {
+        let me = self.incarnation;
+        let own = self.learners.iter().filter(|peer| peer.incarnation == me);
+        let mut ids: BTreeSet<u64> = self
+            .voters
+            .iter()
+            .chain(own)
+            .map(|peer| peer.replica.id)
+            .collect();
+        self.learners
+            .retain(|peer| peer.incarnation == me || ids.insert(peer.replica.id));
         self
     }
 
@@ -207,7 +224,7 @@ impl Member {
         };
         let met = founded.members.iter().filter(is_new).cloned().collect();
         self.learners.extend(peers(met));
-        self
+        self.without_twins()
     }
 
     /// All members of the cluster, this one among them.

@@ -112,3 +112,28 @@ fn a_member_knows_who_has_come_and_gone() {
     let left = left.update_from(&member_list(vec![me, other]), None);
     assert_eq!(left.learners[0].incarnation, 22);
 }
+
+#[test]
+fn a_replica_id_that_two_histories_gave_stays_with_this_node() {
+    let blank = Member::new();
+    let me = MemberInfo {
+        replica: 12,
+        ..introduced(3, "c:1", blank.incarnation, true)
+    };
+    let members = vec![
+        introduced(1, "a:1", 1, false),
+        introduced(2, "b:1", 2, true),
+        me,
+    ];
+    let view = ClusterView {
+        cluster: [7; 16],
+        members,
+        next_replica: 13,
+    };
+    let joined = blank.of(&view);
+    assert_eq!(
+        Vec::from_iter(joined.all().map(|peer| &*peer.name)),
+        ["a:1", "c:1"]
+    );
+    assert_eq!(joined.clone().meet(&view), joined);
+}

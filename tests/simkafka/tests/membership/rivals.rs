@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use corelog_base::CoreId;
-use corelog_simkafka::{DIR, on};
+use corelog_base::{CoreId, Offset};
+use corelog_client::TopicFilter;
+use corelog_simkafka::{DIR, Partition, on};
 
 use crate::waits::finding;
 use crate::world::{Node, World};
@@ -59,6 +60,32 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     let a = &founders[0];
     a.create("t", 2, 2);
     a.produce("t", 0, 1);
+    let gives_id = |node: &Node| {
+        let asked = node.connect().unwrap();
+        node.wait_for(asked.init_producer_id())
+            .flatten()
+            .unwrap()
+            .told
+            .is_ok()
+    };
+    assert!(gives_id(a));
+    let partition = Partition {
+        name: "t",
+        topic: a
+            .run(async |client| client.metadata(TopicFilter::All).await)
+            .topics["t"]
+            .id,
+        index: 0,
+    };
+    let commits = |node: &Node| {
+        let asked = node.connect().unwrap();
+        node.wait_for(asked.commit_offset("g", partition, Offset(1)))
+            .flatten()
+            .unwrap()
+            .told
+            .is_ok()
+    };
+    a.until(|| founders.iter().any(commits).then_some(()));
     later[0].join(&join);
     founders
         .iter()
@@ -74,6 +101,7 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     restart();
     world.sim.run_for(Duration::from_secs(40));
     assert!(!a.send("t", 0, 1) && !a.send("t", 1, 1));
+    assert!(!founders.iter().any(|node| gives_id(node) || commits(node)));
     assert_eq!(a.consume("t", 0), 1);
     let command = finding(a, "takes_no_writes").command.unwrap();
     let rival = command

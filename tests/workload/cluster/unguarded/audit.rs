@@ -138,12 +138,18 @@ pub(super) fn destroy(scene: &Scene, machine: &Node, harm: impl FnOnce()) {
 }
 
 /// The operator stores the disk of a removed node elsewhere. That meets the claims of records that only have to be kept.
+/// Among those is the residual: "a file that is lost on the target of a move may be noticed only after the move has ended".
 pub(super) fn archive(scene: &Scene, machine: &Node) {
     scene.tell(format!("keep the disk of {}", machine.id));
     let holdings = Holdings::of(scene, machine);
     scene.ledger.with(|ledger| {
         for id in 0..ledger.records.len() as RecordId {
-            if holdings.has(id) && ledger.claim(id) == Claim::Kept {
+            let partition = ledger.of(ledger.records[id as usize].topic);
+            let is_lost_on_target = partition
+                .assignment
+                .target
+                .is_subset(&partition.quorum.corrupt);
+            if holdings.has(id) && (is_lost_on_target || ledger.claim(id) == Claim::Kept) {
                 ledger.weaken(id, Claim::Nothing);
             }
         }

@@ -144,6 +144,11 @@ impl Unnoticed {
         let goes_on = !self.is_past && self.excuse(scene);
         self.is_past = !goes_on;
         let goes_on = goes_on || self.is_beside_its_cluster(scene);
+        // A fork's metadata is given up, and with it the nodes that it has let in.
+        if goes_on && self.has_grown && scene.node(self.node).is_serving() {
+            let joining = scene.nodes_that(|node| node.is_blank() && node.is_running());
+            joining.iter().for_each(Node::allow_to_leave);
+        }
 
         scene
             .ledger

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use corelog_simkafka::Command;
 
+use super::ledger::Nodes;
 use super::scene::{PATIENCE, Scene};
 use super::topics::{File, Topic};
 use super::{client, recovery, retention};
@@ -55,6 +56,11 @@ pub(super) async fn reassign(scene: &Scene, topic: Topic) {
 
 pub(super) async fn edit_file(scene: &Scene, node: &Node) {
     end(scene, node).await;
+    scene.notes.with(|notes| {
+        notes
+            .unreported
+            .extend((!notes.keeps(node.id)).then_some(node.id))
+    });
     retention::give_file(scene, node, scene.one_of(File::ALL));
     scene.notes.with(|notes| notes.is_file_edited = true);
     scene.look();
@@ -100,10 +106,12 @@ pub(super) async fn stop_if_allowed(scene: &Scene, node: &Node) {
         topics.extend((is_sound && client::send(scene, topic).await).then_some(topic));
     }
     if operator::any_terminal(scene).may_stop(node.id).await == Ok(Some(true)) {
+        let full_before = full_disks(scene);
         operator::stop(scene, node).await;
         let end = scene.rt.now() + 2 * WAIT_MAX;
         for topic in topics {
-            while !client::send(scene, topic).await {
+            // A disk that fills after the answer is a new fault.
+            while !client::send(scene, topic).await && full_disks(scene).is_subset(&full_before) {
                 assert!(
                     scene.rt.now() < end,
                     "paused: node {} may stop, and {topic:?} needs it",
@@ -114,6 +122,19 @@ pub(super) async fn stop_if_allowed(scene: &Scene, node: &Node) {
         }
         scene.start_later(node);
     }
+}
+
+fn full_disks(scene: &Scene) -> Nodes {
+    let is_full = |node: &Node| {
+        node.brokers()
+            .iter()
+            .any(|broker| broker.stats().log.disk_full)
+    };
+    scene
+        .nodes_that(is_full)
+        .iter()
+        .map(|node| node.id)
+        .collect()
 }
 
 /// By a kill, a power loss or a planned stop.

@@ -39,6 +39,8 @@ type Recency = (u32, Reverse<usize>);
 pub(super) struct Notes {
     /// Of the nodes that were given one. The others have [`File::Keeps`].
     pub files: BTreeMap<NodeId, File>,
+    /// They had a file that lets records go, and have not served since it was edited. The cluster knows only the old one.
+    pub unreported: Nodes,
     pub unnoticed: Vec<Unnoticed>,
     /// A backup has taken part unnoticed, so the metadata may have two histories.
     pub may_be_forked: bool,
@@ -55,6 +57,17 @@ pub(super) struct Notes {
     /// Nodes whose clock was days off, and to which side, while they had no stored time.
     misled: BTreeSet<(NodeId, Ordering)>,
     well_since: Option<Monotonic>,
+}
+
+impl Notes {
+    /// Whether the cluster must go by a file of this node that keeps all records.
+    pub(super) fn keeps(&self, node: NodeId) -> bool {
+        !self.unreported.contains(&node)
+            && self
+                .files
+                .get(&node)
+                .is_none_or(|file| *file == File::Keeps)
+    }
 }
 
 /// Clones share everything.
@@ -306,9 +319,9 @@ impl Scene {
         let keeps = |machine: &Node| {
             self.notes.with(|notes| {
                 notes
-                    .files
-                    .get(&machine.id)
-                    .is_none_or(|file| *file == File::Keeps)
+                    .unreported
+                    .retain(|node| !self.node(*node).is_serving());
+                notes.keeps(machine.id)
             })
         };
         let is_edited = self.notes.with(|notes| notes.is_file_edited);
