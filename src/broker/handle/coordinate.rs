@@ -79,7 +79,16 @@ impl Broker {
         limit: Duration,
     ) -> Result<Answer> {
         let here = &self.0;
-        if !request.only_reads() && super::produce::write_refusal(here).is_some() {
+        // Groups still form, so that consumers can copy records from here.
+        let promises = match &request {
+            Asked::Group(asked) => matches!(
+                asked,
+                groups::Request::Commit(_) | groups::Request::TransactionalCommit(_)
+            ),
+            Asked::Transaction(_) => !request.only_reads(),
+            Asked::Share(_) => false,
+        };
+        if promises && super::produce::write_refusal(here).is_some() {
             return Err(Error::Unavailable);
         }
         let (group, core) = route(here, partition).map_err(|error| refusal(&error))?;

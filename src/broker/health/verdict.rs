@@ -86,12 +86,14 @@ impl<'a> Answers<'a> {
         self.leaders.get(&group).map(|(_, led)| *led)
     }
 
-    /// Whether nobody leads a partition although each node with a replica has answered.
+    /// Whether nobody leads a partition although each node with a replica has answered for all its cores, and is fit.
     pub(super) fn is_unled(&self, partition: &Partition) -> bool {
         self.led(partition.group).is_none()
-            && partition
-                .members()
-                .all(|member| self.reports.contains_key(&member.node))
+            && partition.members().all(|member| {
+                self.reports
+                    .get(&member.node)
+                    .is_some_and(|report| !report.is_unfit)
+            })
     }
 
     /// Whether a node is said to lead a group, and has not claimed it. Leadership may have moved between two reports.

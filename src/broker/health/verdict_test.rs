@@ -109,6 +109,8 @@ fn a_partition_is_unled_only_if_all_its_nodes_have_answered() {
     assert!(!is_unled(&cluster));
     cluster.report(1).led.clear();
     assert!(is_unled(&cluster));
+    cluster.report(2).is_unfit = true;
+    assert!(!is_unled(&cluster));
     cluster.reports.remove(&NodeId(2));
     assert!(!is_unled(&cluster));
 }
