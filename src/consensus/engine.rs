@@ -324,7 +324,6 @@ impl Engine {
                 if !is_late {
                     self.members.held = leader.held;
                 }
-
                 self.see(*message.raft);
                 if !is_late {
                     self.quiesce_if_asked(now, leader.asks_to_quiesce, out);

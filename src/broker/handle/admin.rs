@@ -82,9 +82,11 @@ impl Broker {
     /// An id for an idempotent producer, with epoch 0. Ids come from blocks that this core
     /// reserves, so most calls wait for nothing; an id is given once, ever.
     pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
-        // The client may take the id to the other cluster, whose partitions would drop its batches as repeated ones.
-        if let Some(why) = super::produce::write_refusal(&self.0) {
-            return Err(crate::Error::ReadOnly(why));
+        // The client may take its id to the other cluster, which drops the batches of a known id as repeated ones. So it
+        // gets one that no block reaches. A refusal here could not tell it why, as that of its first batch does.
+        if super::produce::write_refusal(&self.0).is_some() {
+            let id = i64::MAX - (self.0.rt.random() >> 2).cast_signed();
+            return Ok((ProducerId(id), ProducerEpoch(0)));
         }
         loop {
             if let Some(id) = self.0.producer_ids.with(|ids| ids.next()) {

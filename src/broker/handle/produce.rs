@@ -31,7 +31,7 @@ pub struct SubmittedProduce {
 type Places = SmallVec<[usize; 2]>;
 
 impl Broker {
-    /// This core refuses batches, commits and producer ids while there is a reason. They and the cluster's health are told why.
+    /// This core refuses batches, commits and transactions while there is a reason. They and the cluster's health are told why.
     pub fn refuse_writes(&self, why: Option<Finding>) {
         self.put_finding(TAKES_NO_WRITES, Subject::Node, why);
     }

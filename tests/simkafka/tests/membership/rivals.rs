@@ -60,15 +60,17 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     let a = &founders[0];
     a.create("t", 2, 2);
     a.produce("t", 0, 1);
-    let gives_id = |node: &Node| {
+    let gives_usual_id = |node: &Node| {
         let asked = node.connect().unwrap();
         node.wait_for(asked.init_producer_id())
             .flatten()
             .unwrap()
             .told
-            .is_ok()
+            .unwrap()
+            .0
+            < 1 << 62
     };
-    assert!(gives_id(a));
+    assert!(gives_usual_id(a));
     let partition = Partition {
         name: "t",
         topic: a
@@ -101,7 +103,11 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     restart();
     world.sim.run_for(Duration::from_secs(40));
     assert!(!a.send("t", 0, 1) && !a.send("t", 1, 1));
-    assert!(!founders.iter().any(|node| gives_id(node) || commits(node)));
+    assert!(
+        !founders
+            .iter()
+            .any(|node| gives_usual_id(node) || commits(node))
+    );
     assert_eq!(a.consume("t", 0), 1);
     let command = finding(a, "takes_no_writes").command.unwrap();
     let rival = command
