@@ -328,8 +328,7 @@ impl Engine {
                 if !is_late {
                     self.quiesce_if_asked(now, leader.asks_to_quiesce, out);
                 }
-                let by_quorum = leader.held_without_receiver().filter(|_| !is_late);
-                self.discard_if_held(by_quorum, out);
+                self.discard_if_held(leader.held_without_receiver().filter(|_| !is_late), out);
                 self.answer_heartbeats(out);
             }
             _ => self.see(*message.raft),
