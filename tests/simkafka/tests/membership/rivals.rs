@@ -31,6 +31,12 @@ fn start_blank(nodes: &[Node], join: &str) {
     nodes.iter().for_each(Node::is_ready);
 }
 
+fn gives_usual_id(node: &Node) -> bool {
+    let asked = node.connect().unwrap();
+    let answer = node.wait_for(asked.init_producer_id()).flatten().unwrap();
+    answer.told.unwrap().0 < 1 << 62
+}
+
 fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
     let (rt, cluster) = (
         node.host.runtime(CoreId(0)),
@@ -60,16 +66,6 @@ fn a_second_cluster_takes_no_writes_until_the_first_is_dismissed() {
     let a = &founders[0];
     a.create("t", 2, 2);
     a.produce("t", 0, 1);
-    let gives_usual_id = |node: &Node| {
-        let asked = node.connect().unwrap();
-        node.wait_for(asked.init_producer_id())
-            .flatten()
-            .unwrap()
-            .told
-            .unwrap()
-            .0
-            < 1 << 62
-    };
     assert!(gives_usual_id(a));
     let partition = Partition {
         name: "t",
