@@ -331,7 +331,12 @@ async fn fill(log: &Log, hole: &Hole, bytes: &[u8]) -> Result<(), Error> {
             // Nothing else is written to this file, and each read compares the sums.
             return Err(failed(error));
         }
-        log.with(|c| c.fence(format!("repair segment {}: {error}", path.display())));
+        log.with(|c| {
+            c.fence(format!(
+                "flush repaired segment {}: {error}",
+                path.display()
+            ))
+        });
         log.wake.events.notify();
         return Err(refused(Kind::Fenced));
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use corelog_base::{GroupId, LogIndex};
-use corelog_rt::{AlignedBuf, File};
+use corelog_rt::{AlignedBuf, File, OpenMode};
 
 use super::cycle::Cycle;
 use super::reflush::reflush;
@@ -115,6 +115,11 @@ impl Log {
         let map = write_map(self, cycle, (map, &path), block)
             .await
             .map_err(|e| Error::io("write segment map", &path, e))?;
+        // Writes to an open file succeed after it was deleted, and the journal is about to give these entries up.
+        for path in [path, cycle.segment()] {
+            let found = self.rt.open(&path, OpenMode::Read).await;
+            found.map_err(|e| Error::io("find settled file", &path, e))?;
+        }
         if !cycle.seals {
             self.with(|c| {
                 c.cache.written.put_map(id, map);
@@ -136,6 +141,9 @@ async fn write_segment(
 ) -> io::Result<Option<File>> {
     let has_work = cycle.is_new || cycle.seals || cycle.file_bytes(block) > 0;
     if open.is_none() && has_work {
+        if cycle.is_new {
+            remove_stale_map(log, cycle).await?;
+        }
         open = Some(open_or_create(&log.rt, path, cycle.is_new).await?);
     }
     let block = open.as_ref().map_or(block, |f| f.alignment().max(block));
@@ -174,6 +182,15 @@ async fn write_segment(
         c.buffers.give(buf);
     });
     result.map(|()| open)
+}
+
+/// A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
+async fn remove_stale_map(log: &Log, cycle: &Cycle) -> io::Result<()> {
+    match log.rt.remove_file(&cycle.map_path()).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => log.rt.sync_dir(&cycle.folder).await,
+    }
 }
 
 /// What a segment's file has at the start of the block in which its bytes end. They end there if the file
