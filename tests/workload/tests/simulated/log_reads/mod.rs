@@ -17,6 +17,7 @@ use corelog_sim::{Host, Sim};
 mod alignment;
 mod members;
 mod reads;
+mod settling;
 
 const GROUP: GroupId = GroupId(7);
 const JOURNAL: JournalId = JournalId(1);
