@@ -257,6 +257,7 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
         )
         .unwrap();
         assert!(names(&path).len() > sound.len());
+        check_kept_without_replacement(&rt, &path).await;
         assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         let log = open(&rt, &path, false).await;
         assert_eq!(names(&path), sound);
@@ -277,6 +278,19 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
         let saved = salvage(&rt, &path, &path.join("out")).await.unwrap();
         assert!(!saved[0].lost.is_empty(), "and what is lost by it is named");
     });
+}
+
+/// A start removes nothing while a compacted file is away.
+async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
+    let all = names(path);
+    let compacted = all.iter().filter(|n| n.ends_with(".00000001.log"));
+    let mut files = compacted.map(|name| folder(path).join(name));
+    let file = files.find(|f| fs::metadata(f).unwrap().len() > 0).unwrap();
+    let bytes = fs::read(&file).unwrap();
+    fs::remove_file(&file).unwrap();
+    open(rt, path, false).await.close().await.unwrap();
+    fs::write(&file, bytes).unwrap();
+    assert_eq!(names(path), all);
 }
 
 /// Everything in it follows from the segment and from the next map.

@@ -125,5 +125,12 @@ pub(crate) fn needless(
         })
     };
     let orphans = found.orphans.iter().filter(goes).cloned();
-    (found.replaced.clone(), orphans.collect())
+    // What a missing file has replaced may be the only copy of its records.
+    let is_whole = found
+        .lost
+        .missing
+        .iter()
+        .all(|lost| lost.end <= start.offset);
+    let replaced = found.replaced.iter().filter(|_| is_whole).cloned();
+    (replaced.collect(), orphans.collect())
 }

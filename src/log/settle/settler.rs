@@ -117,8 +117,11 @@ impl Log {
             .map_err(|e| Error::io("write segment map", &path, e))?;
         // Writes to an open file succeed after it was deleted, and the journal is about to give these entries up.
         for path in [path, cycle.segment()] {
-            let found = self.rt.open(&path, OpenMode::Read).await;
-            found.map_err(|e| Error::io("find settled file", &path, e))?;
+            if let Err(error) = self.rt.open(&path, OpenMode::Read).await
+                && error.kind() == io::ErrorKind::NotFound
+            {
+                return Err(Error::io("find settled file", &path, error));
+            }
         }
         if !cycle.seals {
             self.with(|c| {
