@@ -40,10 +40,12 @@ pub(crate) async fn check(
 ) -> Result<Vec<Introduction>, String> {
     let deadline = rt.now() + LINGERING_MAX;
     let answers = loop {
+        // Before the question: a process that was paused reads old answers.
+        let is_early = rt.now() < deadline;
         let answers = ask_all(rt, identity, member, credentials).await;
         match judge(identity, member.incarnation, &answers) {
             Verdict::Alone => return Ok(answers),
-            Verdict::Connected if rt.now() < deadline => rt.sleep(ASK_EVERY).await,
+            Verdict::Connected if is_early => rt.sleep(ASK_EVERY).await,
             Verdict::Connected | Verdict::Answers => break answers,
         }
     };
