@@ -34,12 +34,13 @@ impl Leaderless {
     }
 
     /// It gets a leader by itself, with the members that the most recent candidate knows. A learner may know later
-    /// ones, but it never campaigns.
+    /// ones, but it never campaigns, and it votes for no shorter log.
     pub fn can_elect(&self) -> bool {
         let has_state = |copy: &RemainingReplica| self.with_state.contains(&copy.replica.id);
-        let lost = |voter: &Member| {
+        let lost = |voter: &Member, candidate: &RemainingReplica| {
             let copy = self.copies.iter().find(|copy| copy.replica == *voter)?;
-            Some(lost_by(copy, has_state(copy)))
+            let refuses = has_state(copy) && copy.last > candidate.last;
+            (!refuses).then(|| lost_by(copy, has_state(copy)))
         };
         let votes = |copy: &RemainingReplica| {
             let known = &copy.configuration;
@@ -51,7 +52,7 @@ impl Leaderless {
             .filter(|copy| has_state(copy) && votes(copy));
         known
             .max_by_key(|copy| copy.last)
-            .is_some_and(|known| known.configuration.can_elect(lost))
+            .is_some_and(|known| known.configuration.can_elect(|voter| lost(voter, known)))
     }
 
     /// Takes the replicas that have answered.
@@ -154,6 +155,20 @@ mod tests {
             ..Leaderless::default()
         };
         assert_eq!(left.survivor().map(|copy| copy.replica.id), Some(3));
+    }
+
+    #[test]
+    fn a_removed_voter_with_a_longer_log_elects_nobody() {
+        let mut copies = vec![copy(2), copy(3), copy(1)];
+        copies[0].last.1 = LogIndex(11);
+        copies[0].configuration.voters = vec![member(1)];
+        copies[2].is_whole = false;
+        let left = Leaderless {
+            copies,
+            with_state: vec![2, 3],
+            ..Leaderless::default()
+        };
+        assert_eq!(left.survivor().map(|copy| copy.replica.id), Some(2));
     }
 
     /// Each replica with its last index, and `w`hole, `u`nflushed, `l`ost or `c`orrupt. Expected are the replica to go
