@@ -5,10 +5,11 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use corelog_base::{GroupId, LogIndex};
 use corelog_rt::{AlignedBuf, File, OpenMode};
+use futures_lite::future::zip;
 
 use super::cycle::Cycle;
 use super::reflush::reflush;
@@ -112,17 +113,11 @@ impl Log {
                 .map_err(|e| Error::io("write segment", &path, e))?;
         }
         let path = cycle.map_path();
-        let map = write_map(self, cycle, (map, &path), block)
-            .await
-            .map_err(|e| Error::io("write segment map", &path, e))?;
-        // Writes to an open file succeed after it was deleted, and the journal is about to give these entries up.
-        for path in [path, cycle.segment()] {
-            if let Err(error) = self.rt.open(&path, OpenMode::Read).await
-                && error.kind() == io::ErrorKind::NotFound
-            {
-                return Err(Error::io("find settled file", &path, error));
-            }
-        }
+        let kept_open = (!cycle.is_new).then(|| [cycle.segment(), path.clone()]);
+        let writing = write_map(self, cycle, (map, &path), block);
+        let (map, found) = zip(writing, check_names(self, kept_open)).await;
+        let map = map.map_err(|e| Error::io("write segment map", &path, e))?;
+        found?;
         if !cycle.seals {
             self.with(|c| {
                 c.cache.written.put_map(id, map);
@@ -144,10 +139,7 @@ async fn write_segment(
 ) -> io::Result<Option<File>> {
     let has_work = cycle.is_new || cycle.seals || cycle.file_bytes(block) > 0;
     if open.is_none() && has_work {
-        if cycle.is_new {
-            remove_stale_map(log, cycle).await?;
-        }
-        open = Some(open_or_create(&log.rt, path, cycle.is_new).await?);
+        open = Some(open_segment(log, cycle, path).await?);
     }
     let block = open.as_ref().map_or(block, |f| f.alignment().max(block));
     let position = round_down(cycle.map.bytes, u64::from(block));
@@ -187,13 +179,31 @@ async fn write_segment(
     result.map(|()| open)
 }
 
-/// A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
-async fn remove_stale_map(log: &Log, cycle: &Cycle) -> io::Result<()> {
-    match log.rt.remove_file(&cycle.map_path()).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-        Ok(()) => log.rt.sync_dir(&cycle.folder).await,
+async fn open_segment(log: &Log, cycle: &Cycle, path: &Path) -> io::Result<File> {
+    if cycle.is_new {
+        match log.rt.open(path, OpenMode::CreateNew).await {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            created => return created,
+        }
+        // A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
+        match log.rt.remove_file(&cycle.map_path()).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => log.rt.sync_dir(&cycle.folder).await?,
+        }
     }
+    open_or_create(&log.rt, path, cycle.is_new).await
+}
+
+/// Writes to an open file succeed after it was deleted, and the journal is about to give these entries up.
+async fn check_names(log: &Log, paths: Option<[PathBuf; 2]>) -> Result<(), Error> {
+    for path in paths.into_iter().flatten() {
+        if let Err(error) = log.rt.open(&path, OpenMode::Read).await
+            && error.kind() == io::ErrorKind::NotFound
+        {
+            return Err(Error::io("find settled file", &path, error));
+        }
+    }
+    Ok(())
 }
 
 /// What a segment's file has at the start of the block in which its bytes end. They end there if the file
