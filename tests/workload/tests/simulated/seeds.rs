@@ -266,14 +266,23 @@ fn copied(copying: Copying) -> Vec<Copied> {
 }
 
 /// The disks have no outliers, so the p99 before is hardly more than one flush. Without yielding it is tens of times that.
+/// It varies by a factor of two between seeds, so the bounds are for medians.
 fn check_yields(copying: Copying, p99_percent_max: u32) {
-    for done in copied(copying) {
+    let all = figures("yielding", 7, |seed| cluster::yielding(seed, copying));
+    let is_mild = |done: &&Copied| {
         let [before, meanwhile] = done.felt.expect("producers have written");
-        assert!(
-            meanwhile.p99 <= before.p99 * p99_percent_max / 100,
-            "{done:?}"
-        );
-        assert!(done.written_percent >= 50, "{done:?}");
+        meanwhile.p99 <= before.p99 * p99_percent_max / 100
+    };
+    let is_fast = |done: &&Copied| done.written_percent >= 50;
+    assert!(
+        2 * all.iter().filter(is_mild).count() > all.len(),
+        "{all:?}"
+    );
+    assert!(
+        2 * all.iter().filter(is_fast).count() > all.len(),
+        "{all:?}"
+    );
+    for done in all {
         assert!(done.has_yielded, "{done:?}");
         assert_eq!(
             done.appended_percent < 25,
