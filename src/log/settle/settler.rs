@@ -67,6 +67,10 @@ impl Log {
     /// Whether the group may go on. Where a file was missing, another one has taken its place, and the cycle is to be
     /// planned again.
     pub(crate) async fn run_cycle(&self, hold: &Hold, mut cycle: Cycle) -> bool {
+        // A run may have failed meanwhile. No later flush of its file proves anything.
+        if self.with(|c| c.disk.is_fenced()) {
+            return false;
+        }
         let group = cycle.group;
         if cycle.placed.is_none() {
             // The segment's end moves, and runs go on from the new one.
