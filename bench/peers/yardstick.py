@@ -6,9 +6,11 @@ A load is partitions : records per batch : connections : requests in flight. Rec
 import contextlib
 import json
 import os
+import random
 import sys
 from argparse import Namespace
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import device
@@ -26,6 +28,7 @@ from warm_up import compile_java, use_journals
 
 # Who was measured, under which load, and the figures of that run.
 Runs = Iterator[tuple[str, str, dict[str, float]]]
+Turns = dict[str, Callable[[], dict[str, float]]]
 
 ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
 THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
@@ -67,6 +70,12 @@ def chosen(options: Namespace, loads: list[str]) -> list[str]:
     return (options.loads or loads) * options.rounds
 
 
+def shuffled(load: str, turns: Turns) -> Runs:
+    """A run inherits the state of the disk from the one before, so they take place in random order."""
+    figures = {name: turns[name]() for name in random.sample(list(turns), len(turns))}
+    return ((name, load, figures[name]) for name in turns)
+
+
 def redis(options: Namespace) -> dict[str, float]:
     broker = Redis(Namespace(**{**vars(options), "port": options.port + 30}), "disk")
     broker.start()
@@ -93,24 +102,25 @@ def one(options: Namespace) -> Runs:
             # Long runs are for loads that fill Apache Kafka's page cache.
             is_small = load.split(":")[1] == "1"
             own = Namespace(**{**vars(options), "seconds": min(options.seconds, yardstick_report.SMALL_SECONDS)}) if is_small else options
-            for durability in options.durabilities or ["flushed", "written", *["memory"] * is_small]:
-                for name, cluster in clusters.items():
-                    yield f"{name}, {durability}", load, measure(cluster, own, load, f"durability={DURABILITIES[durability]}")
-            if options.alone:
-                continue
-            yield "Apache Kafka", load, measure(kafka, own, load)
-            if load == "1:1:50:16":
-                yield "Redis, flushed", load, redis(own)
-            if load == "1:1:1:1":
-                yield "flush + round trip", load, flush_and_round_trip(own)
+            turns: Turns = {
+                f"{name}, {durability}": partial(measure, cluster, own, load, f"durability={DURABILITIES[durability]}")
+                for durability in options.durabilities or ["flushed", "written", *["memory"] * is_small]
+                for name, cluster in clusters.items()
+            }
+            if not options.alone:
+                turns["Apache Kafka"] = partial(measure, kafka, own, load)
+                if load == "1:1:50:16":
+                    turns["Redis, flushed"] = partial(redis, own)
+                if load == "1:1:1:1":
+                    turns["flush + round trip"] = partial(flush_and_round_trip, own)
+            yield from shuffled(load, turns)
 
 
 def three(options: Namespace) -> Runs:
     with contextlib.ExitStack() as stack:
         clusters = start_corelogs(stack, options, NODES)
         for load in chosen(options, THREE_NODES):
-            for name, cluster in clusters.items():
-                yield f"{name}, flushed", load, measure(cluster, options, load)
+            yield from shuffled(load, {f"{name}, flushed": partial(measure, cluster, options, load) for name, cluster in clusters.items()})
 
 
 @contextlib.contextmanager
