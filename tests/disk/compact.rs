@@ -280,15 +280,19 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
     });
 }
 
-/// A start removes nothing while a compacted file lacks its bytes.
+/// A start removes nothing while a compacted file is corrupt or lacks its bytes.
 async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
     let all = names(path);
     let compacted = all.iter().filter(|n| n.ends_with(".00000001.log"));
     let mut files = compacted.map(|name| folder(path).join(name));
     let file = files.find(|f| fs::metadata(f).unwrap().len() > 0).unwrap();
     let bytes = fs::read(&file).unwrap();
-    fs::write(&file, b"").unwrap();
-    open(rt, path, false).await.close().await.unwrap();
+    let mut flipped = bytes.clone();
+    flipped[bytes.len() / 2] ^= 1;
+    for damaged in [flipped, Vec::new()] {
+        fs::write(&file, damaged).unwrap();
+        open(rt, path, false).await.close().await.unwrap();
+    }
     fs::write(&file, bytes).unwrap();
     assert_eq!(names(path), all);
 }

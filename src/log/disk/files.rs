@@ -13,14 +13,36 @@ pub(crate) async fn open_or_create(rt: &Runtime, path: &Path, is_new: bool) -> i
     if !is_new {
         return rt.open(path, OpenMode::ReadWrite).await;
     }
+    create_or_empty(rt, path, async { Ok(()) }).await
+}
+
+/// `before_emptying` runs only if the file exists.
+pub(crate) async fn create_or_empty(
+    rt: &Runtime,
+    path: &Path,
+    before_emptying: impl Future<Output = io::Result<()>>,
+) -> io::Result<File> {
     match rt.open(path, OpenMode::CreateNew).await {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            before_emptying.await?;
             let file = rt.open(path, OpenMode::ReadWrite).await?;
             file.set_len(0).await?;
             Ok(file)
         }
         other => other,
     }
+}
+
+/// Opens a segment whose batches end at `end`. A failed write may have left a greater length that is not durable. Writes
+/// within it don't change it, so their flushes would not cover it either: it is set and flushed again.
+pub(crate) async fn open_to_append(rt: &Runtime, path: &Path, end: u64) -> io::Result<File> {
+    let file = rt.open(path, OpenMode::ReadWrite).await?;
+    let bytes = file.bytes().await?;
+    if bytes > round_up(end, u64::from(file.alignment())) {
+        file.set_len(bytes).await?;
+        file.sync_all().await?;
+    }
+    Ok(file)
 }
 
 /// The padding of the last block goes once everything before it is durable.

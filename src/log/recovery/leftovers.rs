@@ -4,17 +4,23 @@
 //! compacted file are read here. See *Compaction* in the formats.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use corelog_base::{LogStart, Offset};
-use corelog_rt::{DirEntry, Runtime};
+use corelog_rt::{AlignedBuf, DirEntry, OpenMode, Runtime};
 
 use super::segment_scan::FoundSegments;
+use crate::codec::index;
+use crate::disk::bad_blocks::read_around;
 use crate::disk::layout::{generations, map_path, numbers, segment_path};
+use crate::segment::map::{CHUNK_BYTES, SegmentMap};
 use crate::segment::map_file::find_map;
 use crate::segment::meta::SegmentMeta;
 use crate::{Error, Position};
+
+const PIECE_BYTES: usize = 1 << 20;
 
 /// What a folder holds of compacted segments.
 pub(crate) struct Compacted {
@@ -24,7 +30,7 @@ pub(crate) struct Compacted {
     pub gone: Vec<PathBuf>,
     /// Files whose map is missing, by base offset and generation: they may be all that there is of some records.
     pub unmapped: Vec<(Offset, u32)>,
-    /// Offsets that a file lacks, because it is gone or shorter than its map says.
+    /// Offsets that a file lacks, because it is gone or shorter than its map says, or corrupt beside what it has replaced.
     pub missing: Vec<Range<Offset>>,
     /// Compaction has looked at every record below.
     pub clean: Offset,
@@ -50,6 +56,7 @@ pub(crate) async fn look_at_compacted(
     // Whatever begins below is part of a compacted segment that is there.
     let mut covered = Offset(0);
     for base in bases {
+        let gone_before = found.gone.len();
         let generations = files.iter().filter(|(b, _)| *b == base).map(|(_, g)| *g);
         // Each map is replaced by the next one, and what is merged goes once it is covered.
         if base >= covered && !maps.contains(&base) {
@@ -83,15 +90,44 @@ pub(crate) async fn look_at_compacted(
         for part in plain.range(base.plus(1)..).take_while(|b| **b < covered) {
             found.gone.push(segment_path(folder, *part, 0));
         }
-        let bytes = file_bytes(entries, &segment_path(folder, base, map.generation));
+        let path = segment_path(folder, base, map.generation);
+        let bytes = file_bytes(entries, &path);
         if bytes < map.bytes {
             found.missing.push(map.offsets_in(bytes, map.bytes));
+        } else if map.bytes > 0 && found.gone.len() > gone_before {
+            let corrupt = corrupt_offsets(rt, &path, &map).await;
+            found
+                .missing
+                .extend(corrupt.map_err(|e| Error::io("check compacted segment", &path, e))?);
         }
         found.list.push(SegmentMeta::of(&map));
     }
     found.gone.sort();
     found.gone.dedup();
     Ok(found)
+}
+
+/// Reads all of a compacted file, on whose word a start is about to remove those that it has replaced.
+async fn corrupt_offsets(
+    rt: &Runtime,
+    path: &Path,
+    map: &SegmentMap,
+) -> io::Result<Vec<Range<Offset>>> {
+    let file = rt.open(path, OpenMode::Read).await?;
+    let mut corrupt = Vec::new();
+    for piece in (0..map.bytes).step_by(PIECE_BYTES) {
+        let buf = AlignedBuf::with_capacity(PIECE_BYTES);
+        let (result, buf) = read_around(&file, buf, piece, &mut Vec::new()).await;
+        result?;
+        let bytes = &buf[..buf.len().min(index(map.bytes - piece))];
+        for (number, chunk) in (piece / CHUNK_BYTES..).zip(bytes.chunks(index(CHUNK_BYTES))) {
+            if !map.is_sound(number, chunk) {
+                corrupt.push(map.offsets_in(number * CHUNK_BYTES, (number + 1) * CHUNK_BYTES));
+            }
+        }
+    }
+    corrupt.dedup();
+    Ok(corrupt)
 }
 
 /// The length of a file among the entries of its folder, which are in the order of their names. 0 if it isn't there.

@@ -367,7 +367,7 @@ impl Scan {
             segments: found.list,
             newest: Some(Arc::new(map)),
             lost: found.lost,
-            replaced: found.replaced,
+
             clean: found.clean,
             ..ScannedGroup::default()
         });

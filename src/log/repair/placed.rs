@@ -252,7 +252,7 @@ impl Log {
         let group = hold.group();
         match self.write_known(group).await {
             Err(error) if error.is_missing() => {
-                self.replace_missing(hold, error).await?;
+                self.replace_missing(hold, error, 0).await?;
                 self.write_known(group).await?;
             }
             written => written?,

@@ -250,6 +250,10 @@ impl SegmentFiles {
     /// A map was read. Gives what was known of its segment before; None if that was replaced or trimmed meanwhile.
     pub(crate) fn map_read(&mut self, map: &SegmentMap) -> Option<SegmentMeta> {
         let at = self.place(map.base_offset)?;
+        if self.list[at].end.is_none() && self.list[at].generation < map.generation {
+            // The compacted file is gone, and the start has listed the one that it replaced.
+            self.compacted(map);
+        }
         let known = Some(self.list[at]).filter(|meta| meta.is_of(map))?;
         if known.end.is_none() {
             self.list[at] = SegmentMeta::of(map);

@@ -45,11 +45,16 @@ impl Core {
 
 impl Log {
     /// Puts files in the place of those of the group's newest segment that are gone; `error` says that one is. The
-    /// caller may try again.
+    /// caller may try again. A segment shorter than `placed_end` lacks large batches, which are written again from memory.
     ///
     /// # Errors
     /// The same error if all of the disk is gone; `DiskFull`; `Io`.
-    pub(crate) async fn replace_missing(&self, hold: &Hold, error: Error) -> Result<(), Error> {
+    pub(crate) async fn replace_missing(
+        &self,
+        hold: &Hold,
+        error: Error,
+        placed_end: u64,
+    ) -> Result<(), Error> {
         let group = hold.group();
         // Its task has the file open that is gone.
         self.end_bulk(group).await;
@@ -75,24 +80,27 @@ impl Log {
         written.map_err(|e| Error::io("replace missing segment map", &path, e))?;
         self.with(|c| c.apply_replaced(map.clone(), false));
         let replaced = self.replace_segment(&map, &segment).await;
-        let is_lost = replaced.map_err(|e| Error::io("replace missing segment", &segment, e))?;
+        let found = replaced.map_err(|e| Error::io("replace missing segment", &segment, e))?;
         tracing::warn!(
             "files of {} are gone and were created again: {error}",
             folder.display()
         );
-        if is_lost {
+        if found.is_none_or(|bytes| bytes < placed_end.max(map.bytes)) {
             self.with(|c| c.apply_replaced(map.clone(), true));
         }
-        if is_lost && map.bytes > 0 {
-            self.report_unreadable(&map, map.base_offset..map.settled.next_offset);
-        }
+        let lost = match found {
+            None if map.bytes > 0 => map.base_offset..map.settled.next_offset,
+            Some(bytes) if bytes < map.bytes => map.offsets_in(bytes, map.bytes),
+            _ => return Ok(()),
+        };
+        self.report_unreadable(&map, lost);
         Ok(())
     }
 
-    /// Whether the file was gone. The new one is as long as the old one was, and empty.
-    async fn replace_segment(&self, map: &SegmentMap, path: &Path) -> io::Result<bool> {
+    /// The length of the file, or None if it was gone. The new one is as long as the old one was, and empty.
+    async fn replace_segment(&self, map: &SegmentMap, path: &Path) -> io::Result<Option<u64>> {
         match self.rt.open(path, OpenMode::Read).await {
-            Ok(_) => return Ok(false),
+            Ok(file) => return file.bytes().await.map(Some),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Err(_) => {}
         }
@@ -109,6 +117,6 @@ impl Log {
             // The next try would take it for the segment.
             drop(self.rt.remove_file(path).await);
         }
-        made.map(|()| true)
+        made.map(|()| None)
     }
 }

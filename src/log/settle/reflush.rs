@@ -57,7 +57,7 @@ pub(crate) async fn reflush(log: &Log, hold: &Hold) -> Result<(), Error> {
     };
     match flush_all().await {
         Err(error) if error.is_missing() => {
-            log.replace_missing(hold, error).await?;
+            log.replace_missing(hold, error, 0).await?;
             flush_all().await
         }
         flushed => flushed,

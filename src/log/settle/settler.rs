@@ -5,18 +5,17 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use corelog_base::{GroupId, LogIndex};
 use corelog_rt::{AlignedBuf, File, OpenMode};
-use futures_lite::future::zip;
 
 use super::cycle::Cycle;
 use super::reflush::reflush;
 use super::slices::write_data;
 use crate::codec::{count, index, round_down};
 use crate::disk::bad_blocks::read_around;
-use crate::disk::files::{open_or_create, seal};
+use crate::disk::files::{create_or_empty, open_or_create, open_to_append, seal};
 use crate::disk::folders::make_folder;
 use crate::segment::map_file::replace_map;
 use crate::state::core::Core;
@@ -89,7 +88,10 @@ impl Log {
                 self.wake.events.notify();
                 Ok(())
             }
-            Err(error) if error.is_missing() => self.replace_missing(hold, error).await,
+            Err(error) if error.is_missing() => {
+                let placed_end = cycle.placed.as_ref().map_or(0, |_| cycle.map.bytes);
+                self.replace_missing(hold, error, placed_end).await
+            }
             failed => failed,
         };
         if let Err(error) = &settled {
@@ -116,12 +118,17 @@ impl Log {
                 .await
                 .map_err(|e| Error::io("write segment", &path, e))?;
         }
+        // Before the map, on whose word a start drops these entries from the journal.
+        if !cycle.is_new {
+            check_named(self, &cycle.segment(), cycle.map.bytes).await?;
+        }
         let path = cycle.map_path();
-        let kept_open = (!cycle.is_new).then(|| [cycle.segment(), path.clone()]);
-        let writing = write_map(self, cycle, (map, &path), block);
-        let (map, found) = zip(writing, check_names(self, kept_open)).await;
+        let is_kept_open = map.is_some();
+        let map = write_map(self, cycle, (map, &path), block).await;
         let map = map.map_err(|e| Error::io("write segment map", &path, e))?;
-        found?;
+        if is_kept_open {
+            check_named(self, &path, cycle.map.file.end).await?;
+        }
         if !cycle.seals {
             self.with(|c| {
                 c.cache.written.put_map(id, map);
@@ -184,30 +191,31 @@ async fn write_segment(
 }
 
 async fn open_segment(log: &Log, cycle: &Cycle, path: &Path) -> io::Result<File> {
-    if cycle.is_new {
-        match log.rt.open(path, OpenMode::CreateNew).await {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => return created,
-        }
-        // A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
-        match log.rt.remove_file(&cycle.map_path()).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => log.rt.sync_dir(&cycle.folder).await?,
-        }
+    if !cycle.is_new {
+        return open_to_append(&log.rt, path, cycle.map.bytes).await;
     }
-    open_or_create(&log.rt, path, cycle.is_new).await
+    // A cycle that failed may have left a valid map, which a start would believe after the segment was emptied.
+    let remove_map = async {
+        match log.rt.remove_file(&cycle.map_path()).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => log.rt.sync_dir(&cycle.folder).await,
+        }
+    };
+    create_or_empty(&log.rt, path, remove_map).await
 }
 
-/// Writes to an open file succeed after it was deleted, and the journal is about to give these entries up.
-async fn check_names(log: &Log, paths: Option<[PathBuf; 2]>) -> Result<(), Error> {
-    for path in paths.into_iter().flatten() {
-        if let Err(error) = log.rt.open(&path, OpenMode::Read).await
-            && error.kind() == io::ErrorKind::NotFound
-        {
-            return Err(Error::io("find settled file", &path, error));
+/// Writes to an open file succeed after it was deleted or replaced. The file of that name then lacks the new `bytes`.
+async fn check_named(log: &Log, path: &Path, bytes: u64) -> Result<(), Error> {
+    let length = async { log.rt.open(path, OpenMode::Read).await?.bytes().await };
+    let error = match length.await {
+        Ok(length) if length < bytes => {
+            io::Error::new(io::ErrorKind::NotFound, "a shorter file has replaced it")
         }
-    }
-    Ok(())
+        Err(error) if error.kind() == io::ErrorKind::NotFound => error,
+        // A lack of descriptors says nothing of the file, and must not fence the log.
+        _ => return Ok(()),
+    };
+    Err(Error::io("find settled file", path, error))
 }
 
 /// What a segment's file has at the start of the block in which its bytes end. They end there if the file

@@ -37,7 +37,7 @@ pub(crate) struct Bulk {
     pub(super) turn: Turn,
     pub(super) depth: Depth,
     /// Without it, runs that are under way don't count.
-    pub(super) chain: Option<Chain>,
+    pub(crate) chain: Option<Chain>,
     /// The journal has heard nothing of the entries from this one on.
     pub(super) held_from: Option<LogIndex>,
     /// Runs are written until this entry is in one.

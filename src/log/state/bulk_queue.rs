@@ -246,6 +246,10 @@ impl Core {
         } else {
             self.fence(format!("write entries to a segment: {error}"));
         }
+        // The next writer opens the file anew, and so flushes the length that this run may have left.
+        if let Some(map) = self.groups.get(&group).and_then(|g| g.segments.newest()) {
+            self.cache.written.take(map.id());
+        }
         self.leave_bulk(group);
     }
 

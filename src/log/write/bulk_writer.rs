@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::io;
 
 use corelog_base::GroupId;
-use corelog_rt::{AlignedBuf, File, Notify, OpenMode, Shared};
+use corelog_rt::{AlignedBuf, File, Notify, Shared};
 
 use super::run_layout::lay_out;
 use crate::Log;
 use crate::codec::{count, index, round_down};
+use crate::disk::files::open_to_append;
 use crate::state::bulk::{Placed, Run};
 use crate::state::bulk_queue::Course;
 
@@ -153,16 +154,18 @@ fn fail(log: &Log, group: GroupId, error: &io::Error) {
 async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
     let found = log.with(|c| {
         let state = c.groups.get(&group)?;
-        let id = state.segments.newest()?.id();
-        Some((id, state.segments.folder()))
+        let map = state.segments.newest()?;
+        let chain = state.bulk.as_ref().and_then(|bulk| bulk.chain.as_ref());
+        let end = chain.map_or(map.bytes, |chain| chain.position);
+        Some((map.id(), state.segments.folder(), end))
     });
-    let (id, folder) = found.ok_or(io::ErrorKind::NotFound)?;
+    let (id, folder, end) = found.ok_or(io::ErrorKind::NotFound)?;
     if let Some(file) = log.with(|c| c.cache.written.use_segment(id)) {
         return Ok(file);
     }
 
     let path = folder.segment(id.base_offset, id.generation);
-    let file = log.rt.open(&path, OpenMode::ReadWrite).await?;
+    let file = open_to_append(&log.rt, &path, end).await?;
     log.with(|c| c.cache.written.put_segment(id, file.clone()));
     Ok(file)
 }

@@ -39,15 +39,19 @@ pub(crate) async fn check(
     credentials: &Credentials,
 ) -> Result<Vec<Introduction>, String> {
     let deadline = rt.now() + LINGERING_MAX;
+    let mut was_connected = false;
     let answers = loop {
         // Before the question: a process that was paused reads old answers.
         let is_early = rt.now() < deadline;
         let answers = ask_all(rt, identity, member, credentials).await;
         match judge(identity, member.incarnation, &answers) {
+            // Silence does not take back what the members have said.
+            Verdict::Alone if was_connected && is_early && answers.is_empty() => {}
             Verdict::Alone => return Ok(answers),
-            Verdict::Connected if is_early => rt.sleep(ASK_EVERY).await,
+            Verdict::Connected if is_early => was_connected = true,
             Verdict::Connected | Verdict::Answers => break answers,
         }
+        rt.sleep(ASK_EVERY).await;
     };
     let mut members = answers
         .iter()

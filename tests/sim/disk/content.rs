@@ -120,6 +120,10 @@ impl Content {
         self.push(Change::Bytes(bytes));
     }
 
+    pub(crate) fn extend_without_flush(&mut self, bytes: u64) {
+        self.now.extend_to(bytes);
+    }
+
     /// Everything up to that number becomes durable.
     pub(crate) fn flush(&mut self, upto: u64) {
         let later = self.pending.iter().position(|p| p.number > upto);

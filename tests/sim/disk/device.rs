@@ -293,7 +293,8 @@ impl Disk {
         Ok(entries.collect())
     }
 
-    pub(crate) fn power_loss(&mut self, random: &mut Random) {
+    /// Of the disk alone: no process may use it meanwhile.
+    pub fn power_loss(&mut self, random: &mut Random) {
         self.tree.power_loss(random);
         let named: Vec<u64> = self.tree.walk().iter().map(|(_, i)| i.0).collect();
         self.files.retain(|inode, _| named.contains(inode));
@@ -337,6 +338,16 @@ impl Disk {
         let inode = self.tree.find(path).ok()?;
         let now = self.files.get(&inode.0)?.now();
         Some(now.read(0, now.bytes() as usize))
+    }
+
+    /// As after a failed flush: the file has this length until the power goes, and no flush makes it durable.
+    ///
+    /// # Errors
+    /// If there is nothing of that name.
+    pub fn extend_without_flush(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
+        let inode = self.tree.find(path)?;
+        self.file(inode).extend_without_flush(bytes);
+        Ok(())
     }
 
     /// Flips the bits of `mask` in one byte of a file, on the medium. Nothing behind its end.

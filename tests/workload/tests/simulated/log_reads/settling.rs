@@ -1,11 +1,22 @@
 //! The journal gives entries up only when a start would find them in a segment.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use corelog_rt::OpenMode;
+use corelog_rt::{AlignedBuf, OpenMode};
 
 use super::reads::check;
 use super::*;
+
+fn file_with(host: &Host, extension: &str) -> PathBuf {
+    let mut paths = host
+        .disk(|disk| disk.files())
+        .into_iter()
+        .map(|(path, _)| path);
+    paths
+        .find(|path| path.extension().is_some_and(|e| e == extension))
+        .unwrap()
+}
 
 async fn check_all(rt: &Runtime, options: &Options, all: &[Entry]) {
     let log = open(rt, options, &GroupConfig::default()).await;
@@ -26,9 +37,7 @@ fn a_map_that_is_deleted_while_open_is_written_again() {
         let mut all = Vec::new();
         write(&log, &mut random, &mut all, 60).await;
         rt.sleep(Duration::from_millis(200)).await;
-        let is_map = |path: &Path| path.extension().is_some_and(|e| e == "map");
-        let files = host.disk(|disk| disk.files());
-        let (map, _) = files.iter().find(|(path, _)| is_map(path)).unwrap();
+        let map = &file_with(&host, "map");
         host.disk(|disk| disk.delete(map)).unwrap();
 
         write(&log, &mut random, &mut all, 100).await;
@@ -61,6 +70,52 @@ fn a_retry_removes_the_map_before_it_empties_the_segment() {
         log.close().await.unwrap();
         let removed = removed.try_iter().filter(|path| path.starts_with(folder));
         assert_eq!(Vec::from_iter(removed.take(2)), left);
+        check_all(&rt, &options, &all).await;
+    });
+}
+
+#[test]
+fn a_length_that_a_failed_write_has_left_is_flushed_before_it_is_used() {
+    seeds(4, |[host, _], mut random| async move {
+        let rt = host.runtime(CoreId(0));
+        let options = options(&mut random);
+        let mut all = Vec::new();
+        let log = open(&rt, &options, &GroupConfig::default()).await;
+        write(&log, &mut random, &mut all, 60).await;
+        log.close().await.unwrap();
+        let segment = &file_with(&host, "log");
+        host.disk(|disk| disk.extend_without_flush(segment, 8 << 20))
+            .unwrap();
+
+        let log = open(&rt, &options, &GroupConfig::default()).await;
+        write(&log, &mut random, &mut all, 100).await;
+        log.close().await.unwrap();
+        host.disk(|disk| disk.power_loss(&mut random));
+        check_all(&rt, &options, &all).await;
+    });
+}
+
+/// As `rsync` or an editor replaces a file.
+#[test]
+fn a_segment_that_is_replaced_by_its_duplicate_loses_nothing() {
+    seeds(8, |[host, _], mut random| async move {
+        let rt = host.runtime(CoreId(0));
+        let options = options(&mut random);
+        let log = open(&rt, &options, &GroupConfig::default()).await;
+        let mut all = Vec::new();
+        write(&log, &mut random, &mut all, 60).await;
+        rt.sleep(Duration::from_millis(200)).await;
+        let segment = file_with(&host, "log");
+        let bytes = host.disk(|disk| disk.peek(&segment)).unwrap();
+        host.disk(|disk| disk.delete(&segment)).unwrap();
+        let mut buf = AlignedBuf::with_capacity(bytes.len());
+        buf.extend_from_slice(&bytes);
+        let file = rt.open(&segment, OpenMode::CreateNew).await.unwrap();
+        file.commit(buf, 0).await.0.unwrap();
+        drop(file);
+
+        write(&log, &mut random, &mut all, 100).await;
+        log.close().await.unwrap();
         check_all(&rt, &options, &all).await;
     });
 }
