@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_tls::{ClientOptions, Connector};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{ACCEPT, HOST};
+use hyper::header::{ACCEPT, HOST, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
@@ -28,6 +28,10 @@ use crate::error::Error;
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// For all of a fetch, from the lookup of the name to the last byte.
 const FETCH_WAIT: Duration = Duration::from_secs(10);
+/// Firewalls refuse a request without one.
+const AGENT: &str = concat!("corelog/", env!("CARGO_PKG_VERSION"));
+/// Kubernetes serves a key set only under the type of RFC 7517.
+const DOCUMENT_TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.2";
 
 /// `https://…`, `http://…`, `file:PATH`, or an absolute path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -121,10 +125,11 @@ impl Url {
     /// # Errors
     /// `Unavailable`, also for any status but 200.
     pub async fn get(&self, tls: Option<Arc<ClientConfig>>) -> Result<Bytes, Error> {
+        let request = Request::builder().header(ACCEPT, DOCUMENT_TYPES);
         let read = async {
             match &self.0 {
                 Place::File(path) => read(path.clone()).await,
-                Place::Web(web) => match web.send(Request::builder(), Bytes::new(), tls).await? {
+                Place::Web(web) => match web.send(request, Bytes::new(), tls).await? {
                     (StatusCode::OK, body) => Ok(body),
                     (status, _) => Err(format!("the server answered {status}")),
                 },
@@ -159,7 +164,7 @@ impl Web {
         let request = request
             .uri(format!("{}{query}", self.uri.path()))
             .header(HOST, self.uri.authority().map_or("", |host| host.as_str()))
-            .header(ACCEPT, "application/json")
+            .header(USER_AGENT, AGENT)
             .body(Full::new(body));
         let request = request.map_err(words)?;
         let socket = TcpStream::connect((self.host.as_str(), self.port));

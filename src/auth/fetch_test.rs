@@ -49,6 +49,7 @@ fn endpoint(url: Url) -> TokenEndpoint {
         client_id: "id".into(),
         client_secret: "hidden".into(),
         scope: Some("a b".into()),
+        urlencodes: false,
         tls: None,
     }
 }
@@ -181,5 +182,15 @@ async fn a_token_is_fetched_with_the_clients_credentials() {
             error.kind == kind && !error.to_string().contains("hidden"),
             "{error}"
         );
+    }
+}
+
+#[tokio::test]
+async fn the_request_for_a_key_set_names_its_type_and_its_sender() {
+    let (url, request) = server("\r\n\r\n", "200 OK", "{}").await;
+    url.get(None).await.unwrap();
+    let request = request.await.unwrap();
+    for words in ["application/jwk-set+json", "*/*", "user-agent: corelog/"] {
+        assert!(request.contains(words), "{request}");
     }
 }

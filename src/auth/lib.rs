@@ -40,7 +40,7 @@ pub use jaas::{Jaas, LoginModule};
 pub use jwt::{TokenRules, TokenVerifier};
 pub use key_set::KeySet;
 pub use mechanism::Mechanism;
-pub use properties::{Property, properties};
+pub use properties::{Property, properties, read_as_latin1};
 pub use scram::NONCE_BYTES;
 pub use secrecy::{ExposeSecret, SecretSlice, SecretString};
 pub use server::{Check, ServerLogin, ServerStep, Verifiers};

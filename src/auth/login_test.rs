@@ -35,9 +35,20 @@ impl Stored {
 }
 
 impl Users for Stored {
+    fn are_known(&self) -> bool {
+        true
+    }
+
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
         let found = self.0.iter().find(|user| (user.0, user.1) == (name, hash));
         found.map(|user| user.2.clone())
+    }
+
+    fn newest(&self, name: &str) -> Option<Hash> {
+        self.0
+            .iter()
+            .rfind(|user| user.0 == name)
+            .map(|user| user.1)
     }
 
     fn example(&self, hash: Hash) -> Option<Credential> {
@@ -259,7 +270,7 @@ fn an_unknown_user_gets_a_challenge_like_a_known_one() {
     );
     assert_eq!(unknown, challenge("unknown"));
     assert_ne!(unknown, challenge("another"));
-    let decoy = Account::find_any(&users, "unknown");
+    let decoy = Account::find_newest(&users, "unknown");
     assert_eq!(
         (decoy.hash, decoy.credential.iterations),
         (Hash::Sha256, 8192)

@@ -14,20 +14,27 @@ pub struct Property {
 /// Comments begin with `#` or `!`. A name ends at `=`, `:` or a blank. A backslash at the end of a line
 /// joins the next one to it; before another character it stands for that one, or for a control
 /// character. Quotes around a whole value are taken off: Java would keep them, and nobody means them.
+///
+/// PEM text needs no backslashes. Java would take each line of a private key for a name, and names are printed.
 pub fn properties(text: &str) -> Vec<Property> {
-    let mut lines = (1..).zip(text.lines());
+    let mut lines = (1..).zip(text.lines()).peekable();
     let mut found = Vec::new();
     while let Some((line, first)) = lines.next() {
         let mut whole = first.trim_start().to_owned();
-        if whole.is_empty() || whole.starts_with(['#', '!']) {
-            continue;
-        }
-        while ends_open(&whole) {
-            whole.pop();
-            match lines.next() {
-                Some((_, next)) => whole += next.trim_start(),
-                None => break,
+        let is_comment = whole.starts_with(['#', '!']);
+        loop {
+            if ends_open(&whole) && !is_comment {
+                whole.pop();
+                whole += lines.next().map_or("", |(_, next)| next.trim_start());
+            } else if let Some((_, next)) = lines.next_if(|(_, next)| continues_pem(&whole, next)) {
+                whole.push(' ');
+                whole += next.trim();
+            } else {
+                break;
             }
+        }
+        if whole.is_empty() || is_comment {
+            continue;
         }
         let (name, value) = split(&whole);
         let value = unescape(value);
@@ -38,6 +45,37 @@ pub fn properties(text: &str) -> Vec<Property> {
         });
     }
     found
+}
+
+/// What Java makes of this text in a file that is saved as UTF-8, because it reads Latin-1.
+pub fn read_as_latin1(text: &str) -> String {
+    text.bytes().map(char::from).collect()
+}
+
+fn continues_pem(entry: &str, line: &str) -> bool {
+    const BEGIN: &str = "-----BEGIN ";
+    const END: &str = "-----END ";
+    let line = line
+        .trim()
+        .trim_end_matches(['\\', ' '])
+        .trim_end_matches("\\n");
+    if line.starts_with(BEGIN) {
+        let (name, value) = split(entry);
+        let is_empty = value.trim_matches([' ', '"', '\'', '\\']).is_empty();
+        return entry.contains(BEGIN) || name.contains("ssl.") && is_empty;
+    }
+    let body = line
+        .split_once(END)
+        .map_or(line, |(body, _)| body.trim_end());
+    let is_base64 = body
+        .trim_end_matches('=')
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "+/".contains(c));
+    let is_header = line.starts_with("Proc-Type:") || line.starts_with("DEK-Info:");
+    (is_base64 || is_header)
+        && entry
+            .rfind(BEGIN)
+            .is_some_and(|at| !entry[at..].contains(END))
 }
 
 /// An odd number of backslashes: the last one is not escaped itself.
@@ -73,15 +111,24 @@ fn unescape(text: &str) -> String {
             Some('r') => out.push('\r'),
             Some('f') => out.push('\u{c}'),
             Some('u') => {
-                let digits: String = chars.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok();
-                out.push(code.and_then(char::from_u32).unwrap_or('\u{fffd}'));
+                // A character beyond 16 bits is written as two escapes.
+                let mut units = vec![unit(&mut chars)];
+                while let Some(rest) = chars.as_str().strip_prefix("\\u") {
+                    chars = rest.chars();
+                    units.push(unit(&mut chars));
+                }
+                out += &String::from_utf16_lossy(&units);
             }
             Some(other) => out.push(other),
             None => {}
         }
     }
     out
+}
+
+fn unit(chars: &mut std::str::Chars<'_>) -> u16 {
+    let digits: String = chars.take(4).collect();
+    u16::from_str_radix(&digits, 16).unwrap_or(0xfffd)
 }
 
 fn unquote(value: &str) -> &str {
@@ -119,5 +166,26 @@ mod tests {
         check("a=PLAINTEXT://:9092", &[(1, "a", "PLAINTEXT://:9092")]);
         check("a=\"b c\"\nd=\"", &[(1, "a", "b c"), (2, "d", "\"")]);
         check("a=b\\", &[(1, "a", "b")]);
+        check("a=\\ud83d\\ude00\\u00fc", &[(1, "a", "😀ü")]);
+    }
+
+    #[test]
+    fn no_line_of_a_key_becomes_a_name() {
+        let pem = "-----BEGIN PRIVATE KEY-----\nAb+/\nCd==\n-----END PRIVATE KEY-----";
+        let continued = |line_end| pem.replace('\n', line_end);
+        for (text, expected) in [
+            (format!("ssl.key={pem}"), "ssl.key"),
+            (format!("ssl.key=\n{pem}\n{pem}"), "ssl.key"),
+            (format!("ssl.key=\\\n{pem}"), "ssl.key"),
+            (format!("ssl.key={}", continued(" \\ \n")), "ssl.key"),
+            (format!("ssl.key={}", continued("\\n\n\n")), "ssl.key"),
+            (format!("ssl.key={}", &pem[..32]), "ssl.key"),
+            (format!("#ssl.key={}", continued(" \\\n")), ""),
+            (format!("rack=\n{pem}"), "rack-----BEGIN"),
+        ] {
+            let found = properties(&format!("{text}\ndata=x"));
+            let names: String = found.into_iter().map(|entry| entry.name).collect();
+            assert_eq!(names, format!("{expected}data"), "{text}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::jwt::TokenVerifier;
 use crate::mechanism::Mechanism;
 use crate::scram::{self, Challenged, ClientFirst, NONCE_BYTES};
-use crate::users::{Account, Identity, Passwords, Users, check_acts_for, check_name};
+use crate::users::{Account, Identity, Passwords, Users, check_acts_for, check_known, check_name};
 use crate::{bearer, plain};
 
 /// What a listener checks credentials against, beside the stored users.
@@ -106,6 +106,7 @@ impl ServerLogin {
             State::Scram(hash, nonce) => {
                 let first = ClientFirst::parse(message)?;
                 self.claimed = Some(Principal::user(&first.user));
+                check_known(users)?;
                 let account = Account::find(users, &first.user, hash);
                 let (challenged, challenge) = first.challenge(account, &nonce);
                 self.state = State::Challenged(Box::new(challenged));
@@ -124,7 +125,7 @@ impl Check {
     /// Of a password in the clear, against the configured and the stored users.
     ///
     /// # Errors
-    /// Nobody can have this name, or the password is empty.
+    /// Nobody can have this name, or the password is empty. `Unavailable` while the users are not known.
     pub fn password(
         user: &str,
         password: SecretString,
@@ -136,9 +137,13 @@ impl Check {
         if password.expose_secret().is_empty() {
             return Err(Error::malformed("the password is empty"));
         }
+        let is_configured = verifiers.passwords.has(user, &password);
+        if !is_configured {
+            check_known(users)?;
+        }
         Ok(Self(Work::Password {
-            account: Account::find_any(users, user),
-            is_configured: verifiers.passwords.has(user, &password),
+            account: Account::find_newest(users, user),
+            is_configured,
             password,
         }))
     }
@@ -176,7 +181,10 @@ impl Check {
                 account, password, ..
             } => {
                 let is_proven = account.credential.is_of(account.hash, &password);
-                account.admit(is_proven)
+                Ok(Identity {
+                    is_cleartext: true,
+                    ..account.admit(is_proven)?
+                })
             }
             Work::Token {
                 verifier,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode};
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::Value;
@@ -21,6 +21,8 @@ pub struct TokenEndpoint {
     pub client_id: String,
     pub client_secret: SecretString,
     pub scope: Option<String>,
+    /// Id, secret and scope are URL-encoded first (RFC 6749, section 2.3.1). Kafka's clients don't do so by default.
+    pub urlencodes: bool,
     /// Without it, the host's certificate authorities are trusted.
     pub tls: Option<Arc<ClientConfig>>,
 }
@@ -43,26 +45,29 @@ impl TokenEndpoint {
             let bytes = url.get(None).await?;
             return self.token(str::from_utf8(&bytes).ok(), None);
         };
-        // As Kafka's clients do by default, id and secret are not URL-encoded first.
-        let pair = format!("{}:{}", self.client_id, self.client_secret.expose_secret());
+        let pair = [self.client_id.as_str(), self.client_secret.expose_secret()];
+        let pair = pair.map(|text| self.encoded(text)).join(":");
         let request = Request::builder()
             .method(Method::POST)
             .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair)))
+            .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let scope = self
             .scope
             .as_deref()
-            .map(|scope| format!("&scope={}", encode(scope)));
+            .map(|scope| format!("&scope={}", self.encoded(scope).replace(' ', "%20")));
         let form = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
         let (status, body) = url
             .in_time(web.send(request, form.into(), self.tls.clone()))
             .await?;
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        if status == StatusCode::OK {
+        if matches!(status, StatusCode::OK | StatusCode::CREATED) {
             let seconds = &answer["expires_in"];
             let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
             return self.token(
-                answer["access_token"].as_str(),
+                answer["access_token"]
+                    .as_str()
+                    .or(answer["id_token"].as_str()),
                 seconds.map(Duration::from_secs),
             );
         }
@@ -79,6 +84,20 @@ impl TokenEndpoint {
         }
     }
 
+    fn encoded(&self, text: &str) -> String {
+        let encode = |byte: u8| match byte {
+            b' ' => "+".to_owned(),
+            _ if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) => {
+                char::from(byte).to_string()
+            }
+            _ => format!("%{byte:02X}"),
+        };
+        match self.urlencodes {
+            true => text.trim().bytes().map(encode).collect(),
+            false => text.trim().to_owned(),
+        }
+    }
+
     fn token(&self, text: Option<&str>, lifetime: Option<Duration>) -> Result<Token, Error> {
         let text = text.unwrap_or_default().trim();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -90,13 +109,4 @@ impl TokenEndpoint {
         let value = text.into();
         Ok(Token { value, lifetime })
     }
-}
-
-/// For a form.
-fn encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
 }

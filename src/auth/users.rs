@@ -7,14 +7,21 @@ use corelog_base::{Principal, TimestampMs};
 use secrecy::{ExposeSecret, SecretString};
 
 use crate::credential::{Credential, Hash, ITERATIONS_MIN, SALT_BYTES, is_same};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
+use crate::properties::read_as_latin1;
 
 /// A longer name is nobody's, and would only fill the logs.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The stored users.
 pub trait Users {
+    /// False while the first user may be on its way.
+    fn are_known(&self) -> bool;
+
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential>;
+
+    /// Of the user's credential that was set last.
+    fn newest(&self, name: &str) -> Option<Hash>;
 
     /// Any user's credential, but the same at each call. An unknown user gets its iterations and its kind of salt.
     fn example(&self, hash: Hash) -> Option<Credential>;
@@ -32,11 +39,13 @@ pub struct Identity {
     pub expires: Option<TimestampMs>,
     /// The stored credential that the password matched.
     pub(crate) credential: Option<(Hash, Credential)>,
+    /// The password came in the clear, so it holds only while that credential is the newest.
+    pub is_cleartext: bool,
 }
 
 /// Users of the node's own configuration, for PLAIN: `user_NAME="…"` in a JAAS line. Only digests are kept.
 #[derive(Clone, Default)]
-pub struct Passwords(BTreeMap<String, Vec<u8>>);
+pub struct Passwords(BTreeMap<String, [Vec<u8>; 2]>);
 
 /// A user's credential, or a decoy that no password matches and that takes as long to check.
 pub(crate) struct Account {
@@ -50,8 +59,15 @@ impl Identity {
     /// Whether the user has been deleted since the login, or has got another password.
     pub fn is_revoked(&self, users: &dyn Users) -> bool {
         self.credential.as_ref().is_some_and(|(hash, then)| {
-            users.credential(self.principal.name(), *hash).as_ref() != Some(then)
+            let name = self.principal.name();
+            users.credential(name, *hash).as_ref() != Some(then)
+                || self.is_cleartext && users.newest(name) != Some(*hash)
         })
+    }
+
+    /// Of the stored credential that the password matched.
+    pub fn hash(&self) -> Option<Hash> {
+        self.credential.as_ref().map(|(hash, _)| *hash)
     }
 
     /// Of somebody who is not among the stored users.
@@ -60,13 +76,17 @@ impl Identity {
             principal: Principal::user(name),
             expires,
             credential: None,
+            is_cleartext: false,
         }
     }
 }
 
 impl Passwords {
+    /// A Java client that has the same bytes in its own file sends another password beyond ASCII. Both pass.
     pub fn insert(&mut self, name: &str, password: &SecretString) {
-        self.0.insert(name.to_owned(), digest(password));
+        let of_java = read_as_latin1(password.expose_secret()).into();
+        self.0
+            .insert(name.to_owned(), [password, &of_java].map(digest));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -75,7 +95,9 @@ impl Passwords {
 
     pub(crate) fn has(&self, name: &str, password: &SecretString) -> bool {
         let given = digest(password);
-        self.0.get(name).is_some_and(|known| is_same(known, &given))
+        self.0
+            .get(name)
+            .is_some_and(|[written, of_java]| is_same(written, &given) | is_same(of_java, &given))
     }
 }
 
@@ -103,11 +125,14 @@ impl Account {
         }
     }
 
-    /// For a password that comes in the clear: any of the user's credentials will do.
-    pub(crate) fn find_any(users: &dyn Users, name: &str) -> Self {
+    /// For a password that comes in the clear. An older credential may be of an older password.
+    pub(crate) fn find_newest(users: &dyn Users, name: &str) -> Self {
         let [short, long] = Hash::ALL.map(|hash| Self::find(users, name, hash));
         let has_short = users.example(Hash::Sha256).is_some();
-        match short.is_real || !long.is_real && has_short {
+        match users
+            .newest(name)
+            .map_or(has_short, |hash| hash == Hash::Sha256)
+        {
             true => short,
             false => long,
         }
@@ -122,6 +147,7 @@ impl Account {
             principal: Principal::user(&self.name),
             expires: None,
             credential: Some((self.hash, self.credential)),
+            is_cleartext: false,
         })
     }
 }
@@ -129,7 +155,10 @@ impl Account {
 fn decoy(users: &dyn Users, name: &str, hash: Hash) -> Credential {
     const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let example = users.example(hash);
-    let seed = [&hash.number().to_be_bytes(), name.as_bytes()].concat();
+    // Where a real user has one salt for both mechanisms, an unknown one has too.
+    let [short, long] = Hash::ALL.map(|hash| users.example(hash).map(|real| real.salt));
+    let seeded = if short == long { Hash::Sha256 } else { hash };
+    let seed = [&seeded.number().to_be_bytes(), name.as_bytes()].concat();
     let mut salt = Hash::Sha512
         .hmac(&users.decoy_key(), &seed)
         .as_ref()
@@ -150,6 +179,15 @@ fn decoy(users: &dyn Users, name: &str, hash: Hash) -> Credential {
         stored_key: vec![0; hash.bytes()],
         server_key: vec![0; hash.bytes()],
     }
+}
+
+/// Clients take a refusal for final, so there is none while the right password could get one.
+pub(crate) fn check_known(users: &dyn Users) -> Result<(), Error> {
+    let why = "the cluster's users are not known yet, because not all of its nodes have started";
+    users
+        .are_known()
+        .then_some(())
+        .ok_or_else(|| Error::new(ErrorKind::Unavailable, why))
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), Error> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Member, NodeId, PartitionIndex, TopicId};
 use corelog_cluster::{
-    Admission, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica, NewPartitions,
-    Node, NodeState, PolicyRequest, Reassignment, Survivor, TopicSpec,
+    Admission, Caller, ClusterId, ConfigChange, ConfigResource, FileReport, MetadataReplica,
+    NewPartitions, Node, NodeState, PolicyRequest, Reassignment, Survivor, TopicSpec,
 };
 
 use crate::Result;
@@ -72,9 +72,28 @@ pub enum AdminRequest {
     },
     /// Users, ACLs or quotas change.
     Policy(PolicyRequest),
+    /// A client asks for one of the others, and the controller authorizes each part of it (as in KIP-590).
+    Envelope(Box<Caller>, Box<AdminRequest>),
 }
 
 impl AdminRequest {
+    /// There is no caller on a node that enforces no ACLs.
+    #[must_use]
+    pub fn on_behalf_of(self, caller: Option<Caller>) -> Self {
+        match caller {
+            Some(caller) => Self::Envelope(Box::new(caller), Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// Without its envelope.
+    pub(crate) fn content(&self) -> &Self {
+        match self {
+            Self::Envelope(_, request) => request,
+            request => request,
+        }
+    }
+
     /// A node that doesn't know this level can't read the request.
     pub(crate) fn level(&self) -> u16 {
         match self {
@@ -91,6 +110,7 @@ impl AdminRequest {
             | Self::Admit(_) => 3,
             Self::Force(_) | Self::Finalize { .. } => 4,
             Self::ReportFile(_) | Self::Policy(_) => 5,
+            Self::Envelope(..) => 6,
         }
     }
 }

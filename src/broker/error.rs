@@ -67,6 +67,13 @@ pub enum Error {
 
 pub type Result<T> = std::result::Result<T, Error>;
 
+impl Error {
+    /// The controller's users or ACLs don't allow the change.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Error::Cluster(refusal) if matches!(refusal.kind, corelog_cluster::Kind::Forbidden(_)))
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -9,6 +9,7 @@ use corelog_base::Principal;
 use corelog_client::{Acl, AclPattern, AclPermission, AclResource, Client, Error};
 use serde_json::{Value, json};
 
+use super::acl_enforcement::Enforcement;
 use super::acl_scope::Scope;
 use super::common::{
     Common, EXIT_PARTIAL, Failure, has_code, outcomes, print, print_json, run, say, table,
@@ -35,6 +36,8 @@ enum Command {
     /// Take back what 'acl allow' did with the same flags.
     #[command(aliases = ["delete", "rm"])]
     Revoke(Revoke),
+    /// Say whether a node's own settings can turn ACLs off.
+    Enforcement(Enforcement),
 }
 
 #[derive(Args)]
@@ -105,6 +108,7 @@ impl Acls {
             Command::Deny(change) => run(change.add(AclPermission::Deny)),
             Command::List(list) => run(list.run()),
             Command::Revoke(revoke) => run(revoke.run()),
+            Command::Enforcement(enforcement) => run(enforcement.run()),
         }
     }
 }

@@ -16,6 +16,7 @@ use corelog_tls::authority::Directory;
 
 use super::address::{KAFKA_PORT, addresses, protocol_of};
 use super::common::Failure;
+use super::owner::Owner;
 
 const HOW: &str = "Give settings with -F client.properties, or one by one with -X KEY=VALUE.";
 
@@ -49,6 +50,7 @@ pub(crate) struct Route {
 /// Settings that the command line doesn't name.
 struct Found {
     path: PathBuf,
+    owner: Owner,
     /// A node has its administrator's password, its own key, or both.
     choices: Vec<Properties>,
     is_of_node: bool,
@@ -78,21 +80,29 @@ impl Credentials {
         let file = self.command_config.as_deref();
         if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
             let origin = format!("The settings are from {}.", path.display());
-            return self.named(Properties::read(path)?, brokers, origin);
+            let owner = Owner::of_file(path);
+            let properties = owner.act(|| Ok(Properties::read(path)?))?;
+            return self.named(properties, &owner, brokers, origin);
         }
         match Found::look()? {
             Some(found) => self.found(found, brokers),
-            None => self.named(Properties::new(), brokers, HOW.to_owned()),
+            None => self.named(
+                Properties::new(),
+                &Owner::default(),
+                brokers,
+                HOW.to_owned(),
+            ),
         }
     }
 
     fn named(
         &self,
         properties: Properties,
+        owner: &Owner,
         brokers: &Brokers<'_>,
         origin: String,
     ) -> Result<Route, Failure> {
-        let mut properties = self.overridden(properties);
+        let mut properties = self.overridden(properties, owner)?;
         let listed = brokers.listed(&properties);
         if let Some(asked) = protocol_of(&listed) {
             let written = properties.protocol().map(str::parse::<Protocol>);
@@ -103,10 +113,7 @@ impl Credentials {
             }
             properties.set("security.protocol", asked.to_string());
         }
-        let security = Security::from_properties(&properties).map_err(|error| Failure {
-            hint: Some(origin.clone()),
-            ..error.into()
-        })?;
+        let security = security_of(&properties, owner, &origin)?;
         Ok(Route {
             addresses: addresses(&listed, brokers.port)?,
             client_id: properties.client_id().map(str::to_owned),
@@ -133,33 +140,33 @@ impl Credentials {
             port: KAFKA_PORT,
         }
         .listed(&first);
-        let first = self.overridden(first);
+        let first = self.overridden(first, &found.owner)?;
         let (own, listed) = (addresses(&own, KAFKA_PORT)?, brokers.listed(&first));
         let asked = addresses(&listed, brokers.port)?;
         let is_own = has_brokers && asked.iter().all(|address| own.contains(address));
         if is_own && !found.is_of_node {
-            return self.named(first, brokers, origin);
+            return self.named(first, &found.owner, brokers, origin);
         }
         // Another authority, or no TLS, would let the found password go elsewhere.
         let keeps_trust = self.command_property.iter().all(|(key, _)| {
             key.starts_with("sasl.") || ["client.id", "bootstrap.servers"].contains(&key.as_str())
         });
         let security = match keeps_trust {
-            true => Security::from_properties(&first).map_err(|error| Failure {
-                hint: Some(origin.clone()),
-                ..error.into()
-            })?,
+            true => security_of(&first, &found.owner, &origin)?,
             false => Security::plaintext(),
         };
         if !security.tls().is_some_and(|tls| tls.is_pinned()) {
             let mut bare = Properties::new();
             bare.set("bootstrap.servers", listed.join(","));
             let origin = format!("The settings in {path} were not used for this command. {HOW}");
-            return self.named(bare, brokers, origin);
+            return self.named(bare, &Owner::default(), brokers, origin);
         }
         let mut ways = vec![security];
         if !names_login {
-            let others = found.choices.iter().map(Security::from_properties);
+            let others = found
+                .choices
+                .iter()
+                .map(|one| security_of(one, &found.owner, &origin));
             ways.extend(others.flatten());
             // A listener without TLS at the address of one with TLS is somebody else's.
             let needs_tls = protocol_of(&listed).is_some() || is_own && found.has_tls;
@@ -173,11 +180,37 @@ impl Credentials {
         })
     }
 
-    fn overridden(&self, mut properties: Properties) -> Properties {
+    fn overridden(&self, mut properties: Properties, owner: &Owner) -> Result<Properties, Failure> {
         for (key, value) in &self.command_property {
-            properties.set(key, value.expose_secret());
+            let value = value.expose_secret();
+            if key == "sasl.password.file" && !value.is_empty() && owner.is_foreign() {
+                // The caller names this file, and the owner of the other settings may not be able to read it.
+                let unreadable = |e| Failure::usage(format!("{value} can't be read: {e}"));
+                let read = || std::fs::read_to_string(value).map_err(unreadable);
+                let text = Owner::of_file(Path::new(value)).act(read)?;
+                let line = text.trim_start_matches('\u{feff}').lines().next();
+                properties.set("sasl.password", line.unwrap_or_default());
+            } else {
+                properties.set(key, value);
+            }
         }
-        properties
+        Ok(properties)
+    }
+}
+
+/// Reads the files that the settings name, as the owner of the settings.
+fn security_of(properties: &Properties, owner: &Owner, origin: &str) -> Result<Security, Failure> {
+    let told = |failure| Failure {
+        hint: Some(origin.to_owned()),
+        ..failure
+    };
+    let security =
+        owner.act(|| Security::from_properties(properties).map_err(|error| told(error.into())))?;
+    match owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
+        true => Err(told(Failure::usage(
+            "root reads no token file with another user's settings: run this as that user",
+        ))),
+        false => Ok(security),
     }
 }
 
@@ -203,11 +236,22 @@ impl Found {
         let home = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
         let own = home.map(|home| home.join("corelog/client.properties"));
         let Some(path) = own.filter(|path| path.exists()) else {
-            return Directory::of_this_machine()
-                .map_or(Ok(None), |directory| Self::of_node(&directory));
+            let Some(directory) = Directory::of_this_machine() else {
+                return Ok(None);
+            };
+            let owner =
+                Owner::of_directory(&directory).or(Owner::of_file(&directory.client_properties()));
+            let found = owner.act(|| Self::of_node(&directory))?;
+            let has_login = found.as_ref().is_some_and(|found| found.choices.len() > 1);
+            if !has_login {
+                owner.warn_of_roots_keys(&directory);
+            }
+            return Ok(found.map(|found| Self { owner, ..found }));
         };
+        let owner = Owner::of_file(&path);
         Ok(Some(Self {
-            choices: vec![Properties::read(&path)?],
+            choices: vec![owner.act(|| Ok(Properties::read(&path)?))?],
+            owner,
             path,
             is_of_node: false,
             has_tls: false,
@@ -243,6 +287,7 @@ impl Found {
         }
         Ok(Some(Self {
             path: directory.path().to_owned(),
+            owner: Owner::default(),
             choices,
             is_of_node: true,
             has_tls: directory.address().has_tls,

@@ -10,6 +10,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod acl;
+mod acl_enforcement;
 mod acl_scope;
 mod address;
 mod arguments;
@@ -40,6 +41,7 @@ mod member;
 mod moment;
 mod moves;
 mod output;
+mod owner;
 mod patience;
 mod produce;
 mod quantity;
@@ -70,4 +72,5 @@ pub use common::{
     EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, print, print_json, run as run_command,
 };
 pub use corelog_bench::{Latency, latencies};
+pub use owner::Owner;
 pub use terminal::{counted, table};

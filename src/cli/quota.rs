@@ -54,7 +54,7 @@ struct Whom {
     /// Each client id that has no quota of its own.
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
-    /// This IP address. It can only have --connections, and only in Apache Kafka.
+    /// This IP address. It can only have --connections.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "default_user", "client_id", "default_client_id"])]
     ip: Option<IpAddr>,
     /// Each IP address that has no quota of its own.

@@ -238,6 +238,9 @@ impl Delete {
         self.names.sort();
         self.names.dedup();
         let client = self.common.client().await?;
+        // A user that has deleted itself can delete no other.
+        let own = client.security().login().and_then(|login| login.user());
+        self.names.sort_by_key(|name| Some(name.as_str()) == own);
         // Before the change, because a user may delete itself. A cluster without an authorizer refuses to tell.
         let acls = client.acls().await.unwrap_or_default();
         let (mut done, mut failed) = (Vec::new(), Vec::new());

@@ -60,6 +60,31 @@ impl Client {
         Ok(Some(response.corelog_version.to_owned()).filter(|version| !version.is_empty()))
     }
 
+    /// With 1, ACLs hold on all nodes of corelog. With 0, each node goes by its settings.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, or refuses.
+    pub async fn set_acl_enforcement(&self, level: i16) -> Result<(), Error> {
+        let update = FeatureUpdateKey {
+            feature: "corelog.acl.enforcement",
+            max_version_level: level,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            timeout_ms: milliseconds(self.options().request_timeout),
+            feature_updates: vec![update].into(),
+            validate_only: false,
+        };
+        self.answered(|| async {
+            let reply = self.call_any(&request).await?;
+            let response: UpdateFeaturesResponse<'_> = reply.read()?;
+            check(response.error_code, response.error_message, || {
+                "set the enforcement of ACLs".to_owned()
+            })
+        })
+        .await
+    }
+
     /// Raises a feature of the whole cluster to a level, or only asks whether it could be raised. `node` is a broker that
     /// knows the feature.
     ///

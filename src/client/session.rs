@@ -40,6 +40,14 @@ pub(crate) type Turn = OwnedMutexGuard<Option<Instant>>;
 impl Dialer<'_> {
     /// Connects, learns what the broker speaks, and logs in.
     pub(crate) async fn open(self, address: &str) -> Result<Connection, Error> {
+        let open = |security: Security| async move {
+            let security = &security;
+            Dialer { security, ..self }.open_once(address).await
+        };
+        self.security.open(open, Error::mismatch).await
+    }
+
+    async fn open_once(self, address: &str) -> Result<Connection, Error> {
         let socket = match timeout(self.options.connect_timeout, self.socket(address)).await {
             Ok(socket) => socket?,
             Err(_) => return Err(not_connected(address, io::ErrorKind::TimedOut.into())),

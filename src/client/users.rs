@@ -78,29 +78,35 @@ impl Client {
         hashes: &[Hash],
     ) -> Result<(), Error> {
         let what = format!("set the password of user '{name}'");
-        // A request may name a user only once. All keys are derived first, because a user that changes its own
-        // password loses its connection soon after the first request.
+        // The common salt tells corelog that the credentials are of one password, and end together.
+        let salt = random_salt();
         let derive = |hash: &Hash| {
-            let salt = random_salt();
             (
                 hash.number(),
                 salted_password(*hash, password, &salt, ITERATIONS_MIN),
-                salt,
             )
         };
         let derived: Vec<_> = hashes.iter().map(derive).collect();
-        for (mechanism, salted, salt) in &derived {
-            let upsertion = ScramCredentialUpsertion {
+        let upsertions = derived
+            .iter()
+            .map(|(mechanism, salted)| ScramCredentialUpsertion {
                 name,
                 mechanism: *mechanism,
                 iterations: ITERATIONS_MIN.cast_signed(),
-                salt,
+                salt: &salt,
                 salted_password: salted.expose_secret(),
-            };
-            let request = AlterUserScramCredentialsRequest {
-                upsertions: vec![upsertion].into(),
-                ..Default::default()
-            };
+            });
+        let mut request = AlterUserScramCredentialsRequest {
+            upsertions: upsertions.clone().collect(),
+            ..Default::default()
+        };
+        match self.alter_credentials(&request, &what).await {
+            Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
+            outcome => return outcome,
+        }
+        // Kafka and earlier versions of corelog take one credential per user and request.
+        for upsertion in upsertions {
+            request.upsertions = vec![upsertion].into();
             self.alter_credentials(&request, &what).await?;
         }
         Ok(())

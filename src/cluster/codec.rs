@@ -291,7 +291,7 @@ pub fn decode_policy_request(archive: &[u8]) -> Result<PolicyRequest, Error> {
 }
 
 /// The log and the network hand out slices of any alignment.
-fn aligned(archive: &[u8]) -> AlignedVec<16> {
+pub(crate) fn aligned(archive: &[u8]) -> AlignedVec<16> {
     let mut aligned = AlignedVec::with_capacity(archive.len());
     aligned.extend_from_slice(archive);
     aligned

@@ -175,6 +175,7 @@ fn policy_changes() -> Vec<PolicyChange> {
     let entity = QuotaEntity {
         user: Some(QuotaName::Named("ann".into())),
         client_id: Some(QuotaName::Default),
+        ip: None,
     };
     let (key, value) = ("stage".into(), Some(vec![3]));
     vec![

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::policy::ResourceType;
+
 /// What callers branch on. The Kafka listener maps each to one of Kafka's codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -33,6 +35,8 @@ pub enum Kind {
     UnknownCredential,
     /// A value is not the one that the request expected.
     Conflict,
+    /// The controller's users or ACLs don't allow the client this on a topic, a group or the cluster.
+    Forbidden(ResourceType),
     /// Bytes that are no metadata of a version known here.
     Malformed,
 }

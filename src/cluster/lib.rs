@@ -10,6 +10,7 @@
 //!
 //! It never finds out by itself who can be reached or how full a disk is: the controller says so ([`Observed`]).
 
+mod caller_codec;
 mod codec;
 mod config;
 mod error;
@@ -35,15 +36,18 @@ mod v3;
 mod v4;
 mod v5;
 
+pub use caller_codec::{decode_caller, encode_caller};
 pub use codec::{decode, decode_policy_request, encode, encode_policy_request};
 pub use config::{
-    Access, Check, ConfigSource, ConfigType, DEAD_LETTER_TOPIC, Definition, Local, ShareStart,
-    broker_definitions, group_definitions, nearest, topic_definitions,
+    Access, Check, ConfigSource, ConfigType, ConnectionLimits, DEAD_LETTER_TOPIC, Definition,
+    Local, ShareStart, broker_definitions, group_definitions, nearest, topic_definitions,
 };
 pub use error::{Error, Kind};
 pub use groups::{GroupSettings, ShareSettings, StreamsSettings};
 pub use id::ClusterId;
-pub use image::{Change, ConfigSynonym, DescribedConfig, Image, Topic};
+pub use image::{
+    ACL_SCOPE_FEATURE, AclScope, AclStance, Change, ConfigSynonym, DescribedConfig, Image, Topic,
+};
 pub use load::core_of;
 pub use names::{check_topic_name, is_internal};
 pub use observed::{DiskUsage, Observed, ReplicaSize};
@@ -57,15 +61,17 @@ pub use plan::{
     repeated,
 };
 pub use policy::{
-    Acl, AclFilter, AclOperation, Acls, CLUSTER_RESOURCE, Credential, Decision, POLICY_PARTS_MAX,
-    PatternFilter, PatternType, Permission, Policy, PolicyChange, PolicyRequest, Quota,
-    QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas, Requester, ResourceType,
-    SCRAM_ITERATIONS, ScramMechanism, SecurityEntries, SecurityEntry, UserChange, Users,
+    Acl, AclFilter, AclOperation, Acls, Action, CLUSTER_RESOURCE, Caller, Credential, Decision,
+    POLICY_PARTS_MAX, PatternFilter, PatternType, Permission, Policy, PolicyChange, PolicyRequest,
+    Quota, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas, Requester,
+    ResourceType, SCRAM_ITERATIONS, ScramMechanism, SecurityEntries, SecurityEntry, StoredLogin,
+    TWIN_SALT_BYTES, UserChange, Users,
 };
 pub use record::{
-    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES,
-    LEVELS, ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState, Partition, Record,
-    Snapshot, TopicCreated,
+    Admitted, ConfigScope, ConfigsChanged, Endpoint, LEVEL, LEVEL_FEATURE, LEVEL_OF_ENFORCEMENT,
+    LEVEL_OF_JOIN_TOKENS,
+    LEVEL_OF_SAFETY_RULES, LEVELS, ListenerAddress, MoveReason, Moving, Node, NodeFile, NodeState,
+    Partition, Record, Snapshot, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, Cleanup, Compaction, Compression, Durability, GroupLimits, TopicSettings,

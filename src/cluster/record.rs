@@ -77,7 +77,7 @@ pub const LEVEL_FEATURE: &str = "corelog.version";
 ///
 /// Level 1 had clusters of one node only. From level 3 on, nodes join and leave, and partitions move. Level 4 is the
 /// first that a cluster only reaches when somebody finalizes it. Level 5 came with version 0.2.0.
-pub const LEVEL: u16 = 5;
+pub const LEVEL: u16 = 6;
 
 /// From this level on, nodes join and leave, and partitions move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
@@ -88,8 +88,14 @@ pub(crate) const LEVEL_OF_SURVIVORS: u16 = 4;
 /// From this level on, all nodes keep the rules of `docs/reliability.md` that need records or messages of their own.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 
+/// From this level on, join tokens are counted and revoked, and the authority can be replaced while nodes run.
+pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
+
 /// From this level on, a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
+
+/// From this level on, the controller authorizes the changes that other nodes pass on, and records that ACLs are enforced.
+pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
 
 /// The levels in which this program can take part in a cluster of several nodes. A cluster is formed at the lowest
 /// one.

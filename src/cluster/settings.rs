@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::GroupSettings;
-use crate::config::{BALANCE, Configs, Layers, NEAREST, broker_definition, topic_definition};
+use crate::config::{
+    BALANCE, Configs, ConnectionLimits, Layers, NEAREST, broker_definition, topic_definition,
+};
 use crate::throttle::{self, Throttled};
 
 /// When a record counts as stored. The choice of a topic.
@@ -114,6 +116,7 @@ pub struct BrokerSettings {
     pub request_bytes_max: u32,
     /// A connection without a request for this long is closed; None keeps it.
     pub connection_idle_max: Option<Duration>,
+    pub connections: ConnectionLimits,
     /// An idempotent producer that writes nothing for this long is forgotten.
     pub producer_id_expiration: Duration,
     /// How often a compacted partition is looked at.
@@ -235,6 +238,12 @@ impl BrokerSettings {
             reads_nearest: text("replica.selector.class") == NEAREST,
             request_bytes_max: u32::try_from(long("socket.request.max.bytes")).unwrap_or(0),
             connection_idle_max: bounded(long("connections.max.idle.ms")),
+            connections: ConnectionLimits {
+                per_address: u32::try_from(long(ConnectionLimits::PER_ADDRESS)).unwrap_or(u32::MAX),
+                overrides: ConnectionLimits::parse_overrides(&text(ConnectionLimits::OVERRIDES))
+                    .unwrap_or_default(),
+                per_user: u32::try_from(long(ConnectionLimits::PER_USER)).unwrap_or(u32::MAX),
+            },
             producer_id_expiration: millis(long("producer.id.expiration.ms")),
             compaction_backoff: millis(long("log.cleaner.backoff.ms")),
             retention_interval: millis(long("log.retention.check.interval.ms")),

@@ -76,6 +76,8 @@ pub(crate) struct AclV1 {
 }
 
 /// The outer None: the entity lacks this type. The inner None: the default.
+///
+/// No user has an empty name. From level 6 on, that name says that `client_id` is an address.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct EntityV1 {
     user: Option<Option<String>>,
@@ -287,6 +289,12 @@ impl TryFrom<AclV1> for Acl {
 impl From<&QuotaEntity> for EntityV1 {
     fn from(entity: &QuotaEntity) -> Self {
         let name = |name: &QuotaName| name.as_str().map(str::to_owned);
+        if let Some(ip) = &entity.ip {
+            return Self {
+                user: Some(Some(String::new())),
+                client_id: Some(name(ip)),
+            };
+        }
         Self {
             user: entity.user.as_ref().map(name),
             client_id: entity.client_id.as_ref().map(name),
@@ -297,9 +305,16 @@ impl From<&QuotaEntity> for EntityV1 {
 impl From<EntityV1> for QuotaEntity {
     fn from(entity: EntityV1) -> Self {
         let name = |name: Option<String>| name.map_or(QuotaName::Default, QuotaName::Named);
+        if entity.user == Some(Some(String::new())) {
+            return Self {
+                ip: entity.client_id.map(name),
+                ..Self::default()
+            };
+        }
         Self {
             user: entity.user.map(name),
             client_id: entity.client_id.map(name),
+            ip: None,
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use corelog_base::nearest;
 
+pub(crate) const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
+
 /// Only librdkafka's files have these, or they are corelog's own.
 pub(crate) const OF_LIBRDKAFKA: &[&str] = &[
     "enable.ssl.certificate.verification",
@@ -43,6 +45,7 @@ pub(crate) const OF_BOTH: &[&str] = &[
 /// Only Java's files have these.
 const OF_JAVA: &[&str] = &[
     "sasl.jaas.config",
+    URLENCODE,
     "ssl.enabled.protocols",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -62,7 +65,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "sasl.oauthbearer.config",
     "sasl.oauthbearer.expected.",
     "sasl.oauthbearer.grant.",
-    "sasl.oauthbearer.header.",
     "sasl.oauthbearer.jwks.",
     "sasl.oauthbearer.jwt.",
     "sasl.oauthbearer.method",

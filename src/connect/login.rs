@@ -1,9 +1,12 @@
 //! Who a client says that it is.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use corelog_auth::{ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism};
+use corelog_auth::{
+    ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism, read_as_latin1,
+};
 
 use crate::properties::secret_of;
 use crate::tokens::Tokens;
@@ -22,6 +25,12 @@ pub struct Login(Source);
 #[derive(Debug)]
 enum Source {
     Password(Credentials),
+    /// A JAAS line with more than ASCII. Only the broker can tell which reading is meant.
+    Ambiguous {
+        written: Credentials,
+        of_java: Credentials,
+        is_of_java: AtomicBool,
+    },
     Tokens(Box<Tokens>),
 }
 
@@ -63,22 +72,75 @@ impl Login {
                  sasl.password.file, or set sasl.jaas.config",
             ));
         };
-        Ok(Self(Source::Password(match hash {
-            Some(hash) => Credentials::Scram {
-                hash,
-                user,
-                password,
+        let read = |reading: fn(&str) -> String| {
+            let (user, password) = (reading(&user), reading(password.expose_secret()).into());
+            match hash {
+                Some(hash) => Credentials::Scram {
+                    hash,
+                    user,
+                    password,
+                },
+                None => Credentials::Plain { user, password },
+            }
+        };
+        let is_of_jaas = properties
+            .first(&["sasl.username", "sasl.password", "sasl.password.file"])
+            .is_none();
+        let is_ascii = user.is_ascii() && password.expose_secret().is_ascii();
+        Ok(Self(match is_of_jaas && !is_ascii {
+            true => Source::Ambiguous {
+                written: read(str::to_owned),
+                of_java: read(read_as_latin1),
+                is_of_java: AtomicBool::new(false),
             },
-            None => Credentials::Plain { user, password },
-        })))
+            false => Source::Password(read(str::to_owned)),
+        }))
+    }
+
+    /// The login as Java reads it, if that is another one and not yet in use.
+    pub(crate) fn of_java(&self) -> Option<Self> {
+        match &self.0 {
+            Source::Ambiguous {
+                of_java,
+                is_of_java,
+                ..
+            } if !is_of_java.load(Ordering::Relaxed) => {
+                Some(Self(Source::Password(of_java.clone())))
+            }
+            _ => None,
+        }
+    }
+
+    /// A broker has accepted [`Login::of_java`].
+    pub(crate) fn keep_java(&self) {
+        if let Source::Ambiguous { is_of_java, .. } = &self.0 {
+            is_of_java.store(true, Ordering::Relaxed);
+        }
     }
 
     /// The mechanism's name, as a broker is told it.
     pub fn mechanism(&self) -> &'static str {
         match &self.0 {
-            Source::Password(credentials) => credentials.mechanism().name(),
+            Source::Password(written) | Source::Ambiguous { written, .. } => {
+                written.mechanism().name()
+            }
             Source::Tokens(_) => Mechanism::OAuthBearer.name(),
         }
+    }
+
+    /// None for a token.
+    pub fn user(&self) -> Option<&str> {
+        match &self.0 {
+            Source::Password(Credentials::Plain { user, .. } | Credentials::Scram { user, .. }) => {
+                Some(user)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether each login reads its token from a file.
+    pub fn reads_file(&self) -> bool {
+        matches!(&self.0, Source::Tokens(tokens) if tokens.reads_file())
     }
 
     /// Starts one login, and gives its first message. It fetches a token if the last one is too old.
@@ -87,7 +149,14 @@ impl Login {
     /// If there is no token to be had.
     pub async fn start(&self) -> Result<(ClientLogin, Message), corelog_auth::Error> {
         Ok(match &self.0 {
-            Source::Password(credentials) => ClientLogin::start(credentials),
+            Source::Ambiguous {
+                of_java,
+                is_of_java,
+                ..
+            } if is_of_java.load(Ordering::Relaxed) => ClientLogin::start(of_java),
+            Source::Password(written) | Source::Ambiguous { written, .. } => {
+                ClientLogin::start(written)
+            }
             Source::Tokens(tokens) => ClientLogin::start(&tokens.credentials().await?),
         })
     }

@@ -116,10 +116,11 @@ impl Properties {
         keys.iter().find_map(|key| self.get(key))
     }
 
-    /// The keys that have a value.
+    /// The keys that have a value, except for one that templates have whatever the login is.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0
             .keys()
+            .filter(|key| *key != keys::URLENCODE)
             .filter_map(|key| Some((key.as_str(), self.get(key)?)))
     }
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use corelog_auth::{ExposeSecret, Property, properties};
+use corelog_auth::{Property, properties};
 
 use crate::SecurityError;
-use crate::properties::{secret_of, text_of};
+use crate::properties::text_of;
 
 /// Replaces each `${NAME:…}` whose NAME the file declares in `config.providers.NAME.class`. Other text stays as it is.
 pub(crate) fn resolve(value: &str, file: &[Property]) -> Result<String, SecurityError> {
@@ -35,18 +35,24 @@ fn last<'a>(file: &'a [Property], key: &str) -> Option<&'a str> {
 }
 
 fn look_up(class: &str, place: &str) -> Result<String, SecurityError> {
-    match (class.rsplit('.').next(), place.rsplit_once(':')) {
-        (Some("EnvVarConfigProvider"), _) => std::env::var(place).map_err(|_| {
-            SecurityError::new(format!("the environment variable {place} is not set"))
-        }),
+    // Kafka ends the path at the first colon. A path that has one is understood too.
+    let first = place
+        .split_once(':')
+        .filter(|(path, _)| Path::new(path).exists());
+    match (class.rsplit('.').next(), first.or(place.rsplit_once(':'))) {
+        (Some("EnvVarConfigProvider"), _) => {
+            std::env::var(place.trim_start_matches(':')).map_err(|_| {
+                SecurityError::new(format!("the environment variable {place} is not set"))
+            })
+        }
         (Some("FileConfigProvider"), Some((path, key))) => {
             let entries = properties(&text_of(Path::new(path))?);
             let value = last(&entries, key).map(str::to_owned);
             value.ok_or_else(|| SecurityError::new(format!("{path} has no key '{key}'")))
         }
         (Some("DirectoryConfigProvider"), Some((directory, name))) => {
-            let secret = secret_of(&Path::new(directory).join(name))?;
-            Ok(secret.expose_secret().to_owned())
+            let text = text_of(&Path::new(directory).join(name))?;
+            Ok(text.trim_end_matches('\n').to_owned())
         }
         _ => Err(SecurityError::new(format!(
             "'{place}' can't be looked up with {class}: use EnvVarConfigProvider with a NAME, or FileConfigProvider or \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use corelog_tls::Protocol;
 
-use crate::{Login, Properties, SecurityError, Tls};
+use crate::{Login, Mismatch, Properties, SecurityError, Tls};
 
 /// Whether a client speaks TLS, and how it logs in. Clones share keys and tokens. The default has neither.
 #[derive(Clone, Default, Debug)]
@@ -50,6 +50,30 @@ impl Security {
             login: login.transpose()?.map(Arc::new),
             tls: tls.transpose()?.map(Arc::new),
         })
+    }
+
+    /// Opens a connection by `open`. Java reads a file as Latin-1, so a password beyond ASCII in a JAAS line has a second
+    /// reading. That is tried if the first one is refused, and stays in use once it has passed.
+    ///
+    /// # Errors
+    /// Those of `open`. `mismatch` tells whether one is a refusal.
+    pub async fn open<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        open: impl Fn(Self) -> F,
+        mismatch: fn(&E) -> Option<Mismatch>,
+    ) -> Result<T, E> {
+        let second = self
+            .login()
+            .and_then(|login| Some((login, login.of_java()?)));
+        let (login, of_java) = match (open(self.clone()).await, second) {
+            (Err(error), Some(second)) if mismatch(&error) == Some(Mismatch::Credentials) => second,
+            (outcome, _) => return outcome,
+        };
+        let second = Self {
+            tls: self.tls.clone(),
+            login: Some(Arc::new(of_java)),
+        };
+        open(second).await.inspect(|_| login.keep_java())
     }
 
     pub fn protocol(&self) -> Protocol {

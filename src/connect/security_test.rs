@@ -27,7 +27,7 @@ async fn a_password_arrives_as_its_client_would_send_it() {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().display();
     fs::write(dir.path().join("secret"), "\u{feff}in a file \r\n").unwrap();
-    fs::write(dir.path().join("secrets"), "word=provided\n").unwrap();
+    fs::write(dir.path().join("secrets"), "word=provided\na\\:b=colon\n").unwrap();
     let kcat = "sasl.mechanisms=plain\nsasl.username=ann\n";
     let java = |password: &str| {
         format!(
@@ -49,6 +49,18 @@ async fn a_password_arrives_as_its_client_would_send_it() {
         (
             provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:word}}")),
             "provided",
+        ),
+        (
+            provider("FileConfigProvider") + &java(&format!("${{p:{at}/secrets:a:b}}")),
+            "colon",
+        ),
+        (
+            provider("EnvVarConfigProvider") + &java("${p::CARGO_PKG_NAME}"),
+            "corelog-connect",
+        ),
+        (
+            format!("{kcat}sasl.password=hunter2\nsasl.oauthbearer.header.urlencode=false"),
+            "hunter2",
         ),
         (
             provider("DirectoryConfigProvider") + &java(&format!("${{p:{at}:secret}}")),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use corelog_tls::authority::lineage;
 use corelog_tls::rustls::ClientConnection;
 use corelog_tls::rustls::pki_types::ServerName;
 use corelog_tls::{ClientOptions, Connector, HostNameCheck, Stores, Trust, server_name};
@@ -41,7 +42,9 @@ impl Tls {
         let is_single = |trust: &Trust| {
             let mut all = trust.certificates().iter();
             let first = all.next();
-            all.all(|next| first.is_some_and(|first| first.subject == next.subject))
+            all.all(|next| {
+                first.is_some_and(|first| lineage(&first.subject) == lineage(&next.subject))
+            })
         };
         let is_pinned = trust.as_ref().is_some_and(is_single);
         let versions = properties.get("ssl.enabled.protocols").map(str::parse);
@@ -86,7 +89,7 @@ impl Tls {
         self.trust_file.as_deref()
     }
 
-    /// Whether a single authority is trusted. Otherwise anybody who owns a domain may pass the handshake.
+    /// Whether a single authority is trusted, with its successor. Otherwise anybody who owns a domain may pass the handshake.
     pub fn is_pinned(&self) -> bool {
         self.is_pinned
     }

@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::SecurityError;
+use crate::keys::URLENCODE;
 use crate::login::Given;
 
 #[derive(Debug)]
@@ -47,6 +48,10 @@ impl Tokens {
         };
         let extensions = extensions(given)?;
         Ok(Self { source, extensions })
+    }
+
+    pub(crate) fn reads_file(&self) -> bool {
+        matches!(&self.source, Source::Fetched(issuer) if issuer.endpoint.url.file().is_some())
     }
 
     pub(crate) async fn credentials(&self) -> Result<Credentials, corelog_auth::Error> {
@@ -121,24 +126,33 @@ fn endpoint(given: Given<'_>) -> Result<TokenEndpoint, SecurityError> {
         client_id: id.unwrap_or_default().to_owned(),
         client_secret: secret.unwrap_or_default().into(),
         scope: scope.map(str::to_owned),
+        urlencodes: urlencodes(given)?,
         tls: endpoint_tls(given)?,
     })
 }
 
-/// The endpoint has a trust store of its own. Without one, the host's authorities are trusted.
+fn urlencodes(given: Given<'_>) -> Result<bool, SecurityError> {
+    let text = given.properties.get(URLENCODE).unwrap_or("false");
+    text.to_lowercase()
+        .parse()
+        .map_err(|_| SecurityError::new(format!("{URLENCODE} is true or false")))
+}
+
+/// The endpoint has stores of its own. Without a trust store, the host's authorities are trusted.
 fn endpoint_tls(given: Given<'_>) -> Result<Option<Arc<ClientConfig>>, SecurityError> {
-    let Some(path) = given.first(&["https.ca.location"], &["ssl.truststore.location"]) else {
+    let mut stores = Stores::default();
+    for (name, value) in given.jaas.iter().flat_map(|jaas| jaas.options()) {
+        stores.set(name, value.expose_secret())?;
+    }
+    if let Some(path) = given.properties.get("https.ca.location") {
+        stores.truststore = Some(path.into());
+    }
+    if !stores.names_trust() && !stores.names_identity() {
         return Ok(None);
-    };
-    let stores = Stores {
-        truststore: Some(path.into()),
-        truststore_password: given
-            .first(&[], &["ssl.truststore.password"])
-            .map(Into::into),
-        ..Stores::default()
-    };
+    }
     let options = ClientOptions {
         trust: stores.trust()?,
+        identity: stores.identity()?,
         ..ClientOptions::default()
     };
     Ok(Some(Connector::new(&options)?.config()))

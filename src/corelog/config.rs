@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, print, print_json, run_command, table};
+use corelog_cli::{Failure, Format, Owner, print, print_json, run_command, table};
 use corelog_node::{Flags, Sources, check_start, explain};
 use serde_json::json;
 
@@ -49,6 +49,15 @@ struct Explain {
 
 impl Config {
     pub(crate) fn run(self) -> ExitCode {
+        let (Command::Check(Check { file, .. }) | Command::Explain(Explain { file, .. })) =
+            &self.command;
+        let owner = file.as_deref().map(Owner::of_file).unwrap_or_default();
+        owner
+            .act(|| Ok(self.run_as_owner()))
+            .unwrap_or_else(|failure| failure.tell())
+    }
+
+    fn run_as_owner(self) -> ExitCode {
         run_command(async {
             match self.command {
                 Command::Check(check) => check.run().await,

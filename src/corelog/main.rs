@@ -9,6 +9,8 @@ use clap::Subcommand;
 use corelog_cli::Local;
 
 mod config;
+mod join_tokens;
+mod migration;
 mod offline;
 mod security;
 mod serve;

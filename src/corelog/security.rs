@@ -4,17 +4,19 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_base::{TimestampMs, Unit};
+use corelog_base::TimestampMs;
 use corelog_cli::{
-    EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, print, print_json, run_command, table,
+    EXIT_PARTIAL, EXIT_UNREACHABLE, Failure, Format, Owner, print, print_json, run_command, table,
 };
-use corelog_node::{Enabled, NodeReport, Operator, PeerName, Stage, authority, init};
-use corelog_tls::authority::{ADMIN, Authority, Directory};
-use corelog_tls::{ExposeSecret, date, now};
+use corelog_node::{
+    Authorities, Enabled, NodeReport, Operator, PeerName, Rotation, Stage, authority, init,
+};
+use corelog_tls::authority::{ADMIN, Directory, KeyRing};
+use corelog_tls::date;
 use serde_json::{Value, json};
 
-/// A token opens the cluster to whoever has it, so it can't be made to last.
-const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
+use crate::join_tokens::Tokens;
+use crate::migration::Migrate;
 
 /// Secure a cluster: its certificate authority, join tokens, and TLS between nodes. Run these on a node's machine, as
 /// the user of the node or as root.
@@ -33,10 +35,16 @@ enum Command {
     /// Never overwrites.
     Init,
     /// Print one line that lets machines join, by `corelog serve --token`. Keep it as secret as the authority's key.
-    Token {
-        /// How long machines may join by it, such as 10m; at most 7d.
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
-        valid_for: i64,
+    Token(Tokens),
+    /// Replace the authority while the cluster runs: add, reissue, drop. Repeat a step after an interruption.
+    Authority {
+        #[command(subcommand)]
+        step: Step,
+        #[command(flatten)]
+        node: Node,
+        /// Change only the directory's files, for nodes that get authority.key from a Secret.
+        #[arg(long, global = true, conflicts_with = "node")]
+        offline: bool,
     },
     /// Show each node's stage of TLS, and when the certificates expire.
     Status {
@@ -49,29 +57,46 @@ enum Command {
     /// Turn on TLS between the nodes of a running cluster, once each has its certificate. Repeat it after an
     /// interruption.
     Enable(Node),
+    /// Move the node's files out of the folder of its settings, and give that folder to root. The service runs this
+    /// before each start. It does nothing until the upgrade is finalized.
+    Migrate(Migrate),
+}
+
+#[derive(Subcommand)]
+enum Step {
+    /// Make a new authority, which all nodes trust beside the old one. Then give authority.pem to all clients.
+    Add,
+    /// Give all nodes certificates of the new authority. Earlier join tokens end.
+    Reissue,
+    /// Stop trusting the old authority.
+    Drop,
 }
 
 #[derive(Args)]
-struct Node {
+pub(crate) struct Node {
     /// A node's address for peers. Default: that of this machine's node.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, global = true, value_name = "HOST:PORT")]
     node: Option<PeerName>,
-}
-
-fn seconds(text: &str) -> Result<i64, String> {
-    let seconds = Unit::Seconds.convert(text).or_else(|| text.parse().ok());
-    let seconds = seconds.filter(|seconds| (1..=TOKEN_SECONDS_MAX).contains(seconds));
-    seconds.ok_or_else(|| "give a time from 1s to 7d, such as 10m".to_owned())
 }
 
 impl Security {
     pub(crate) fn run(self) -> ExitCode {
         let is_init = matches!(self.command, Command::Init);
-        let named = self.dir.filter(|dir| !dir.is_empty());
+        let named = self.dir.clone().filter(|dir| !dir.is_empty());
         let dir = named
             .map(Directory::at)
             .or_else(|| Directory::of_this_machine().filter(|_| !is_init));
         let dir = dir.unwrap_or_else(|| Directory::at(Directory::DEFAULT));
+        let owner = match self.command {
+            Command::Migrate(_) => Owner::default(),
+            _ => Owner::of_directory(&dir),
+        };
+        owner
+            .act(|| Ok(self.run_in(dir)))
+            .unwrap_or_else(|failure| failure.tell())
+    }
+
+    fn run_in(self, dir: Directory) -> ExitCode {
         run_command(async {
             if dir.path().as_os_str() == Directory::OFF {
                 return Err(Failure::usage(
@@ -81,10 +106,13 @@ impl Security {
             let authority = || authority(&dir).map_err(Failure::usage);
             match self.command {
                 Command::Init => run_init(&dir),
-                Command::Token { valid_for } => {
-                    let token = authority()?.token(TimestampMs(now().0 + valid_for * 1000));
-                    print(&format!("{}\n", token.text().expose_secret()))
-                }
+                Command::Migrate(migrate) => migrate.run(&dir),
+                Command::Token(tokens) => tokens.run(&dir, &authority()?).await,
+                Command::Authority {
+                    step,
+                    node,
+                    offline,
+                } => rotate(&dir, &authority()?, step, (!offline).then_some(&node)).await,
                 Command::Status { node, format } => {
                     status(&dir, &authority()?, &node, format).await
                 }
@@ -96,15 +124,69 @@ impl Security {
 
 impl Node {
     /// None if no node is named, and none has listened for peers with this directory.
-    fn operator(
+    pub(crate) fn operator(
         &self,
         dir: &Directory,
-        authority: &Authority,
+        authority: &KeyRing,
     ) -> Result<Option<Operator>, Failure> {
         let name = self.node.as_ref().map(ToString::to_string);
         let name = name.or_else(|| dir.address().peers);
         let operator = name.map(|name| Operator::new(authority, name));
         operator.transpose().map_err(Failure::refused)
+    }
+
+    pub(crate) fn needed(&self, dir: &Directory, authority: &KeyRing) -> Result<Operator, Failure> {
+        self.operator(dir, authority)?.ok_or_else(|| {
+            Failure::usage(format!(
+                "no node has listened for peers with {} yet: restart this machine's node with that directory, or name \
+                 another one with --node HOST:9292",
+                dir.path().display()
+            ))
+        })
+    }
+}
+
+/// Without a node, only the directory changes.
+async fn rotate(
+    dir: &Directory,
+    keys: &KeyRing,
+    step: Step,
+    node: Option<&Node>,
+) -> Result<(), Failure> {
+    let (rotation, done) = match step {
+        Step::Add => (
+            Rotation::Add,
+            "Both authorities are trusted. Give authority.pem to all clients, then run `corelog security authority reissue`.",
+        ),
+        Step::Reissue => (
+            Rotation::Reissue,
+            "The new authority signs. Once all clients work, run `corelog security authority drop`.",
+        ),
+        Step::Drop => (
+            Rotation::Drop,
+            "Only one authority is trusted. Give authority.pem to all clients again.",
+        ),
+    };
+    let (rotated, first) = match node {
+        Some(node) => (
+            rotation.in_cluster(&node.needed(dir, keys)?, keys).await,
+            "",
+        ),
+        None => (
+            rotation.in_directory(dir),
+            "First restart each node with this authority.key. After that:\n",
+        ),
+    };
+    rotated.map_err(Failure::refused)?;
+    print(&format!("{first}{done}\n"))
+}
+
+/// Empty unless the authority is being replaced.
+fn rotation_text(authorities: Authorities) -> String {
+    match (authorities.next, authorities.previous) {
+        (Some(next), _) => format!("added        {next}\n"),
+        (_, Some(previous)) => format!("to drop      {previous}\n"),
+        (None, None) => String::new(),
     }
 }
 
@@ -119,6 +201,8 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
             Directory::VARIABLE
         ),
     };
+    let files = Directory::at(&path).files();
+    let shown = files.display();
     print(&format!(
         "Created in {shown}:\n  \
            authority.pem      the authority's certificate: give it to clients\n  \
@@ -140,7 +224,7 @@ fn run_init(dir: &Directory) -> Result<(), Failure> {
 
 async fn status(
     dir: &Directory,
-    authority: &Authority,
+    authority: &KeyRing,
     node: &Node,
     format: Format,
 ) -> Result<(), Failure> {
@@ -149,7 +233,7 @@ async fn status(
         None => Ok(Vec::new()),
     };
     let reports = surveyed.as_deref().unwrap_or_default();
-    let anchor = authority.anchor();
+    let anchor = authority.signer().anchor();
     let own = dir.node_key().map(|key| key.certificate().not_after);
     if format == Format::Json {
         print_json(&json!({
@@ -160,10 +244,11 @@ async fn status(
         }))?;
     } else {
         print(&format!(
-            "directory    {}\nauthority    expires {}\nfingerprint  {}\ncertificate  {}\n\n{}",
+            "directory    {}\nauthority    expires {}\nfingerprint  {}\n{}certificate  {}\n\n{}",
             dir.path().display(),
             date(anchor.not_after()),
             anchor.fingerprint(),
+            rotation_text(Authorities::of(authority)),
             own.map_or("none yet".to_owned(), |at| format!("expires {}", date(at))),
             surveyed.as_deref().map(nodes_text).unwrap_or_default(),
         ))?;
@@ -194,6 +279,7 @@ fn report_json(report: &NodeReport) -> Value {
         "stage": status.map(|status| status.stage.name()),
         "plain_connections": status.map(|status| status.plain_links),
         "certificate_expires_ms": status.map(|status| status.certificate_expires_ms),
+        "authorities": status.map(|status| &status.authorities),
         "error": report.status.as_ref().err(),
     })
 }
@@ -226,14 +312,8 @@ fn nodes_text(reports: &[NodeReport]) -> String {
     table(&["NODE", "ADDRESS", "STAGE", "CERTIFICATE-EXPIRES"], &rows) + next
 }
 
-async fn enable(dir: &Directory, authority: &Authority, node: &Node) -> Result<(), Failure> {
-    let operator = node.operator(dir, authority)?.ok_or_else(|| {
-        Failure::usage(format!(
-            "no node has listened for peers with {} yet: restart this machine's node with that directory, or name \
-             another one with --node HOST:9292",
-            dir.path().display()
-        ))
-    })?;
+async fn enable(dir: &Directory, authority: &KeyRing, node: &Node) -> Result<(), Failure> {
+    let operator = node.needed(dir, authority)?;
     let done = |step| {
         let line = match step {
             Enabled::AnonymousAllowed => {

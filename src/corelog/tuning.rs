@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use corelog_cli::{Failure, Format, Latency, latencies, print, print_json, run_command};
+use corelog_cli::{Failure, Format, Latency, Owner, latencies, print, print_json, run_command};
 use corelog_node::{CoreChoice, Sources};
 use corelog_tune::{Broker, Cores, Error, Host, Kind, Selection, apply, survey, undo};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::tuning_report::{self as report, UNIT};
 
 /// The package's settings, and the folder in which its unit starts the broker.
 const PACKAGE_CONFIG: &str = "/etc/corelog/corelog.toml";
-const PACKAGE_FOLDER: &str = "/var/lib/corelog";
+pub(crate) const PACKAGE_FOLDER: &str = "/var/lib/corelog";
 
 /// Compare this host with what a dedicated one should set, and change it. Without a command: check.
 #[derive(Args)]
@@ -194,6 +194,11 @@ impl Tune {
     /// The data directory and the cores, from the same sources as `serve` takes them.
     fn broker(&self, host: &Host) -> Result<Broker, Failure> {
         let packaged = host.path(PACKAGE_CONFIG);
+        let owner = Owner::of_file(self.config.as_ref().unwrap_or(&packaged));
+        owner.act(|| self.read_broker(packaged))
+    }
+
+    fn read_broker(&self, packaged: PathBuf) -> Result<Broker, Failure> {
         let is_there = match std::fs::File::open(&packaged) {
             Ok(_) => true,
             // A user who may not read it can name the data directory instead.

@@ -24,7 +24,7 @@ mod tls;
 
 pub use access::{Access, Needs, Viewer, Want};
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
-pub use connection::{Budget, Counters, Door, Options};
+pub use connection::{Budget, Census, Counters, Door, Options};
 pub use housekeeping::Housekeeping;
 pub use linger::linger;
 pub use operation::{api_name, error_name};

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use corelog_auth::{Mechanism, Verifiers};
-use corelog_tls::authority::Anchor;
+use corelog_tls::authority::TrustList;
 
 /// The settings of one listener that requires a login.
 #[derive(Clone, Debug)]
 pub struct Sasl {
-    /// At least one.
+    /// Empty where only a node's key logs in.
     pub mechanisms: Vec<Mechanism>,
     pub verifiers: Verifiers,
     /// `connections.max.reauth.ms`: a client must log in again within this time. A token may end the session earlier.
@@ -16,7 +16,7 @@ pub struct Sasl {
     /// `connection.failed.authentication.delay.ms`: a refusal is sent after this time.
     pub failure_delay: Duration,
     /// The cluster's authority. A client with the certificate of one of its nodes needs no login.
-    pub anchor: Option<Anchor>,
+    pub anchor: Option<TrustList>,
 }
 
 impl Default for Sasl {

@@ -18,6 +18,8 @@ pub static HANDSHAKES_FAILED: Tally = Tally::new();
 pub static REQUESTS_DENIED: Tally = Tally::new();
 /// Without a label.
 pub static AUDIT_LINES_DROPPED: Tally = Tally::new();
+/// By the setting or quota that was reached.
+pub static CONNECTIONS_LIMITED: Tally = Tally::new();
 /// By quota, such as `producer_byte_rate`.
 pub static THROTTLED_SECONDS: Tally = Tally::new();
 /// When a certificate expires, in seconds since 1970. By what the certificate is for.

@@ -34,6 +34,17 @@ impl Connection {
         options: &Options,
         runtime: &Handle,
     ) -> Result<Self, Error> {
+        let open = |security| async move {
+            let options = Options {
+                security,
+                ..options.clone()
+            };
+            Self::open_once(address, &options, runtime).await
+        };
+        options.security.open(open, Error::mismatch).await
+    }
+
+    async fn open_once(address: &str, options: &Options, runtime: &Handle) -> Result<Self, Error> {
         let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
         let socket =
             socket.map_err(|_| not_connected(address, io::ErrorKind::TimedOut.into()))??;

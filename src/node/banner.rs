@@ -118,8 +118,11 @@ fn security(settings: &Settings) -> Option<String> {
 
 /// The end of a listener's line.
 fn protocol(settings: &Settings, kind: ListenerKind, name: &str) -> String {
+    let mut endpoints = settings.endpoints().into_iter();
+    let takes_both = endpoints.any(|one| one.kind == kind && one.takes_plaintext);
     match settings.protocol_of(kind, name) {
         Protocol::Plaintext => String::new(),
+        protocol if takes_both => format!(", {protocol} and PLAINTEXT"),
         protocol => format!(", {protocol}"),
     }
 }

@@ -34,6 +34,7 @@ pub use config::{
     CoreChoice, Explained, Flags, KEYS, Key, LatencyChoice, Native, PeerName, Settings, Sources,
     explain,
 };
+pub use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
 pub use corelog_peers::Stage;
 pub use cores::metrics::metrics;
 pub use cores::stages::CoreStats;
@@ -48,5 +49,8 @@ pub use offline::log_tools;
 pub use offline::recovery::{Remains, recover};
 pub use preflight::check_start;
 pub use process::serve;
-pub use security::{Enabled, NodeReport, Operator, Status, authority, init};
+pub use security::{
+    Authorities, Enabled, ListedToken, NodeReport, Operator, Rotation, Status, USES_MAX, authority,
+    init, stored_level,
+};
 pub use server::Server;

@@ -176,7 +176,11 @@ impl Process {
         open_metrics(rt, settings, &self.board).await?;
         let tls = settings.tls_listeners()?.of(ListenerKind::Http, HTTP);
         tokio::spawn(http::serve(
-            http::Port { listener, tls },
+            http::Port {
+                listener,
+                tls,
+                takes_anonymous: settings.http_takes_anonymous(),
+            },
             Arc::clone(&self.board),
             settings.http_wait,
         ));

@@ -32,7 +32,7 @@ use crate::host::default_ports;
 use crate::host::machine::Machine;
 use crate::host::memory::Limits;
 use crate::host::peer_address::{PeerAddress, Unplaced, by_default};
-use crate::logins::Logins;
+use crate::logins::{Enforcement, Logins};
 use crate::membership::blank_members::{self, REPLACEMENT_WAITS};
 use crate::membership::formation_driver::Waiting;
 use crate::membership::metadata_link::{CoreEnd, MetadataLink};
@@ -42,7 +42,7 @@ use crate::membership::rendezvous::Rendezvous;
 use crate::membership::split_brain::SplitBrain;
 use crate::membership::{bootstrap, discovery, duplicate, metadata_link};
 use crate::process::Process;
-use crate::security::start::{self as security, Security};
+use crate::security::start::{self as security, Starting};
 use crate::service::attend_cores;
 use crate::space;
 
@@ -202,14 +202,20 @@ impl<'a> Server<'a> {
         settings: &Settings,
         past: DirState,
         own: Option<&PeerAddress>,
-        security: Option<Security>,
+        security: Option<Starting>,
     ) -> Result<(Plan, MetadataLink, Identity, Member), String> {
         let (rt, board, cores) = (self.rt, self.board, self.machine.resources().cores);
-        let (identity, mut member) =
-            bootstrap::enter_cluster(rt, settings, past, own, cores, board).await?;
-        if let Some(security) = &security {
-            security.certify(settings, &member, own).await?;
-        }
+        let entering = bootstrap::enter_cluster(rt, settings, past, own, cores, board);
+        let (identity, mut member, security) = match security {
+            Some(starting) => {
+                let (identity, member) = or(entering, starting.until_refused()).await?;
+                let security = starting.certify(settings, &member, own).await?;
+                (identity, member, Some(security))
+            }
+            None => entering
+                .await
+                .map(|(identity, member)| (identity, member, None))?,
+        };
         let (core_end, link) = metadata_link::open();
         let mut plan = plan(settings, identity, cores, core_end)?;
         if let Some(audit) = self.machine.audit_log() {
@@ -236,8 +242,7 @@ impl<'a> Server<'a> {
             let transport_plan =
                 bootstrap::transport_plan(rt, settings, identity, &mut member, own, listen).await;
             let known = (&link.member_list, &transport_plan.directories);
-            plan.anonymous_acls =
-                security.map(|one| one.enter((identity, &member), known, &plan.door));
+            plan.security = security.map(|one| one.enter((identity, &member), known, &plan.door));
             plan.transport_plan = Some(transport_plan);
         }
         Ok((plan, link, identity, member))
@@ -400,6 +405,7 @@ fn plan(
     };
     let native = native(settings, cores)?;
     Ok(Plan {
+        enforcement: Enforcement::new(settings, &door.access),
         dir: settings.data.clone(),
         cluster: identity.cluster,
         voters: Vec::new(),
@@ -407,7 +413,7 @@ fn plan(
         is_replaced: false,
         transport_plan: None,
         core_end,
-        anonymous_acls: None,
+        security: None,
         split_brain: SplitBrain::default(),
         staleness: Arc::default(),
         findings: Reporter::new(),

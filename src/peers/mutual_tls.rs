@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use corelog_tls::authority::{Anchor, Holder, client_config, server_config};
+use corelog_rt::BoxFuture;
+use corelog_tls::authority::{Anchor, Holder, TrustList, peer_config, server_config};
 use corelog_tls::{Acceptor, Connector, Identity};
 use serde::{Deserialize, Serialize};
 
@@ -31,14 +32,14 @@ pub struct Requester {
     pub holder: Holder,
 }
 
-type Requests = dyn Fn(&MutualTls, Requester, &[u8]) -> Vec<u8> + Send + Sync;
+type Requests = dyn Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
 
 /// All threads of a node share it. Clones are the same.
 #[derive(Clone)]
 pub struct MutualTls(Arc<Inner>);
 
 struct Inner {
-    anchor: Anchor,
+    trusted: TrustList,
     acceptor: Acceptor,
     connector: Connector,
     state: Mutex<State>,
@@ -49,6 +50,7 @@ struct State {
     stage: Stage,
     wanted: Stage,
     plain_links: u32,
+    is_forming: bool,
 }
 
 /// Counts a connection that a core makes without TLS, from before it is dialed until it has ended.
@@ -67,14 +69,16 @@ impl Stage {
 
 impl MutualTls {
     pub fn new(anchor: &Anchor, identity: &Identity, stage: Stage) -> Self {
+        let trusted = TrustList::of(anchor);
         Self(Arc::new(Inner {
-            acceptor: Acceptor::from_config(server_config(anchor, identity)),
-            connector: Connector::from_config(client_config(anchor.fingerprint(), Some(identity))),
-            anchor: anchor.clone(),
+            acceptor: Acceptor::from_config(server_config(&trusted, identity)),
+            connector: Connector::from_config(peer_config(&trusted, identity)),
+            trusted,
             state: Mutex::new(State {
                 stage,
                 wanted: stage,
                 plain_links: 0,
+                is_forming: false,
             }),
             requests: OnceLock::new(),
         }))
@@ -82,11 +86,24 @@ impl MutualTls {
 
     /// New connections show this certificate. Open ones stay, because a closed one would start elections.
     pub fn renew(&self, identity: &Identity) {
-        let anchor = &self.0.anchor;
-        let client = client_config(anchor.fingerprint(), Some(identity));
+        let trusted = &self.0.trusted;
+        let client = peer_config(trusted, identity);
         self.0.connector.replace_config(client);
-        let server = server_config(anchor, identity);
+        let server = server_config(trusted, identity);
         self.0.acceptor.replace_config(server);
+    }
+
+    pub fn trusted(&self) -> &TrustList {
+        &self.0.trusted
+    }
+
+    /// Whether this node is about to form a new cluster with others, and has heard of no existing one.
+    pub fn is_forming(&self) -> bool {
+        self.with(|state| state.is_forming)
+    }
+
+    pub fn set_forming(&self, is_forming: bool) {
+        self.with(|state| state.is_forming = is_forming);
     }
 
     pub fn stage(&self) -> Stage {
@@ -116,20 +133,20 @@ impl MutualTls {
         self.with(|state| state.plain_links)
     }
 
-    /// Who answers requests. It is called on any thread, and must not block.
+    /// Who answers requests. It is called on any thread, and must not block. A reply that takes 2 s is dropped.
     ///
     /// # Panics
     /// If it is called twice.
     pub fn attend(
         &self,
-        requests: impl Fn(&Self, Requester, &[u8]) -> Vec<u8> + Send + Sync + 'static,
+        requests: impl Fn(Requester, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync + 'static,
     ) {
         assert!(self.0.requests.set(Box::new(requests)).is_ok());
     }
 
     /// None before [`MutualTls::attend`].
-    pub(crate) fn answer(&self, requester: Requester, request: &[u8]) -> Option<Vec<u8>> {
-        Some(self.0.requests.get()?(self, requester, request))
+    pub(crate) async fn answer(&self, requester: Requester, request: Vec<u8>) -> Option<Vec<u8>> {
+        Some(self.0.requests.get()?(requester, request).await)
     }
 
     pub(crate) fn acceptor(&self) -> &Acceptor {

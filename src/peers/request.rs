@@ -11,6 +11,7 @@
 use std::io;
 
 use corelog_rt::Stream;
+use corelog_tls::authority::Holder;
 
 use crate::credentials::Proven;
 use crate::greet::{fill, receive};
@@ -20,6 +21,8 @@ use crate::refusal::Refusal;
 
 /// Anybody can send one, and gets so much memory.
 const REQUEST_BYTES_MAX: usize = 1024;
+/// It may carry a new authority.
+const OPERATOR_REQUEST_BYTES_MAX: usize = 8 << 10;
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// Sends a request, and gives the reply. The caller connects, and sets the time limit.
@@ -45,11 +48,15 @@ pub(crate) async fn reply<S: Stream>(
         return Ok(Err(Refusal::TlsRequired));
     };
     let address = stream.peer_addr();
-    let content = read(stream, head, REQUEST_BYTES_MAX).await?;
-    Ok(content.and_then(|content| {
-        let reply = tls.answer(Requester { address, holder }, &content);
-        reply.map(|reply| encode(&reply)).ok_or(Refusal::Starting)
-    }))
+    let bytes_max = match holder {
+        Holder::Operator => OPERATOR_REQUEST_BYTES_MAX,
+        _ => REQUEST_BYTES_MAX,
+    };
+    let reply = match read(stream, head, bytes_max).await? {
+        Ok(content) => tls.answer(Requester { address, holder }, content).await,
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    Ok(reply.map(|reply| encode(&reply)).ok_or(Refusal::Starting))
 }
 
 fn encode(content: &[u8]) -> Vec<u8> {

@@ -276,6 +276,8 @@ struct CreditsState {
     /// First in, first out: what was asked and who to wake. Bounded by the tasks of the core.
     waiters: VecDeque<(u64, u64, Waker)>,
     next_waiter: u64,
+    /// The budget of which this one is a share.
+    whole: Option<Credits>,
 }
 
 /// A budget in any unit, given first in, first out.
@@ -289,7 +291,26 @@ impl Credits {
             total,
             waiters: VecDeque::new(),
             next_waiter: 0,
+            whole: None,
         }))
+    }
+
+    /// A budget of at most `total`, whose credits also count in this one. A taker waits for the share first, so the
+    /// waiters of a share that is used up hold up nobody else.
+    ///
+    /// # Panics
+    /// If this is a share itself.
+    #[must_use]
+    pub fn share(&self, total: u64) -> Self {
+        assert!(self.whole().is_none());
+        let share = Self::new(total.min(self.total()));
+        share.0.with(|state| state.whole = Some(self.clone()));
+        share
+    }
+
+    /// The budget of which this one is a share.
+    pub fn whole(&self) -> Option<Credits> {
+        self.0.with(|state| state.whole.clone())
     }
 
     pub fn free(&self) -> u64 {
@@ -307,16 +328,20 @@ impl Credits {
 
     /// Takes `amount` now, or nothing. Never overtakes a waiter.
     pub fn try_take(&self, amount: u64) -> Option<Credit> {
-        let taken = self.0.with(|state| {
-            let taken = state.waiters.is_empty() && state.free >= amount;
+        self.try_reserve(amount).then(|| Credit {
+            home: self.clone(),
+            amount,
+        })
+    }
+
+    fn try_reserve(&self, amount: u64) -> bool {
+        self.0.with(|state| {
+            let fits = state.waiters.is_empty() && state.free >= amount;
+            let taken = fits && state.whole.iter().all(|whole| whole.try_reserve(amount));
             if taken {
                 state.free -= amount;
             }
             taken
-        });
-        taken.then(|| Credit {
-            home: self.clone(),
-            amount,
         })
     }
 
@@ -329,6 +354,20 @@ impl Credits {
         if let Some(credit) = self.try_take(amount) {
             return credit;
         }
+        self.reserve(amount).await;
+        if let Some(whole) = self.whole() {
+            let reserved = Reserved(self, amount);
+            whole.reserve(amount).await;
+            std::mem::forget(reserved);
+        }
+        Credit {
+            home: self.clone(),
+            amount,
+        }
+    }
+
+    /// Only in this budget, even if it is a share.
+    async fn reserve(&self, amount: u64) {
         let ticket = Ticket {
             home: self.clone(),
             id: self.0.with(|state| {
@@ -357,14 +396,16 @@ impl Credits {
             })
         })
         .await;
-        drop(ticket);
-        Credit {
-            home: self.clone(),
-            amount,
-        }
     }
 
     fn give(&self, amount: u64) {
+        if let Some(whole) = self.whole() {
+            whole.release(amount);
+        }
+        self.release(amount);
+    }
+
+    fn release(&self, amount: u64) {
         self.0.with(|state| {
             state.free += amount;
             assert!(state.free <= state.total);
@@ -383,6 +424,15 @@ impl Credits {
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+}
+
+/// Of a share, while the taker waits for the whole budget. It goes back if the taker is cancelled.
+struct Reserved<'a>(&'a Credits, u64);
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.0.release(self.1);
     }
 }
 

@@ -115,3 +115,20 @@ fn gate_waits_for_those_inside() {
         closing.await;
     });
 }
+
+#[test]
+fn a_share_counts_in_the_whole_and_its_waiters_hold_up_nobody_else() {
+    block_on(async {
+        let whole = Credits::new(10);
+        let (one, other) = (whole.share(6), whole.share(6));
+        let held = one.take(6).await;
+        let mut more = Box::pin(one.take(1));
+        assert!(poll_once(&mut more).await.is_none());
+        assert!(other.try_take(4).is_some() && other.try_take(5).is_none());
+        assert!(poll_once(other.take(5)).await.is_none());
+        assert_eq!((other.free(), whole.free()), (6, 4));
+        drop(held);
+        let _more = more.await;
+        assert_eq!((one.free(), whole.free()), (5, 9));
+    });
+}

@@ -4,17 +4,16 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
-use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
 use crate::error::{Error, ErrorKind};
 use crate::identity::Identity;
 use crate::provider::{Versions, provider};
 use crate::trust::Trust;
+use crate::verifiers::Clients;
 
 /// Kafka's `ssl.client.auth`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -35,6 +34,8 @@ pub struct ServerOptions {
     pub client_auth: ClientAuth,
     /// The authorities of clients. Never the host's: anybody can get a certificate from those.
     pub trust: Option<Trust>,
+    /// The cluster's authority. The certificates of its members pass the handshake too, and no others that it has signed.
+    pub nodes: Option<Trust>,
     pub versions: Versions,
 }
 
@@ -49,6 +50,7 @@ impl ServerOptions {
             identity,
             client_auth: ClientAuth::None,
             trust: None,
+            nodes: None,
             versions: Versions::Both,
         }
     }
@@ -75,62 +77,11 @@ impl ServerOptions {
                 "ssl.client.auth needs the authorities of the clients: set ssl.truststore.location";
             Error::new(ErrorKind::Setting, text)
         })?;
-        let builder = WebPkiClientVerifier::builder_with_provider(trust.roots(), provider());
-        let builder = match self.client_auth {
-            ClientAuth::Requested => builder.allow_unauthenticated(),
-            _ => builder,
-        };
-        let built = builder.build();
-        let full = built.map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))?;
-        Ok(match self.client_auth {
-            ClientAuth::Unchecked => Arc::new(AnyChain(full)),
-            _ => full,
-        })
-    }
-}
-
-/// Names the trusted authorities to the client, and checks only its signature of the handshake.
-#[derive(Debug)]
-struct AnyChain(Arc<dyn ClientCertVerifier>);
-
-impl ClientCertVerifier for AnyChain {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        _leaf: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        let mut clients = Clients::new(trust);
+        clients.is_required = self.client_auth == ClientAuth::Required;
+        clients.checks_chain = self.client_auth != ClientAuth::Unchecked;
+        clients.nodes.clone_from(&self.nodes);
+        Ok(Arc::new(clients))
     }
 }
 

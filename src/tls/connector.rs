@@ -3,17 +3,16 @@
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::error::{Error, ErrorKind};
 use crate::identity::Identity;
 use crate::provider::{Versions, provider};
 use crate::trust::Trust;
+use crate::verifiers::Servers;
 
 /// Whether the server's certificate must name the host. Its chain is checked in any case.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -77,19 +76,15 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, Error> {
 
 impl ClientOptions {
     fn config(&self) -> Result<ClientConfig, Error> {
-        let wrong = |why: &dyn fmt::Display| Error::new(ErrorKind::Setting, why.to_string());
-        let roots = self.trust.clone().map_or_else(Trust::of_host, Ok)?.roots();
-        let full = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
-        let full = full.build().map_err(|why| wrong(&why))?;
+        let servers = Servers {
+            trust: self.trust.clone().map_or_else(Trust::of_host, Ok)?,
+            checks_name: self.host_name_check == HostNameCheck::On,
+        };
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&self.versions.enabled())
-            .map_err(|why| wrong(&why))?;
-        let builder = match self.host_name_check {
-            HostNameCheck::On => builder.with_webpki_verifier(full),
-            HostNameCheck::Off => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyName { roots, full })),
-        };
+            .map_err(|why| Error::new(ErrorKind::Setting, why.to_string()))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers));
         let mut config = match &self.identity {
             Some(identity) => {
                 let key = SingleCertAndKey::from(identity.certified_key());
@@ -99,57 +94,6 @@ impl ClientOptions {
         };
         config.resumption = Resumption::disabled();
         Ok(config)
-    }
-}
-
-/// Checks all but the name.
-#[derive(Debug)]
-struct AnyName {
-    roots: Arc<RootCertStore>,
-    full: Arc<WebPkiServerVerifier>,
-}
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let leaf = ParsedCertificate::try_from(leaf)?;
-        let algorithms = provider().signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(
-            &leaf,
-            &self.roots,
-            intermediates,
-            now,
-            algorithms,
-        )?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.full.verify_tls12_signature(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.full.verify_tls13_signature(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.full.supported_verify_schemes()
     }
 }
 

@@ -13,12 +13,15 @@ mod error;
 mod failure;
 mod formats;
 mod identity;
+mod java_pattern;
 mod principal_rules;
 mod protocol;
 mod provider;
 mod stores;
 pub mod testing;
 mod trust;
+mod trust_entry;
+mod verifiers;
 
 pub use acceptor::{Acceptor, ClientAuth, ServerOptions};
 pub use certificate::{Certificate, date, now};

@@ -7,6 +7,7 @@ use corelog_base::Principal;
 use regex::Regex;
 
 use crate::error::{Error, ErrorKind};
+use crate::java_pattern;
 
 /// A list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`. The first that matches the whole subject counts.
 #[derive(Clone, Debug)]
@@ -45,6 +46,19 @@ impl PrincipalRules {
         })?;
         Ok(Principal::user(&name))
     }
+
+    /// A warning per rule that adds its replacement a second time.
+    pub fn doubts(&self) -> Vec<String> {
+        let numbered = (1_u32..).zip(self.0.iter());
+        let repeating = numbered.filter(|(_, rule)| rule.repeats());
+        let warnings = repeating.map(|(number, _)| {
+            format!(
+                "rule {number} of ssl.principal.mapping.rules also matches the empty text behind a subject, so the \
+                 name has its replacement twice, as in Kafka: anchor the pattern, as in ^.*$"
+            )
+        });
+        warnings.collect()
+    }
 }
 
 impl Default for PrincipalRules {
@@ -59,10 +73,10 @@ impl FromStr for PrincipalRules {
     fn from_str(text: &str) -> Result<Self, String> {
         static NEXT: LazyLock<Regex> = LazyLock::new(|| {
             let part = r"((?:\\.|[^\\/])*)";
-            let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,\s*|$)");
+            let rule = format!(r"^(?:DEFAULT|RULE:{part}/{part}/([LU]?))\s*(?:,[,\s]*|$)");
             Regex::new(&rule).expect("the pattern is constant")
         });
-        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let (mut rules, mut rest) = (Vec::new(), text.trim().trim_start_matches([',', ' ']));
         while !rest.is_empty() {
             let found = NEXT.captures(rest).ok_or_else(|| {
                 format!("has {rest:?} where RULE:pattern/replacement/ or DEFAULT must stand")
@@ -82,16 +96,15 @@ impl FromStr for PrincipalRules {
 
 impl Rule {
     fn new(text: &str, replacement: &str, case: &str) -> Result<Self, String> {
-        let compile = |pattern: &str| {
-            Regex::new(pattern).map_err(|why| {
-                let why = why.to_string();
-                let why = why.lines().last().unwrap_or_default();
-                format!("has the pattern {text:?}, which can't be read ({why})")
-            })
+        let wrong = |why: String| {
+            let why = why.lines().last().unwrap_or_default();
+            format!("has the pattern {text:?}, which can't be read ({why})")
         };
-        let pattern = compile(text)?;
+        let compile = |pattern: &str| Regex::new(pattern).map_err(|why| wrong(why.to_string()));
+        let ours = java_pattern::translate(text).map_err(wrong)?;
+        let pattern = compile(&ours)?;
         Ok(Self::Replace {
-            whole: compile(&format!("^(?:{text})$"))?,
+            whole: compile(&format!("^(?:{ours})$"))?,
             replacement: translate(replacement, pattern.captures_len()),
             pattern,
             case: match case {
@@ -100,6 +113,21 @@ impl Rule {
                 _ => Case::Kept,
             },
         })
+    }
+
+    /// Whether the empty text behind a subject adds to the name.
+    fn repeats(&self) -> bool {
+        let mut added = String::new();
+        if let Self::Replace {
+            pattern,
+            replacement,
+            ..
+        } = self
+            && let Some(groups) = pattern.captures_at("x", 1)
+        {
+            groups.expand(replacement, &mut added);
+        }
+        !added.is_empty()
     }
 
     fn apply(&self, subject: &str) -> Option<String> {
@@ -115,13 +143,30 @@ impl Rule {
         // Kafka, too, replaces by the bare pattern after it has matched the whole subject.
         let name = whole
             .is_match(subject)
-            .then(|| pattern.replace_all(subject, replacement.as_str()))?;
+            .then(|| replace_all(subject, pattern, replacement))?;
         Some(match case {
-            Case::Kept => name.into_owned(),
+            Case::Kept => name,
             Case::Lower => name.to_lowercase(),
             Case::Upper => name.to_uppercase(),
         })
     }
+}
+
+/// Unlike the regex crate, Java also replaces an empty match right behind another match. So `.*` matches twice.
+fn replace_all(subject: &str, pattern: &Regex, replacement: &str) -> String {
+    let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+    while from <= subject.len()
+        && let Some(groups) = pattern.captures_at(subject, from)
+    {
+        let found = groups.get_match();
+        name += &subject[copied..found.start()];
+        groups.expand(replacement, &mut name);
+        (copied, from) = (found.end(), found.end());
+        if found.is_empty() {
+            from += subject[from..].chars().next().map_or(1, char::len_utf8);
+        }
+    }
+    name + &subject[copied..]
 }
 
 /// In Java, a backslash quotes, and `$` takes as many digits as name a group. So `$1_a` is group 1 and `_a`.
@@ -185,6 +230,30 @@ mod tests {
     }
 
     #[test]
+    fn names_are_those_that_kafka_gives() {
+        let rows = include_str!("fixtures/mapping-rules.tsv").lines().skip(1);
+        assert!(rows.clone().count() >= 20, "the fixture lacks rows");
+        for line in rows {
+            let fields: Vec<&str> = line.split('\t').collect();
+            check(fields[0], fields[1], fields.get(2).copied());
+        }
+        check("RULE:CN=(?P<n>[[:alpha:]]+)/${n}/", "CN=xy", Some("xy"));
+    }
+
+    #[test]
+    fn a_rule_that_repeats_its_replacement_gets_a_warning() {
+        for (rules, name, warnings) in [
+            ("RULE:.*/guest/", "guestguest", 1),
+            ("RULE:^.*$/guest/", "guest", 0),
+            ("RULE:(.*)/$1/L,DEFAULT", "cn=x", 0),
+        ] {
+            check(rules, "CN=x", Some(name));
+            let doubts = rules.parse::<PrincipalRules>().unwrap().doubts();
+            assert_eq!(doubts.len(), warnings, "{rules}");
+        }
+    }
+
+    #[test]
     fn rules_that_cannot_be_read_are_refused() {
         for wrong in [
             "RULE:a/b",
@@ -193,6 +262,9 @@ mod tests {
             "RULE:(/b/",
             "RULE:(?!a)/b/",
             "RULE:a/b/X",
+            "RULE:(a)\\1/b/",
+            "RULE:a)|(b/c/",
+            "RULE:[a/b/",
         ] {
             assert!(wrong.parse::<PrincipalRules>().is_err(), "{wrong}");
         }

@@ -22,6 +22,15 @@ impl Protocol {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 
+    /// What logs and metrics call one of Kafka's listeners with this protocol. A listener without a name is PLAINTEXT to
+    /// clients and settings, whatever its protocol.
+    pub fn label(self, listener: &str) -> &str {
+        match listener == Self::Plaintext.name() {
+            true => self.name(),
+            false => listener,
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",

@@ -114,6 +114,19 @@ fn trust_stores_are_told_by_their_content() {
 }
 
 #[test]
+fn the_chain_of_a_key_is_not_trusted() {
+    for name in ["openssl.p12", "keytool.p12", "keytool.jks"] {
+        let settings = [
+            ("ssl.truststore.location", name),
+            ("ssl.truststore.password", STORE.1),
+        ];
+        let trust = stores(&settings).trust().unwrap().unwrap();
+        let subjects: Vec<&str> = trust.certificates().iter().map(|c| &*c.subject).collect();
+        assert_eq!(subjects, ["CN=broker,O=Example"], "{name}");
+    }
+}
+
+#[test]
 fn a_missing_or_wrong_password_names_its_setting() {
     let check =
         |settings: &[(&str, &str)], remedy| check_refused(settings, ErrorKind::Password, remedy);

@@ -28,6 +28,20 @@ impl TestAuthority {
         Self(CertifiedIssuer::self_signed(parameters, key()).expect("sign an authority"))
     }
 
+    /// A certificate that signs itself and others, although it says that it is no authority.
+    pub fn end_entity(name: &str) -> Self {
+        let signed = CertifiedIssuer::self_signed(parameters(name, &[]), key());
+        Self(signed.expect("sign a certificate"))
+    }
+
+    /// Its own certificate and key.
+    pub fn own(&self) -> Issued {
+        Issued {
+            chain_pem: self.pem(),
+            key_pem: self.0.key().serialize_pem(),
+        }
+    }
+
     pub fn pem(&self) -> String {
         self.0.pem()
     }

@@ -73,3 +73,34 @@ fn nothing_is_allowed_but_to_super_users_and_all_is_audited() {
     ]);
     has(&[("change", "deleted topic orders"), ("outcome", "done")]);
 }
+
+#[test]
+fn acls_and_the_audit_log_outlast_their_setting_until_a_command_ends_them() {
+    let dir = scratch();
+    let (create, lower) = (
+        &["topic", "create", "orders"][..],
+        &["acl", "enforcement", "per-node"][..],
+    );
+    let audit = || fs::read_to_string(dir.path().join("data/audit.log")).unwrap();
+    session(dir.path(), &["acl.enforce=true"], &[]);
+
+    let (ended, log) = session(dir.path(), &[], &[create, lower]);
+    assert!(ended.iter().all(|(code, ..)| *code == 1), "{ended:?}");
+    assert!(log.contains("the cluster enforces ACLs"), "{log}");
+    assert!(audit().contains("refused"));
+
+    // The way out for an operator who has no login.
+    let (ended, _) = session(dir.path(), &["acl.super_users=User:ANONYMOUS"], &[lower]);
+    assert_eq!(ended[0].0, 0, "{ended:?}");
+    assert!(audit().contains("left the enforcement of ACLs to each node"));
+    let (ended, _) = session(dir.path(), &[], &[create]);
+    assert_eq!(ended[0].0, 0, "{ended:?}");
+}
+
+#[test]
+fn a_user_deletes_itself_together_with_others() {
+    let node = super::secure_node::SecureNode::start(&[]);
+    node.create_user("billing");
+    let told = node.ok("user delete admin billing");
+    assert_eq!(told.matches("Deleted user").count(), 2, "{told}");
+}

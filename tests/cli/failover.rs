@@ -19,8 +19,13 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn start(brokers: &str) -> Self {
+        Self::start_with(brokers, &[])
+    }
+
+    pub(super) fn start_with(brokers: &str, more: &[&str]) -> Self {
         let mut process = Command::new(BINARY)
             .args(["produce", "orders", "-b", brokers])
+            .args(more)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

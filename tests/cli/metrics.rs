@@ -9,14 +9,14 @@ use super::*;
 
 fn ask(address: &str, request: &str) -> String {
     let (mut http, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
-    let request = format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let request = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     http.write_all(request.as_bytes()).unwrap();
     http.read_to_string(&mut answer).unwrap();
     answer
 }
 
 /// The sum of a metric's series whose labels contain this text. None if there is none.
-fn value(text: &str, name: &str, labels: &str) -> Option<f64> {
+pub(super) fn value(text: &str, name: &str, labels: &str) -> Option<f64> {
     let start = format!("corelog_{name}{{");
     let series = text
         .lines()
@@ -29,7 +29,7 @@ fn value(text: &str, name: &str, labels: &str) -> Option<f64> {
 
 /// Scrapes until the metrics are as wanted.
 #[track_caller]
-fn scrape_until(address: &str, holds: impl Fn(&str) -> bool) -> String {
+pub(super) fn scrape_until(address: &str, holds: impl Fn(&str) -> bool) -> String {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         let text = ask(address, "GET /metrics");

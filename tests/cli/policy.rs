@@ -151,3 +151,18 @@ fn an_upgrade_must_be_finalized_first() {
     node.is_ready();
     assert_eq!(counts(&node), [1; 3]);
 }
+
+#[test]
+fn a_password_for_one_mechanism_replaces_both_credentials_of_user_create() {
+    let mut node = Node::new();
+    node.start(&[]);
+    node.is_ready();
+    let mechanisms =
+        || super::until::json(&node.kafka(), &["user", "list"])[0]["mechanisms"].to_string();
+    for command in ["create", "password"] {
+        until(&node.kafka(), &["user", command, "billing"]);
+        assert_eq!(mechanisms(), r#"["SCRAM-SHA-256","SCRAM-SHA-512"]"#);
+    }
+    assert_eq!(create_user(&node, "billing").0, ErrorCode::NONE);
+    assert_eq!(mechanisms(), r#"["SCRAM-SHA-256"]"#);
+}

@@ -78,6 +78,7 @@ fn values(definition: &Definition) -> String {
         (Check::Each(words), _) => format!("a list of {}", codes(words)),
         (Check::Only(word, why), _) => format!("only {}: {why}", code(word)),
         (Check::Throttled, _) => "`*`, or a list of `PARTITION:BROKER`".to_owned(),
+        (Check::AddressCounts, _) => "a list of `ADDRESS:COUNT`".to_owned(),
         (Check::Start, _) => "`latest`, `earliest`, `by_duration:PT1H`".to_owned(),
         (_, ConfigType::Boolean) => codes([true, false]),
         (_, ConfigType::List) => "a list".to_owned(),

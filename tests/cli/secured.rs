@@ -9,10 +9,10 @@ use super::founding::{Node, cluster, nodes};
 use super::until::{WAIT_MAX, until, until_it};
 use super::*;
 
-const CREATE: [&str; 6] = ["topic", "create", "orders", "-p", "3", "--if-not-exists"];
+pub(super) const CREATE: [&str; 6] = ["topic", "create", "orders", "-p", "3", "--if-not-exists"];
 
 /// A command on the machine that has this security directory.
-fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
+pub(super) fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
     let mut command = Command::new("timeout");
     command.args(["300", BINARY]).args(arguments);
     command.env("CORELOG_SECURITY__DIR", dir);
@@ -22,7 +22,7 @@ fn run_at(dir: &Path, brokers: &str, arguments: &[&str]) -> Ended {
     (code, text(ended.stdout), text(ended.stderr))
 }
 
-fn security(dir: &Path, arguments: &[&str]) -> Ended {
+pub(super) fn security(dir: &Path, arguments: &[&str]) -> Ended {
     run_at(dir, "", &[&["security"], arguments].concat())
 }
 
@@ -43,24 +43,24 @@ pub(super) fn until_done(command: impl Fn() -> Ended) -> String {
 
 /// What all nodes say under this key, once all answer.
 #[track_caller]
-fn of_each(dir: &Path, key: &str) -> Vec<Value> {
+pub(super) fn of_each(dir: &Path, key: &str) -> Vec<Value> {
     let status = until_done(|| security(dir, &["status", "--format", "json"]));
     let status: Value = serde_json::from_str(&status).unwrap();
     let nodes = status["nodes"].as_array().unwrap().iter();
     nodes.map(|node| node[key].clone()).collect()
 }
 
-fn start(node: &mut Node, join: &str, more: &[&str]) {
+pub(super) fn start(node: &mut Node, join: &str, more: &[&str]) {
     let name = node.name();
     node.start(&[&["--join", join, "--listen-peers", &name], more].concat());
 }
 
-fn start_secured(node: &mut Node, join: &str, (key, value): (&str, String)) {
+pub(super) fn start_secured(node: &mut Node, join: &str, (key, value): (&str, String)) {
     start(node, join, &["--set", &format!("{key}={value}")]);
 }
 
 #[track_caller]
-fn is_refused(node: &mut Node, words: &str, code: i32) {
+pub(super) fn is_refused(node: &mut Node, words: &str, code: i32) {
     node.says(words);
     assert_eq!(node.ends(), Some(code), "{words}");
 }

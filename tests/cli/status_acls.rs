@@ -114,3 +114,21 @@ fn a_viewer_sees_what_its_acls_allow() {
         assert_eq!(get(&node.address, path, &["Host: localhost"]).0, 401);
     }
 }
+
+#[test]
+fn metrics_are_open_only_to_this_machine() {
+    let node = Secured::start();
+    for (headers, expected) in [
+        (&["Host: localhost"][..], 200),
+        (&["Host: localhost", "X-Forwarded-For: 192.0.2.7"], 401),
+        (&["Host: localhost", "Forwarded: for=192.0.2.7"], 401),
+        (&["Host: localhost", "Via: 1.1 proxy"], 401),
+        (&["Host: other.test"], 401),
+    ] {
+        assert_eq!(
+            get(&node.address, "/metrics", headers).0,
+            expected,
+            "{headers:?}"
+        );
+    }
+}

@@ -41,7 +41,7 @@ fn http(node: &Node) -> String {
     format!("127.0.0.1:{}", port + 1)
 }
 
-fn connect(address: &str, trust: Trust, identity: Option<Identity>) -> Tls {
+pub(super) fn connect(address: &str, trust: Trust, identity: Option<Identity>) -> Tls {
     let options = ClientOptions {
         trust: Some(trust),
         identity,

@@ -86,3 +86,21 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     assert_eq!(read, "a\nb\nc\n");
     nodes.iter_mut().for_each(Node::stop);
 }
+
+#[test]
+fn a_node_without_a_port_for_peers_stores_its_level() {
+    let mut node = Node::new();
+    // With logins and without a certificate, a node opens no such port.
+    node.start(&[
+        "--protocol",
+        "SASL_PLAINTEXT",
+        "-s",
+        "sasl.mechanisms=PLAIN",
+    ]);
+    node.is_ready();
+    let deadline = Instant::now() + super::until::WAIT_MAX;
+    while level_on_disk(&node).as_i64() <= Some(LEVEL_BEFORE) {
+        assert!(Instant::now() < deadline, "{}", level_on_disk(&node));
+        poll_pause();
+    }
+}

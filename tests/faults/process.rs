@@ -52,6 +52,12 @@ impl Serve {
         self
     }
 
+    /// The value of `--listen-http`.
+    pub fn http(mut self, listen: &str) -> Self {
+        self.http = Some(listen.to_owned());
+        self
+    }
+
     /// The value of `--listen-native`.
     pub fn native(mut self, listen: &str) -> Self {
         listen.clone_into(&mut self.native);

@@ -22,7 +22,7 @@ pub async fn get(port: u16, path: &str, wait: Duration) -> Result<(u16, String),
 
 async fn ask(port: u16, path: &str) -> std::io::Result<String> {
     let mut stream = Socket::connect(port).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write(request.as_bytes()).await?;
     stream.read_text().await
 }

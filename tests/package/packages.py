@@ -56,8 +56,8 @@ def installs(machine, kind):
     assert "127.0.0.1:9092" in sockets and all(one.startswith("127.0.0.1:") for one in sockets), sockets
     machine.sh("echo hello | setpriv --reuid nobody --regid nogroup --clear-groups corelog produce greetings")
     same(machine.in_network("kcat", "-C", "-b", "127.0.0.1:9092", "-t", "greetings", "-e", "-q"), "hello")
-    owners = machine.sh(f"stat -c '%U:%G %a' /var/lib/corelog /etc/corelog {SETTINGS}")
-    same(owners.splitlines(), ["corelog:corelog 700", "corelog:corelog 755", "root:corelog 640"])
+    owners = machine.sh(f"stat -c '%U:%G %a' /var/lib/corelog /var/lib/corelog-security /etc/corelog {SETTINGS}")
+    same(owners.splitlines(), ["corelog:corelog 700", "corelog:corelog 755", "root:root 755", "root:corelog 640"])
     same(machine.sh("find /var/lib/corelog -perm /077 -o ! -user corelog"), "")
     same(machine.sh("systemd-analyze verify --man=no corelog.service corelog-tune.service 2>&1"), "")
     same(machine.sh("systemctl is-enabled corelog corelog-tune", code=None).split(), ["enabled", "disabled"])
@@ -92,13 +92,21 @@ def is_secured_by_root(machine):
     machine.sh("systemctl restart corelog")
     has_its_records(machine)
     machine.in_network("kcat", "-L", "-b", "127.0.0.1:9092", "-m", "2", code=1)
-    certificate = machine.root / "etc/corelog/node.pem"
+    certificate = machine.root / "var/lib/corelog-security/node.pem"
     before = certificate.read_text()
     until("True", lambda: str(certificate.read_text() != before))
     has_its_records(machine)
-    same(machine.sh("cd /etc/corelog; stat -c %a authority.pem node.address node.pem").split(), ["644", "644", "600"])
+    same(machine.sh("cd /etc/corelog; stat -L -c %a authority.pem node.address node.pem").split(), ["644", "644", "600"])
     machine.sh(f"sed -i /certificate_seconds/d {SETTINGS}")
     passed("security init by root: the service takes the keys, and renews its certificate")
+
+
+def an_earlier_layout_is_migrated(machine):
+    machine.sh("systemctl stop corelog; find /etc/corelog -type l -delete; chown corelog:corelog /etc/corelog")
+    machine.sh("mv /var/lib/corelog-security/* /etc/corelog; rmdir /var/lib/corelog-security; systemctl start corelog")
+    same(machine.sh("stat -c %U /etc/corelog /var/lib/corelog-security/node.pem").split(), ["root", "corelog"])
+    has_its_records(machine)
+    passed("a start moves the keys out of /etc/corelog, and gives it to root")
 
 
 def shorten_watchdog(machine):
@@ -179,7 +187,7 @@ def form_a_cluster(a, b, c):
     token = a.sh("corelog security token")
     for machine in (b, c):
         # The keys are those of `is_secured_by_root`. A new machine has none.
-        machine.sh("systemctl stop corelog; find /etc/corelog -type f ! -name corelog.toml -delete")
+        machine.sh("systemctl stop corelog; find /var/lib/corelog-security -type f -delete")
         machine.sh("find /var/lib/corelog -mindepth 1 -delete")
         configure(machine, f'security.token = "{token}"', 'security.dir = "/etc/corelog"')
         machine.sh("systemctl start corelog")
@@ -221,6 +229,7 @@ def main(scratch, kinds):
             installs(machine, kind)
             upgrades(machine, kind)
             is_secured_by_root(machine)
+            an_earlier_layout_is_migrated(machine)
             if kind == kinds[0]:
                 a_stuck_core_is_restarted(machine)
             is_removed(machine, kind)

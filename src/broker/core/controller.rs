@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
-use corelog_cluster::Kind;
+use corelog_cluster::{Kind, LEVEL_OF_ENFORCEMENT};
 
 use super::peers::Unanswered;
 use super::{Core, peers};
@@ -42,7 +42,8 @@ pub(crate) async fn admin(
     limit: Duration,
 ) -> Result<AdminReply> {
     let mut until = here.rt.now() + limit;
-    let open = here.view(|view| retry::open_parts(&request, view.image));
+    let content = request.content();
+    let open = here.view(|view| retry::open_parts(content, view.image));
     let mut is_again = false;
     loop {
         let left = until.since(here.rt.now());
@@ -60,7 +61,7 @@ pub(crate) async fn admin(
         let is_early = match reply {
             Err(Error::NotController { .. }) => true,
             Err(Error::TimedOut) => {
-                if !is_again && !is_harmless(&request) {
+                if !is_again && !is_harmless(content) {
                     until = until.min(here.rt.now() + AGAIN_MAX);
                 }
                 is_again = true;
@@ -70,10 +71,11 @@ pub(crate) async fn admin(
         };
         let has_peers = here.view(|view| view.has_peers());
         if !is_early || !has_peers || here.stopping() || here.rt.now() >= until {
-            let judge = |reply| here.view(|view| retry::judge(reply, &request, &open, view.image));
+            let judge = |reply| here.view(|view| retry::judge(reply, content, &open, view.image));
             return match reply {
                 // Nobody could say what came of the first try.
                 Err(Error::NotController { .. }) if is_again => Err(Error::TimedOut),
+                Err(error) if is_again && error.is_forbidden() => Err(Error::TimedOut),
                 Ok(reply) if is_again => Ok(judge(reply)),
                 reply => reply,
             };
@@ -95,6 +97,7 @@ async fn admin_at(
     limit: Duration,
 ) -> Result<AdminReply> {
     let until = here.rt.now() + limit;
+    let request = authorize_below_level(here, request).await?;
     if !peers::knows(here, node, request.level()) {
         return Err(Error::Cluster(corelog_cluster::Error {
             kind: Kind::InvalidRequest,
@@ -116,6 +119,21 @@ async fn admin_at(
         Err(Unanswered::Unsent) => Err(Error::NotController { leader: None }),
         _ => Err(Error::TimedOut),
     }
+}
+
+/// Below [`LEVEL_OF_ENFORCEMENT`] no envelope is sent. This node then gets the controller's metadata before each try, and
+/// judges the request as a whole.
+async fn authorize_below_level(here: &Rc<Core>, request: AdminRequest) -> Result<AdminRequest> {
+    let is_below = here.view(|view| view.image.level() < LEVEL_OF_ENFORCEMENT);
+    if !is_below || !matches!(request, AdminRequest::Envelope(..)) {
+        return Ok(request);
+    }
+    if !catch_up_metadata(here).await {
+        return Err(Error::NotController { leader: None });
+    }
+    let verdicts = here.view(|view| request.authorize(view.image));
+    verdicts.into_iter().collect::<Result<()>>()?;
+    Ok(request.content().clone())
 }
 
 /// The metadata's replicas, asked of their leader.

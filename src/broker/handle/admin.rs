@@ -26,7 +26,7 @@ impl Broker {
             }
             _ => None,
         };
-        if matches!(request, AdminRequest::Policy(_)) {
+        if matches!(request.content(), AdminRequest::Policy(_)) {
             self.check_policy_level().await?;
         }
         let reply = controller::admin(&self.0, request, limit).await?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, Member};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, Survivor, core_of};
+use corelog_cluster::{Caller, LEVEL_OF_SAFETY_RULES, Survivor, core_of};
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Inspected, Inspection, PartitionKey, RemainingReplica};
@@ -90,6 +90,7 @@ impl Broker {
         &self,
         key: PartitionKey,
         copy: impl Into<Option<&'c RemainingReplica>>,
+        caller: Option<Caller>,
         limit: Duration,
     ) -> Result<()> {
         let empty = Member {
@@ -101,7 +102,7 @@ impl Broker {
             partition: key.partition,
             replica: copy.into().map_or(empty, |copy| copy.replica),
         });
-        match self.admin(request, limit).await? {
+        match self.admin(request.on_behalf_of(caller), limit).await? {
             AdminReply::Done(done) => done.into_iter().next().unwrap_or(Ok(())),
             _ => unreachable!("this change is answered so"),
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
-use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, LEVELS};
+use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES};
 
 use super::reassignments::METADATA_BEHIND;
 use super::{Answers, controller};
@@ -40,6 +40,7 @@ pub(crate) fn find(view: &View<'_>, answers: &Answers<'_>, silent: &[NodeId]) ->
     );
     no_election(answers, &mut found);
     two_replicas(image, &mut found);
+    super::acls::find(view, answers, &mut found);
     shared_racks(image, &mut found);
     let reported = found.report(view.node, image);
     let summaries = reported.into_iter().map(|reported| Summary {
@@ -59,9 +60,7 @@ fn not_finalized(image: &Image) -> Option<String> {
     let old = image.nodes();
     let old = old.filter(|node| *node.versions.end() < LEVEL_OF_SAFETY_RULES);
     let old: Vec<NodeId> = old.map(|node| node.id).collect();
-    // A new cluster gets the level by itself, once all its nodes have registered.
-    let is_new = image.level() <= *LEVELS.start() && old.is_empty();
-    if image.level() >= LEVEL_OF_SAFETY_RULES || is_new {
+    if image.level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
         return None;
     }
     // A single node lacks no rule: its file and its clock are the cluster's.

@@ -2,6 +2,7 @@
 //!
 //! The node that is asked joins the reports of all nodes into its verdicts: healthy (`verdict`), and may stop (`stop`).
 
+mod acls;
 pub(crate) mod cluster;
 mod controller;
 mod disk;

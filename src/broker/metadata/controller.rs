@@ -226,7 +226,7 @@ impl Controller {
         }
         // The partitions that moved make room for the next ones.
         self.is_due |= matches!(
-            request,
+            request.content(),
             AdminRequest::Moved { .. } | AdminRequest::SetNodeState { .. }
         );
         // A node that may not join asks again all the time, whoever leads.

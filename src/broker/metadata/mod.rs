@@ -1,6 +1,7 @@
 //! The metadata: one group on core 0 decides, all cores of a node share an image of what is committed, and
 //! each brings up the replicas that it names there.
 
+mod authorization;
 mod boot;
 mod controller;
 mod deleted;

@@ -28,6 +28,8 @@ pub(crate) struct Planner<'a> {
     /// Where the image goes back to, with the plan in it; None only validates a clone.
     into: Option<&'a mut Image>,
     records: Vec<Record>,
+    /// For the parts that are still to be planned, if a client has asked.
+    verdicts: std::vec::IntoIter<Result<()>>,
 }
 
 /// What a node is told that may join.
@@ -63,42 +65,51 @@ impl<'a> Planner<'a> {
         (voters, observed): (&[Member], &Observed),
         random: &'a dyn Fn() -> u64,
     ) -> Planned {
-        let mut planner = Planner::new(planned, random, is_trial(&request));
+        // All parts are judged first, because one of them may revoke what the next one needs.
+        let verdicts = request.authorize(planned).into_iter();
+        let planner = Planner::new(planned, random, is_trial(request.content()));
+        Planner {
+            verdicts,
+            ..planner
+        }
+        .run(request, voters, observed)
+    }
+
+    fn run(mut self, request: AdminRequest, voters: &[Member], observed: &Observed) -> Planned {
         match request {
-            AdminRequest::CreateTopics { topics, .. } => planner.create_all(observed, &topics),
-            AdminRequest::DeleteTopics(ids) => {
-                planner.each(&ids, |i, id| plan_delete_topic(i, *id))
-            }
+            AdminRequest::Envelope(_, request) => self.run(*request, voters, observed),
+            AdminRequest::CreateTopics { topics, .. } => self.create_all(observed, &topics),
+            AdminRequest::DeleteTopics(ids) => self.each(&ids, |i, id| plan_delete_topic(i, *id)),
             AdminRequest::AddPartitions { topics, .. } => {
-                planner.each(&topics, |i, asked| plan_add_partitions(i, observed, asked))
+                self.each(&topics, |i, asked| plan_add_partitions(i, observed, asked))
             }
             AdminRequest::AlterConfigs {
                 resources, replace, ..
-            } => planner.each(&resources, |i, (resource, changes)| {
+            } => self.each(&resources, |i, (resource, changes)| {
                 plan_configs(i, resource, changes, replace)
             }),
             AdminRequest::RegisterNode { cluster, node } => {
-                let first = planner.take(|i| Ok(plan_bootstrap(i, cluster, voters)));
-                let done = first.and_then(|()| planner.take(|i| plan_register_node(i, &node)));
-                let done = done.and_then(|()| planner.take(|i| Ok(plan_level(i))));
-                planner.finish(AdminReply::Done(vec![done]))
+                let first = self.take(|i| Ok(plan_bootstrap(i, cluster, voters)));
+                let done = first.and_then(|()| self.take(|i| plan_register_node(i, &node)));
+                let done = done.and_then(|()| self.take(|i| Ok(plan_level(i))));
+                self.finish(AdminReply::Done(vec![done]))
             }
-            AdminRequest::ReportFile(report) => planner.each(&[report], |i, r| Ok(plan_file(i, r))),
+            AdminRequest::ReportFile(report) => self.each(&[report], |i, r| Ok(plan_file(i, r))),
             AdminRequest::ReserveProducerIds => {
-                let (block, records) = plan_producer_ids(&planner.image);
-                planner.add(records);
-                planner.finish(AdminReply::ProducerIds(block))
+                let (block, records) = plan_producer_ids(&self.image);
+                self.add(records);
+                self.finish(AdminReply::ProducerIds(block))
             }
             AdminRequest::Reassign {
                 partitions,
                 keeps_count,
-            } => planner.each(&partitions, |i, asked| {
+            } => self.each(&partitions, |i, asked| {
                 plan_reassign(i, observed, asked, keeps_count)
             }),
-            AdminRequest::SetCopies(topics) => planner.each(&topics, |i, (topic, copies)| {
+            AdminRequest::SetCopies(topics) => self.each(&topics, |i, (topic, copies)| {
                 plan_replication_factor(i, observed, topic, *copies)
             }),
-            AdminRequest::SetNodeState { node, state } => planner.each(&[node], |i, node| {
+            AdminRequest::SetNodeState { node, state } => self.each(&[node], |i, node| {
                 plan_node_state(i, observed, *node, state)
             }),
             AdminRequest::Moved {
@@ -106,19 +117,19 @@ impl<'a> Planner<'a> {
                 partition,
                 replicas,
                 epoch,
-            } => planner.each(&[partition], |i, partition| {
+            } => self.each(&[partition], |i, partition| {
                 Ok(plan_moved(i, topic, *partition, &replicas, epoch))
             }),
-            AdminRequest::Force(asked) => planner.each(&[asked], |i, asked| {
+            AdminRequest::Force(asked) => self.each(&[asked], |i, asked| {
                 plan_force_reconfigure(i, observed, asked)
             }),
-            AdminRequest::Admit(asked) => planner.admit(&asked),
+            AdminRequest::Admit(asked) => self.admit(&asked),
             AdminRequest::Finalize { level, .. } => {
-                planner.each(&[level], |i, level| plan_finalize(i, observed, *level))
+                self.each(&[level], |i, level| plan_finalize(i, observed, *level))
             }
             AdminRequest::Policy(request) => {
                 let parts: Vec<usize> = (0..request.part_count()).collect();
-                planner.each(&parts, |i, part| plan_policy(i, &request, *part))
+                self.each(&parts, |i, part| plan_policy(i, &request, *part))
             }
         }
     }
@@ -133,6 +144,7 @@ impl<'a> Planner<'a> {
             image,
             into,
             records: Vec::new(),
+            verdicts: Vec::new().into_iter(),
         }
     }
 
@@ -165,6 +177,7 @@ impl<'a> Planner<'a> {
         &mut self,
         plan: impl FnOnce(&Image) -> std::result::Result<Vec<Record>, PlanError>,
     ) -> Result<()> {
+        self.verdicts.next().transpose()?;
         let records = plan(&self.image).map_err(Error::Cluster)?;
         if self.records.len() + records.len() > RECORDS_MAX {
             return Err(Error::Cluster(PlanError {
@@ -227,7 +240,9 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn finish(self, answer: AdminReply) -> Planned {
+    fn finish(mut self, answer: AdminReply) -> Planned {
+        // In the same entry, so that no node can start without ACLs between the cause and the record.
+        self.add(self.image.plan_acl_scope());
         match self.into {
             Some(planned) => {
                 *planned = self.image;

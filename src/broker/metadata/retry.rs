@@ -38,6 +38,8 @@ pub(crate) fn open_parts(request: &AdminRequest, image: &Image) -> Vec<bool> {
 }
 
 /// What the answer to the second try means. `image` has what that try has found.
+///
+/// A client that is refused now may have been allowed at the first try, so its outcome is unknown.
 pub(crate) fn judge(
     reply: AdminReply,
     request: &AdminRequest,
@@ -52,6 +54,7 @@ pub(crate) fn judge(
                 Err(error) if was_open(at) && is(&error, Kind::TopicExists) => {
                     created(image, spec).ok_or(error)
                 }
+                Err(error) if error.is_forbidden() => Err(Error::TimedOut),
                 outcome => outcome,
             });
             AdminReply::Created(each.collect())
@@ -74,6 +77,7 @@ pub(crate) fn judge(
             let each = outcomes.into_iter().enumerate();
             let each = each.map(|(at, outcome)| match outcome {
                 Err(error) if was_open(at) && is_done(at, &error) => Ok(()),
+                Err(error) if error.is_forbidden() => Err(Error::TimedOut),
                 outcome => outcome,
             });
             AdminReply::Done(each.collect::<Vec<Result<()>>>())

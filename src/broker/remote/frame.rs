@@ -13,10 +13,13 @@
 //!
 //! Once the cluster has level 5, kind 40 is a question to a witness, and 41 its answer. Kind 21 asks the controller to
 //! change users, ACLs or quotas. Kinds 60 and 61 are a [`Bulletin`].
+//!
+//! Once it has level 6, kind 22 is a change with the client that asks for it: the kind of the change's own frame (1 byte), the
+//! length of the client's archive (4), that archive, and the body of the change's own frame.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use corelog_base::{CoreId, Gathered, GroupId, LogIndex, NodeId, Offset, TimestampMs};
-use corelog_cluster::{decode_policy_request, encode_policy_request};
+use corelog_cluster::{decode_caller, decode_policy_request, encode_caller, encode_policy_request};
 use corelog_consensus::PeerMessage;
 use corelog_coordinator::{shares, transactions};
 use rkyv::api::high::{HighDeserializer, HighValidator};
@@ -64,6 +67,7 @@ const REPORT: u8 = 11;
 const DISK: u8 = 12;
 const FILE_REPORT: u8 = 20;
 const POLICY: u8 = 21;
+const ENVELOPE: u8 = 22;
 const WITNESS: u8 = 40;
 const TESTIMONY: u8 = 41;
 const INSPECT: u8 = 30;
@@ -178,6 +182,16 @@ impl Question {
             (FILE_REPORT, archive(&report))
         } else if let Self::Admin(AdminRequest::Policy(request)) = self {
             (POLICY, encode_policy_request(request))
+        } else if let Self::Admin(AdminRequest::Envelope(caller, request)) = self {
+            let (kind, body) = Self::Admin(AdminRequest::clone(request)).encode();
+            let caller = encode_caller(caller);
+            let length = u32::try_from(caller.len())
+                .expect("names are bounded")
+                .to_le_bytes();
+            (
+                ENVELOPE,
+                [&[kind][..], &length, &caller, &body].concat().into(),
+            )
         } else if let Some(question) = QuestionV3::of(self) {
             (QUESTION_3, archive(&question))
         } else if let Self::Forwarded(forwarded) = self {
@@ -280,6 +294,7 @@ impl Frame {
             QUESTION_3 => asks(read::<QuestionV3>(&bytes)?.into()),
             FILE_REPORT => asks(read::<FileReportV1>(&bytes)?.into()),
             POLICY => asks(policy_question(&bytes)?),
+            ENVELOPE => asks(envelope(&bytes).ok_or(FrameError)?),
             ANSWER_3 => Ok(Frame::Answer {
                 slot,
                 answer: read::<AnswerV3>(&bytes)?.try_into()?,
@@ -337,6 +352,24 @@ fn told_time(steady: TimestampMs, body: &[u8]) -> Told {
 fn policy_question(bytes: &[u8]) -> std::result::Result<Question, FrameError> {
     let request = decode_policy_request(bytes).map_err(|_| FrameError)?;
     Ok(Question::Admin(AdminRequest::Policy(request)))
+}
+
+fn envelope(bytes: &[u8]) -> Option<Question> {
+    let (&kind, rest) = bytes.split_first().filter(|(kind, _)| **kind != ENVELOPE)?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let (caller, body) =
+        rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
+    let content = Frame::decode([&header(kind, 0, 0)[..], body].concat().into());
+    let Ok(Frame::Question {
+        question: Question::Admin(request),
+        ..
+    }) = content
+    else {
+        return None;
+    };
+    Some(Question::Admin(
+        request.on_behalf_of(Some(decode_caller(caller)?)),
+    ))
 }
 
 pub(super) fn header(kind: u8, sender: u64, slot: u64) -> Bytes {

@@ -374,7 +374,7 @@ impl Shard {
     }
 
     pub(super) fn admin(&mut self, to: ReplyTo, request: AdminRequest, fx: &mut Effects) {
-        if self.takes_leased_name(&request) {
+        if self.takes_leased_name(request.content()) {
             return self.waiting.postpone(to, request, fx);
         }
         let rt = &self.site.rt;

@@ -5,7 +5,7 @@
 
 use super::topic::{CODECS, DURABILITIES, POLICIES, TIMESTAMPS};
 use super::types::find;
-use super::{Access, Check, ConfigType, Definition};
+use super::{Access, Check, ConfigType, ConnectionLimits, Definition};
 use Access::{Dynamic, File, Told};
 use ConfigType::{Boolean, Double, Int, List, Long, Short, String};
 
@@ -157,6 +157,14 @@ static DEFINITIONS: &[Definition] = &[
         Check::OneOf(DURABILITIES),
         Dynamic,
         "The durability of topics that have none of their own: disk, written or memory.",
+    ),
+    row(
+        ConnectionLimits::PER_USER,
+        Int,
+        Some("2147483647"),
+        Check::Range(1, INT_MAX),
+        Dynamic,
+        "How many connections one principal may have to a node that enforces ACLs. Super users have no limit.",
     ),
     row(
         "default.replication.factor",
@@ -742,6 +750,22 @@ static DEFINITIONS: &[Definition] = &[
         Int,
         Some("2147483647"),
         "Connections are bounded by memory and by the limit on open files.",
+    ),
+    row(
+        ConnectionLimits::PER_ADDRESS,
+        Int,
+        Some("2147483647"),
+        Check::Range(0, INT_MAX),
+        Dynamic,
+        "How many connections one address may have to a node. With 0, only addresses with an override can connect.",
+    ),
+    row(
+        ConnectionLimits::OVERRIDES,
+        String,
+        Some(""),
+        Check::AddressCounts,
+        Dynamic,
+        "Addresses that have another limit than max.connections.per.ip.",
     ),
     row(
         "max.decompressed.message.bytes",

@@ -1,6 +1,7 @@
 //! Configurations: the table, what values are legal, and through which layers one is found.
 
 mod broker;
+mod connections;
 mod group;
 mod layers;
 mod local;
@@ -12,6 +13,7 @@ mod types;
 
 pub use broker::broker_definitions;
 pub(crate) use broker::{CORDONED, NEAREST, broker_definition};
+pub use connections::ConnectionLimits;
 pub use group::DEAD_LETTER_TOPIC;
 pub use group::group_definitions;
 pub(crate) use group::{find_group_definition, group_definition};

@@ -1,7 +1,7 @@
 //! Configurations that contradict each other.
 
-use super::Configs;
 use super::{ConfigSource, Layers, broker_definition, find_group_definition, topic_definition};
+use super::{Configs, ConnectionLimits};
 
 /// Two configurations of one unit: the first must not be above the second.
 #[derive(Debug)]
@@ -240,6 +240,19 @@ impl Pair {
     }
 }
 
+/// If no address may connect, nobody can take the setting back.
+fn lockout(value: impl Fn(&str) -> Option<String>) -> Option<Contradiction> {
+    static BOTH: Pair = below(ConnectionLimits::PER_ADDRESS, ConnectionLimits::OVERRIDES);
+    let overrides = ConnectionLimits::parse_overrides(&value(BOTH.high)?)?;
+    let is_closed = value(BOTH.low)? == "0" && overrides.values().all(|count| *count == 0);
+    is_closed.then(|| {
+        (
+            &BOTH,
+            format!("{}=0 needs an address in {}", BOTH.low, BOTH.high),
+        )
+    })
+}
+
 impl Layers<'_> {
     /// Of all that counts for a broker.
     pub(crate) fn broker_contradictions(&self) -> Vec<Contradiction> {
@@ -254,7 +267,10 @@ impl Layers<'_> {
             .iter()
             .filter(|pair| is_set(pair.low) || is_set(pair.high));
         let judged = OF_BROKERS.iter().chain(limits);
-        judged.filter_map(|pair| pair.judge(value)).collect()
+        judged
+            .filter_map(|pair| pair.judge(value))
+            .chain(lockout(value))
+            .collect()
     }
 
     /// Of all that counts for a group that has these configurations.
@@ -296,6 +312,7 @@ mod tests {
         };
         assert_eq!(set("group.consumer.session.timeout.ms", "30000"), 0);
         assert_eq!(set("group.consumer.min.session.timeout.ms", "100000"), 1);
+        assert_eq!(set("max.connections.per.ip", "0"), 1);
         for pair in OF_GROUPS {
             let is_known =
                 |name| find_group_definition(name).is_some() || broker_definition(name).is_some();

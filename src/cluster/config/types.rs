@@ -34,6 +34,8 @@ pub enum Check {
     Each(&'static [&'static str]),
     /// `*`, or elements `partition:broker`.
     Throttled,
+    /// Elements `address:count`.
+    AddressCounts,
     /// Where a share group begins: see [`ShareStart`](crate::ShareStart).
     Start,
     /// Only this value: the broker cannot do otherwise. The text says why.
@@ -172,6 +174,10 @@ impl Definition {
                 }
                 Err("'*', or a list of partition:broker, is expected".into())
             }
+            Check::AddressCounts => match super::ConnectionLimits::parse_overrides(value) {
+                Some(_) => Ok(()),
+                None => Err("IP addresses with counts are expected, such as 10.0.0.7:200".into()),
+            },
             Check::Start => match ShareStart::parse(value) {
                 Some(_) => Ok(()),
                 None => Err(

@@ -43,6 +43,15 @@ pub struct ConfigChange {
     pub value: Option<String>,
 }
 
+impl ConfigChange {
+    /// The topic that this change names for a share group's dead letters.
+    pub fn dead_letter_topic(&self) -> Option<&str> {
+        let is_set =
+            self.name == crate::DEAD_LETTER_TOPIC && self.operation != ConfigOperation::Delete;
+        Some(self.value.as_deref()?.trim()).filter(|name| is_set && !name.is_empty())
+    }
+}
+
 /// A legal topic configuration and its value in normal form.
 pub(super) fn topic_config(
     name: &str,

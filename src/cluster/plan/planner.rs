@@ -49,6 +49,7 @@ pub fn plan_steps(image: &Image, observed: &Observed) -> Vec<Record> {
     }
     let mut records = membership::plan_members(image, observed);
     records.extend(plan_moves(image, observed));
+    records.extend(image.plan_acl_scope());
     records
 }
 

@@ -16,6 +16,9 @@ pub fn plan_policy(
     part: usize,
 ) -> Result<Vec<Record>, Error> {
     check_policy_level(image)?;
+    if let PolicyRequest::AlterQuotas { changes, .. } = request {
+        changes[part].check_level(image.level())?;
+    }
     let changes = request.plan(image.policy(), part)?;
     Ok(changes.into_iter().map(Record::Policy).collect())
 }
@@ -25,6 +28,11 @@ pub fn plan_policy(
 pub fn check_policy_level(image: &Image) -> Result<(), Error> {
     if image.level() >= LEVEL_OF_POLICY {
         return Ok(());
+    }
+    if image.is_forming() {
+        let why =
+            "the cluster is new, and has users, ACLs and quotas once all its nodes have started";
+        return Err(Error::new(Kind::LevelTooLow, why));
     }
     let why = format!(
         "users, ACLs and quotas need feature level {LEVEL_OF_POLICY}, and the cluster has feature level {}: start \

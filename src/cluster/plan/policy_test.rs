@@ -61,7 +61,11 @@ fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest
     });
     PolicyRequest::AlterQuotas {
         changes: vec![QuotaChange {
-            entity: QuotaEntity { user, client_id },
+            entity: QuotaEntity {
+                user,
+                client_id,
+                ip: None,
+            },
             values: vec![(kind, value)],
         }],
         validate_only: false,
@@ -152,7 +156,8 @@ fn the_most_specific_quota_of_each_kind_applies() {
     let other_kind = quota(["-", "*"], QuotaKind::Request, Some(0.5));
     assert_eq!(ask(image, other_kind), Ok(1));
     for (names, limit) in entities() {
-        let [None, Some(fetch), Some(request), None] = image.quotas().resolve("ann", "app") else {
+        let [None, Some(fetch), Some(request), None, None] = image.quotas().resolve("ann", "app")
+        else {
             panic!("two kinds are set");
         };
         assert_eq!((fetch.limit, request.limit), (f64::from(limit), 0.5));
@@ -220,4 +225,32 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
     }
     let text = format!("{:?}", image.policy());
     assert!(["171", "205", "239"].iter().all(|b| !text.contains(b)));
+}
+
+#[test]
+fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
+    let image = &mut cluster(1);
+    let address = |text: &str| text.parse().unwrap();
+    for (own, rate) in [(Some(address("192.0.2.1")), 7.0), (None, 2.0)] {
+        let change = QuotaChange {
+            entity: QuotaEntity::of_address(own),
+            values: vec![(QuotaKind::Connection, Some(rate))],
+        };
+        assert_eq!(change.check_level(5).unwrap_err().kind, Kind::LevelTooLow);
+        let request = PolicyRequest::AlterQuotas {
+            changes: vec![change],
+            validate_only: false,
+        };
+        assert_eq!(ask(image, request), Ok(1));
+    }
+    let mut restored = Image::default();
+    let _ = apply(
+        &mut restored,
+        &decode(&encode(&[image.snapshot()])).unwrap(),
+    );
+    let rates = ["::ffff:192.0.2.1", "192.0.2.2"]
+        .map(|text| restored.quotas().connection_rate(address(text)));
+    assert_eq!(rates, [Some(7.0), Some(2.0)]);
+    let of_user = quota(["ann", "-"], QuotaKind::Connection, Some(1.0));
+    assert_eq!(ask(image, of_user), Err(Kind::InvalidRequest));
 }

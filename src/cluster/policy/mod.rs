@@ -8,6 +8,7 @@
 
 mod acl;
 mod authorizer;
+mod caller;
 mod entries;
 mod quotas;
 mod request;
@@ -17,9 +18,10 @@ mod vocabulary;
 
 pub use acl::{Acl, AclFilter, CLUSTER_RESOURCE, PatternFilter};
 pub use authorizer::{Acls, Decision, Requester};
+pub use caller::{Action, Caller, StoredLogin};
 pub use entries::{SecurityEntries, SecurityEntry};
 pub use quotas::{Quota, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaName, Quotas};
 pub use request::{POLICY_PARTS_MAX, PolicyRequest};
 pub use state::{Policy, PolicyChange};
-pub use users::{Credential, SCRAM_ITERATIONS, ScramMechanism, UserChange, Users};
+pub use users::{Credential, SCRAM_ITERATIONS, ScramMechanism, TWIN_SALT_BYTES, UserChange, Users};
 pub use vocabulary::{AclOperation, PatternType, Permission, ResourceType};

@@ -1,7 +1,8 @@
-//! The quotas that are set for users and client ids, and which of them applies to a client (KIP-546).
+//! The quotas that are set for users, client ids and addresses, and which of them applies to a client (KIP-546).
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use crate::{Error, Kind};
 
@@ -9,6 +10,8 @@ use crate::{Error, Kind};
 const ENTITIES_MAX: usize = 10_000;
 const NAMES_BYTES_MAX: usize = 2 << 20;
 const NAME_BYTES_MAX: usize = 2048;
+/// From this feature level on, addresses have quotas.
+const LEVEL_OF_ADDRESSES: u16 = 6;
 
 /// What a quota limits, on each node. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -22,6 +25,8 @@ pub enum QuotaKind {
     Request = 2,
     /// Partitions per second that a client creates or deletes.
     Mutation = 3,
+    /// Connections per second that an address opens.
+    Connection = 4,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,11 +36,12 @@ pub enum QuotaName {
     Named(String),
 }
 
-/// Whom quotas are set for. At least one of the two is there.
+/// Whom quotas are set for. A user, a client id, both, or only an address.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct QuotaEntity {
     pub user: Option<QuotaName>,
     pub client_id: Option<QuotaName>,
+    pub ip: Option<QuotaName>,
 }
 
 /// The quotas of one entity. All are finite and above zero.
@@ -69,7 +75,13 @@ pub struct Quotas {
 
 impl QuotaKind {
     /// By number.
-    pub const ALL: [Self; 4] = [Self::Produce, Self::Fetch, Self::Request, Self::Mutation];
+    pub const ALL: [Self; 5] = [
+        Self::Produce,
+        Self::Fetch,
+        Self::Request,
+        Self::Mutation,
+        Self::Connection,
+    ];
 
     pub fn number(self) -> u8 {
         self as u8
@@ -82,6 +94,7 @@ impl QuotaKind {
             Self::Fetch => "consumer_byte_rate",
             Self::Request => "request_percentage",
             Self::Mutation => "controller_mutation_rate",
+            Self::Connection => "connection_creation_rate",
         }
     }
 
@@ -93,6 +106,9 @@ impl QuotaKind {
         let (key, is_bytes) = (self.key(), matches!(self, Self::Produce | Self::Fetch));
         if !value.is_finite() || value <= 0.0 {
             return Err(format!("{key} must be a finite number above 0"));
+        }
+        if self == Self::Connection && (value.fract() != 0.0 || value > i32::MAX.into()) {
+            return Err(format!("{key} must be a whole number below 2^31"));
         }
         if is_bytes && (value.fract() != 0.0 || value > i64::MAX as f64) {
             return Err(format!("{key} must be a whole number below 2^63"));
@@ -118,15 +134,29 @@ impl From<Option<&str>> for QuotaName {
 }
 
 impl QuotaEntity {
-    /// Kafka's names of the two types.
+    /// Kafka's names of the types.
     pub const USER: &str = "user";
     pub const CLIENT_ID: &str = "client-id";
+    pub const IP: &str = "ip";
+
+    /// Each address has one spelling.
+    pub fn of_address(address: Option<IpAddr>) -> Self {
+        let name = address.map(|address| address.to_canonical().to_string());
+        Self {
+            ip: Some(name.as_deref().into()),
+            ..Self::default()
+        }
+    }
 
     /// The types that it has, with their names.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &QuotaName)> {
-        let both = [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id)];
-        let both = both.into_iter();
-        both.filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
+        let all = [
+            (Self::USER, &self.user),
+            (Self::CLIENT_ID, &self.client_id),
+            (Self::IP, &self.ip),
+        ];
+        all.into_iter()
+            .filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -150,11 +180,39 @@ impl fmt::Display for QuotaEntity {
 
 impl QuotaChange {
     /// # Errors
+    /// `LevelTooLow` if a node of a cluster with this feature level may not know the entity or a kind.
+    pub fn check_level(&self, level: u16) -> Result<(), Error> {
+        let is_new = self.entity.ip.is_some()
+            || self
+                .values
+                .iter()
+                .any(|(kind, _)| *kind == QuotaKind::Connection);
+        if !is_new || level >= LEVEL_OF_ADDRESSES {
+            return Ok(());
+        }
+        let why = format!(
+            "quotas for addresses need feature level {LEVEL_OF_ADDRESSES}: start this version of corelog on all \
+             nodes, then run `corelog cluster upgrade finalize`"
+        );
+        Err(Error::new(Kind::LevelTooLow, why))
+    }
+
+    /// # Errors
     /// `InvalidRequest` if the entity or a value can't be stored.
     pub fn check(&self) -> Result<(), Error> {
         let refuse = |why: String| Error::new(Kind::InvalidRequest, why);
         if self.entity.parts().next().is_none() {
-            return Err(refuse("name a user, a client id, or both".into()));
+            return Err(refuse(
+                "name a user, a client id, both, or an address".into(),
+            ));
+        }
+        if let Some(name) = &self.entity.ip {
+            let address = name.as_str().and_then(|name| name.parse().ok());
+            if self.entity != QuotaEntity::of_address(address) {
+                return Err(refuse(
+                    "the entity type ip takes an IP address, and no other type beside it".into(),
+                ));
+            }
         }
         let fits = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         if !self.entity.names().all(fits) {
@@ -165,6 +223,12 @@ impl QuotaChange {
         for (at, (kind, value)) in self.values.iter().enumerate() {
             if self.values[..at].iter().any(|(other, _)| other == kind) {
                 return Err(refuse(format!("{} is named twice", kind.key())));
+            }
+            if value.is_some() && (*kind == QuotaKind::Connection) != self.entity.ip.is_some() {
+                return Err(refuse(
+                    "connection_creation_rate is only for addresses, and is their only quota"
+                        .into(),
+                ));
             }
             value.map_or(Ok(()), |v| kind.check(v)).map_err(refuse)?;
         }
@@ -193,6 +257,15 @@ impl Quotas {
             }
         }
         found
+    }
+
+    /// Connections per second that an address may open: its own quota, or else the default.
+    pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
+        let rate = |address| {
+            self.of(&QuotaEntity::of_address(address))?
+                .get(&QuotaKind::Connection)
+        };
+        rate(Some(address)).or_else(|| rate(None)).copied()
     }
 
     pub fn of(&self, entity: &QuotaEntity) -> Option<&QuotaLimits> {

@@ -1,4 +1,7 @@
 //! Users and their SCRAM credentials (RFC 5802, KIP-554). No password is stored, and nothing that is enough to log in.
+//!
+//! corelog stores a password for both mechanisms. These two credentials are *twins*, and their common salt shows that.
+//! Kafka's tools change one mechanism at a time, so a twin must not outlive the password that it was made from.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +18,8 @@ pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16384;
 const USERS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 255;
 const SALT_BYTES: RangeInclusive<usize> = 1..=128;
+/// Of the salts that corelog makes. Frozen: stored twins are known by it.
+pub const TWIN_SALT_BYTES: usize = 24;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(i8)]
@@ -37,7 +42,7 @@ struct Keys {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Users {
-    /// Each has at least one credential. They are sorted by mechanism.
+    /// Each has at least one credential. The newest is the first. Earlier versions sorted them by mechanism.
     by_name: BTreeMap<String, Vec<Credential>>,
     pub(super) revision: u64,
 }
@@ -114,6 +119,13 @@ impl Credential {
         &self.0.server_key
     }
 
+    /// Whether corelog has made both from one password. Other tools draw a salt per credential.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.mechanism() != other.mechanism()
+            && self.salt() == other.salt()
+            && self.salt().len() == TWIN_SALT_BYTES
+    }
+
     fn keys(&self) -> [&[u8]; 2] {
         [self.stored_key(), self.server_key()].map(ExposeSecret::expose_secret)
     }
@@ -169,7 +181,7 @@ impl Users {
         self.of(name).iter().find(|c| c.mechanism() == mechanism)
     }
 
-    /// Empty if there is no such user.
+    /// The newest first. Empty if there is no such user.
     pub fn of(&self, name: &str) -> &[Credential] {
         self.by_name.get(name).map_or(&[], Vec::as_slice)
     }
@@ -205,12 +217,23 @@ impl Users {
             let why = format!("a cluster has at most {USERS_MAX} users: delete some");
             return Err(Error::new(Kind::PolicyViolation, why));
         }
-        let after = ScramMechanism::ALL.into_iter().filter_map(|mechanism| {
-            let new = change.set.iter().find(|c| c.mechanism() == mechanism);
-            let old = self.credential(name, mechanism);
-            new.or(old.filter(|_| !change.delete.contains(&mechanism)))
+        let before = self.of(name);
+        let set = |mechanism| change.set.iter().find(|new| new.mechanism() == mechanism);
+        // A deletion takes one mechanism, as in Kafka. The twin may be the only administrator's last credential.
+        let ends_its_twin = |old: &Credential| set(old.mechanism()).is_some_and(|new| new != old);
+        let kept = before.iter().filter(|old| match set(old.mechanism()) {
+            Some(new) => new == *old,
+            None if change.delete.contains(&old.mechanism()) => false,
+            None => !before
+                .iter()
+                .any(|other| other.is_twin_of(old) && ends_its_twin(other)),
         });
-        Ok(after.cloned().collect())
+        let added = ScramMechanism::ALL.into_iter().filter_map(set);
+        Ok(added
+            .filter(|new| !before.contains(new))
+            .chain(kept)
+            .cloned()
+            .collect())
     }
 
     pub(super) fn set(&mut self, name: &str, credentials: &[Credential]) {

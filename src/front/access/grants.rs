@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use corelog_cluster::{AclOperation, ResourceType};
 
 use super::needs::Want;
+use crate::audit::Fate;
 
 /// Of one connection: about 3,000 resources with usual names. Further ones are judged in each request.
 const BYTES_MAX: usize = 256 << 10;
@@ -21,6 +22,8 @@ pub(crate) struct Grants {
     bytes: usize,
     /// What the present request has written to the audit log last.
     told: Option<(AclOperation, ResourceType, Box<str>)>,
+    /// The audit log has dropped that line.
+    is_untold: bool,
 }
 
 impl Grants {
@@ -29,7 +32,15 @@ impl Grants {
         self.revision == revision && bits.is_some_and(|bits| bits & bit(want) != 0)
     }
 
+    pub(crate) fn note_line(&mut self, fate: Fate) {
+        self.is_untold = fate == Fate::Dropped;
+    }
+
+    /// A grant whose line was dropped is not kept, so the next request writes the line again.
     pub(crate) fn add(&mut self, revision: u64, want: Want<'_>) {
+        if self.is_untold {
+            return;
+        }
         if self.revision != revision {
             (self.revision, self.bytes) = (revision, 0);
             self.names.clear();

@@ -4,9 +4,11 @@
 
 mod grants;
 mod needs;
+mod password;
 mod settings;
 
 pub(crate) use grants::Grants;
 pub use needs::{Needs, Want};
+pub(crate) use password::Password;
 pub(crate) use settings::Ground;
 pub use settings::{Access, Viewer};

@@ -2,21 +2,29 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use corelog_base::{Principal, TimestampMs};
 use corelog_cluster::{AclOperation, Decision, Image, Requester, ResourceType};
 use corelog_metrics::tallies::REQUESTS_DENIED;
 
 use super::needs::Want;
-use crate::audit::{Audit, Event, Line, Verdict, text};
+use crate::audit::{Audit, Event, Fate, Line, Verdict, text};
 
 /// One per node. The default enforces nothing and has no audit log.
 #[derive(Clone, Default, Debug)]
 pub struct Access {
-    /// None if ACLs are not enforced.
-    super_users: Option<Arc<BTreeSet<Principal>>>,
+    shared: Arc<Shared>,
     audit: Audit,
+}
+
+#[derive(Default, Debug)]
+struct Shared {
+    is_enforced: AtomicBool,
+    super_users: BTreeSet<Principal>,
+    /// Of a node that has learnt only from the metadata that it enforces ACLs.
+    late_audit: OnceLock<Audit>,
 }
 
 /// A client, as it has authenticated.
@@ -35,13 +43,19 @@ pub(crate) enum Ground<'a> {
     NodeKey,
     SuperUser,
     Acls(Decision<'a>),
+    /// This node has allowed a change, and the controller has refused it.
+    Controller,
 }
 
 impl Access {
     /// Nothing is allowed without an ACL, except to these principals and to a node's own key.
     pub fn enforcing(super_users: impl IntoIterator<Item = Principal>) -> Self {
         Self {
-            super_users: Some(Arc::new(super_users.into_iter().collect())),
+            shared: Arc::new(Shared {
+                is_enforced: AtomicBool::new(true),
+                super_users: super_users.into_iter().collect(),
+                late_audit: OnceLock::new(),
+            }),
             audit: Audit::default(),
         }
     }
@@ -53,11 +67,29 @@ impl Access {
 
     #[inline]
     pub fn is_enforced(&self) -> bool {
-        self.super_users.is_some()
+        self.shared.is_enforced.load(Ordering::Relaxed)
+    }
+
+    /// For all clones.
+    pub fn set_enforced(&self, is_enforced: bool) {
+        self.shared
+            .is_enforced
+            .store(is_enforced, Ordering::Relaxed);
+    }
+
+    /// Gives all clones an audit log. `open` is not called again once it has succeeded.
+    ///
+    /// # Errors
+    /// Those of `open`.
+    pub fn open_audit<E>(&self, open: impl FnOnce() -> Result<Audit, E>) -> Result<(), E> {
+        if self.shared.late_audit.get().is_none() {
+            drop(self.shared.late_audit.set(open()?));
+        }
+        Ok(())
     }
 
     pub fn audit(&self) -> &Audit {
-        &self.audit
+        self.shared.late_audit.get().unwrap_or(&self.audit)
     }
 
     /// Writes nothing to the audit log, so it is for filtering lists.
@@ -117,19 +149,33 @@ impl Access {
 
     /// Why no ACL matters for this client; None if they do.
     pub(crate) fn privilege(&self, viewer: &Viewer) -> Option<Ground<'static>> {
-        match &self.super_users {
-            None => Some(Ground::NotEnforced),
-            Some(_) if viewer.is_node => Some(Ground::NodeKey),
-            Some(all) => all.contains(&viewer.principal).then_some(Ground::SuperUser),
+        match self.is_enforced() {
+            false => Some(Ground::NotEnforced),
+            true if viewer.is_node => Some(Ground::NodeKey),
+            true => self
+                .shared
+                .super_users
+                .contains(&viewer.principal)
+                .then_some(Ground::SuperUser),
         }
     }
 
     /// Writes a verdict to the audit log, and counts a refusal. `asked` says who asked, and where.
     pub(crate) fn tell(&self, want: Want<'_>, ground: Ground<'_>, asked: impl FnOnce() -> Line) {
+        self.try_tell(want, ground, asked);
+    }
+
+    /// As [`Access::tell`], for a caller that tries again later.
+    pub(crate) fn try_tell(
+        &self,
+        want: Want<'_>,
+        ground: Ground<'_>,
+        asked: impl FnOnce() -> Line,
+    ) -> Fate {
         if !ground.allows() {
             REQUESTS_DENIED.add(want.operation.name(), 1.0);
         }
-        self.audit.put(|| Line {
+        self.audit().offer(|| Line {
             operation: Some(want.operation.name()),
             resource_type: Some(want.resource_type.name()),
             resource: Some(text(want.name)),
@@ -139,7 +185,7 @@ impl Access {
             }),
             rule: ground.rule(),
             ..asked()
-        });
+        })
     }
 }
 
@@ -165,6 +211,7 @@ impl Ground<'_> {
         match self {
             Ground::NotEnforced | Ground::NodeKey | Ground::SuperUser => true,
             Ground::Acls(decision) => decision.is_allowed(),
+            Ground::Controller => false,
         }
     }
 
@@ -174,6 +221,7 @@ impl Ground<'_> {
             Ground::NotEnforced => None,
             Ground::NodeKey => Some("node key".into()),
             Ground::SuperUser => Some("super user".into()),
+            Ground::Controller => Some("controller".into()),
             Ground::Acls(decision) => decision.acl().map(|acl| text(&acl.to_string())),
         }
     }

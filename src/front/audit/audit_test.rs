@@ -6,8 +6,7 @@ use corelog_base::{Principal, TimestampMs};
 use serde_json::{Value, json};
 
 use super::file::{AuditFile, OLDER_FILES};
-use super::queue::{CHEAP_LINES_MAX, LINES_MAX};
-use super::{Audit, Login};
+use super::{Audit, Event, Fate, Line, Login, Verdict};
 
 fn login(audit: &Audit, user: &str, refusal: Option<&str>) {
     audit.login(Login {
@@ -107,22 +106,61 @@ fn a_link_is_not_rotated() {
 }
 
 #[test]
-fn a_flood_of_refusals_is_counted_and_leaves_room_for_others() {
+fn floods_of_logins_are_summed_and_leave_room_for_others() {
+    let (audit, reader) = Audit::queue();
+    for number in 0..5000 {
+        login(&audit, &number.to_string(), Some("wrong password"));
+        login(&audit, "flood", None);
+    }
+    login(&audit, "billing", None);
+    let found = reader.lines();
+    assert!(found.len() < 250 && audit.dropped() == 0);
+    assert!(found.iter().any(|line| line["principal"] == "User:billing"));
+    let counts = found.iter().map(|line| line["count"].as_u64().unwrap_or(1));
+    assert_eq!(counts.sum::<u64>(), 10_001);
+    login(&audit, "in the next interval", Some("wrong password"));
+    assert_eq!(reader.lines()[0]["event"], "login");
+}
+
+#[test]
+fn failed_logins_from_many_addresses_are_bounded_together() {
+    let (audit, reader) = Audit::queue();
+    for number in 0..20_000u32 {
+        audit.put(|| Line {
+            address: Some((number.to_be_bytes(), 1).into()),
+            verdict: Some(Verdict::Refused),
+            ..Line::new(TimestampMs(0), Event::Login)
+        });
+    }
+    let found = reader.lines();
+    let counts = found.iter().map(|line| line["count"].as_u64().unwrap_or(1));
+    assert!(found.len() < 1000 && counts.sum::<u64>() == 20_000);
+}
+
+#[test]
+fn a_principal_that_fills_its_queue_loses_only_its_own_lines_and_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let (audit, reader) = Audit::queue();
-    for _ in 0..LINES_MAX {
-        login(&audit, "flood", Some("wrong password"));
-    }
-    login(&audit, "billing", None);
-    assert_eq!(audit.dropped(), LINES_MAX - CHEAP_LINES_MAX);
+    let offer = |user: &str, event| {
+        audit.offer(|| Line {
+            principal: Some(user.into()),
+            resource: Some("r".repeat(1000)),
+            ..Line::new(TimestampMs(0), event)
+        })
+    };
+    let queued = (0..)
+        .take_while(|_| offer("flood", Event::Access) == Fate::Queued)
+        .count();
+    assert_eq!(offer("billing", Event::Access), Fate::Queued);
+    assert_eq!(offer("flood", Event::Change), Fate::Queued);
+    assert_eq!(audit.dropped(), 1);
     drop(audit);
     reader.write_to(AuditFile::open(&path, 1 << 30).unwrap());
     let found = lines(&path);
-    assert_eq!(found.last().unwrap()["principal"], "User:billing");
-    let told = found.iter().filter(|line| line["event"] == "dropped");
-    let told: Vec<&Value> = told.map(|line| &line["count"]).collect();
-    assert_eq!(told, [LINES_MAX - CHEAP_LINES_MAX]);
+    assert_eq!(found.len(), queued + 3);
+    let told = ["event", "principal", "count"].map(|key| &found[queued + 2][key]);
+    assert_eq!(json!(told), json!(["dropped", "flood", 1]));
 }
 
 #[test]
@@ -137,10 +175,12 @@ fn lines_that_cannot_be_written_are_counted_and_told_later() {
     login(&audit, "lost", None);
     audit.flush();
     assert_eq!(audit.dropped(), 1);
+    assert!(audit.failure().is_some());
     fs::create_dir(&folder).unwrap();
     login(&audit, "kept", None);
     audit.flush();
     let found = lines(&path);
+    assert_eq!(audit.failure(), None);
     assert_eq!(found[0]["principal"], "User:kept");
     assert_eq!((found.len(), &found[1]["count"]), (2, &json!(1)));
 }

@@ -33,6 +33,8 @@ pub(crate) enum Event {
     Change,
     /// Lines are missing before this one.
     Dropped,
+    /// Refusals or logins that have no lines of their own.
+    Summed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -111,11 +113,6 @@ impl Line {
         }
     }
 
-    /// Whether a client can cause such lines as fast as it can send requests.
-    pub(super) fn is_cheap(&self) -> bool {
-        self.event == Event::Access || self.verdict == Some(Verdict::Refused)
-    }
-
     /// Appends the line with its end. JSON escapes every line break in a client's text.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         serde_json::to_writer(&mut *out, self).expect("a line has only texts and numbers");
@@ -142,9 +139,19 @@ impl From<Login<'_>> for Line {
 
 /// At most [`TEXT_BYTES_MAX`] of a text, with `…` where it was cut.
 pub(crate) fn text(whole: &str) -> String {
-    match whole.len() {
-        ..=TEXT_BYTES_MAX => whole.to_owned(),
-        _ => format!("{}…", &whole[..whole.floor_char_boundary(TEXT_BYTES_MAX)]),
+    cut(whole, TEXT_BYTES_MAX)
+}
+
+/// A control character counts as the six bytes that it may take in JSON.
+pub(crate) fn cut(whole: &str, bytes_max: usize) -> String {
+    let mut bytes = 0;
+    let beyond = whole.bytes().position(|byte| {
+        bytes += if byte < b' ' { 6 } else { 1 };
+        bytes > bytes_max
+    });
+    match beyond {
+        None => whole.to_owned(),
+        Some(end) => format!("{}…", &whole[..whole.floor_char_boundary(end)]),
     }
 }
 

@@ -1,15 +1,21 @@
 //! The audit log: who did what from where, allowed or refused, as one JSON object per line.
 //!
-//! Cores and the housekeeping thread put lines into one bounded queue. A thread of its own encodes and writes them.
-//! Nobody ever waits for the log: a line that finds the queue full is dropped and counted.
+//! Cores and the housekeeping thread put lines into bounded queues. A thread of its own writes them.
+//! Nobody ever waits for the disk: a line that finds its queue full is dropped and counted.
 
+mod backlog;
 mod file;
+mod health;
 mod line;
+mod nodes;
 mod queue;
+mod sums;
 
 #[cfg(test)]
 mod audit_test;
 
+pub(crate) use backlog::Fate;
+pub use health::report_losses;
 pub use line::Login;
-pub(crate) use line::{Event, Line, Outcome, Verdict, text};
+pub(crate) use line::{Event, Line, Outcome, Verdict, cut, text};
 pub use queue::{Audit, Reader};

@@ -2,55 +2,50 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, SystemTime};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use corelog_base::TimestampMs;
 use corelog_metrics::tallies::AUDIT_LINES_DROPPED;
 
+use super::backlog::{Backlog, Fate};
 use super::file::AuditFile;
-use super::line::{Event, Line, Login};
+use super::line::{Line, Login};
 
-/// Lines that wait for the writer. A usual line takes 500 bytes, and the largest 5 KiB.
-pub(super) const LINES_MAX: u64 = 8192;
-/// Of those, lines that any client can cause at will. A flood of them leaves room for logins and changes.
-pub(super) const CHEAP_LINES_MAX: u64 = LINES_MAX / 4 * 3;
-/// Lines of one write.
-const BATCH_LINES_MAX: usize = 256;
+/// Refusals and logins are summed over this time.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// A write ends with the line that reaches this size. The file is rotated between two writes.
+const WRITE_BYTES: usize = 64 << 10;
 /// How long a node that stops waits for a disk that hangs.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Where lines go. Clones share the queue; the default has none, and takes no lines.
 #[derive(Clone, Default, Debug)]
-pub struct Audit(Option<(Sender<Message>, Arc<Counts>)>);
+pub struct Audit(Option<(SyncSender<()>, Arc<Mutex<State>>)>);
 
+/// Its lock is never held while the file is written.
 #[derive(Default, Debug)]
-struct Counts {
-    queued: AtomicU64,
-    dropped: AtomicU64,
-}
-
-impl Counts {
-    fn drop_lines(&self, count: u64) {
-        self.dropped.fetch_add(count, Relaxed);
-        AUDIT_LINES_DROPPED.add("", count as f64);
-    }
-}
-
-enum Message {
-    Line(Box<Line>),
-    /// Answered once all earlier lines are on disk.
-    Flush(Sender<()>),
+struct State {
+    backlog: Backlog,
+    dropped: u64,
+    /// Why the last write has failed.
+    failure: Option<String>,
+    /// Each is answered once all earlier lines are on disk.
+    flushes: Vec<Sender<()>>,
 }
 
 /// The other end of the queue.
 pub struct Reader {
-    messages: Receiver<Message>,
-    counts: Arc<Counts>,
-    /// Dropped lines that the log itself has told of.
-    told: u64,
+    wakes: Receiver<()>,
+    state: Arc<Mutex<State>>,
+}
+
+impl State {
+    fn count_dropped(&mut self, count: u64) {
+        self.dropped += count;
+        AUDIT_LINES_DROPPED.add("", count as f64);
+    }
 }
 
 impl Audit {
@@ -69,84 +64,82 @@ impl Audit {
 
     /// A log without a file or a thread. The caller reads the lines.
     pub fn queue() -> (Self, Reader) {
-        let ((sender, messages), counts) = (channel(), Arc::<Counts>::default());
-        let reader = Reader {
-            messages,
-            counts: Arc::clone(&counts),
-            told: 0,
-        };
-        (Self(Some((sender, counts))), reader)
+        let ((wake, wakes), state) = (sync_channel(1), Arc::default());
+        (
+            Self(Some((wake, Arc::clone(&state)))),
+            Reader { wakes, state },
+        )
     }
 
     pub fn login(&self, login: Login<'_>) {
         self.put(|| login.into());
     }
 
-    /// Never waits. The line is only made if there is a log.
+    /// Never waits for the disk. The line is only made if there is a log.
     pub(crate) fn put(&self, line: impl FnOnce() -> Line) {
-        let Some((sender, counts)) = &self.0 else {
-            return;
+        self.offer(line);
+    }
+
+    /// As [`Audit::put`], for a caller that tries again later.
+    pub(crate) fn offer(&self, line: impl FnOnce() -> Line) -> Fate {
+        let Some((wake, state)) = &self.0 else {
+            return Fate::Queued;
         };
         let line = line();
-        let lines_max = match line.is_cheap() {
-            true => CHEAP_LINES_MAX,
-            false => LINES_MAX,
-        };
-        let has_room = counts.queued.fetch_add(1, Relaxed) < lines_max;
-        if !has_room || sender.send(Message::Line(Box::new(line))).is_err() {
-            counts.queued.fetch_sub(1, Relaxed);
-            counts.drop_lines(1);
+        let fate = lock(state).backlog.put(line);
+        match fate {
+            // If the channel is full, the writer comes anyway.
+            Fate::Queued => _ = wake.try_send(()),
+            Fate::Summed => {}
+            Fate::Dropped => lock(state).count_dropped(1),
         }
+        fate
     }
 
     /// Lines that are missing in the log, because the queue was full or the file could not be written.
     pub fn dropped(&self) -> u64 {
-        let counts = self.0.as_ref().map(|(_, counts)| counts);
-        counts.map_or(0, |counts| counts.dropped.load(Relaxed))
+        self.0.as_ref().map_or(0, |(_, state)| lock(state).dropped)
     }
 
-    /// Blocks until all lines so far are on disk, for a few seconds at most. Not for a core.
+    /// Why the file can't be written at present.
+    pub(super) fn failure(&self) -> Option<String> {
+        lock(&self.0.as_ref()?.1).failure.clone()
+    }
+
+    /// Blocks until all lines and sums so far are on disk, for a few seconds at most. Not for a core.
     pub fn flush(&self) {
-        let (done, flushed) = channel();
-        if let Some((sender, _)) = &self.0
-            && sender.send(Message::Flush(done)).is_ok()
-        {
+        if let Some((wake, state)) = &self.0 {
+            let (done, flushed) = channel();
+            lock(state).flushes.push(done);
+            let _ = wake.try_send(());
             let _ = flushed.recv_timeout(FLUSH_WAIT_MAX);
         }
     }
 }
 
 impl Reader {
-    /// Takes the lines that wait.
+    /// Ends the interval of the sums, and takes the lines that wait.
     pub fn lines(&self) -> Vec<serde_json::Value> {
-        let lines = self
-            .messages
-            .try_iter()
-            .filter_map(|message| match message {
-                Message::Line(line) => {
-                    self.counts.queued.fetch_sub(1, Relaxed);
-                    Some(serde_json::to_value(line).expect("a line is JSON"))
-                }
-                Message::Flush(_) => None,
-            });
-        lines.collect()
+        let mut state = lock(&self.state);
+        state.flushes.clear();
+        state.backlog.end_interval();
+        let bytes = state.backlog.take_lines();
+        let lines = serde_json::Deserializer::from_slice(&bytes).into_iter();
+        lines.map(|line| line.expect("a line is JSON")).collect()
     }
 
-    pub(super) fn write_to(mut self, mut file: AuditFile) {
-        while let Ok(first) = self.messages.recv() {
-            let rest = self.messages.try_iter().take(BATCH_LINES_MAX - 1);
-            let (mut bytes, mut count, mut flushes) = (Vec::new(), 0, Vec::new());
-            for message in std::iter::once(first).chain(rest) {
-                match message {
-                    Message::Line(line) => {
-                        line.encode(&mut bytes);
-                        count += 1;
-                    }
-                    Message::Flush(done) => flushes.push(done),
-                }
+    pub(super) fn write_to(self, mut file: AuditFile) {
+        let (mut began, mut is_last) = (Instant::now(), false);
+        while !is_last {
+            let left = INTERVAL.saturating_sub(began.elapsed());
+            is_last = self.wakes.recv_timeout(left) == Err(RecvTimeoutError::Disconnected);
+            let flushes = std::mem::take(&mut lock(&self.state).flushes);
+            if is_last || !flushes.is_empty() || began.elapsed() >= INTERVAL {
+                lock(&self.state).backlog.end_interval();
+                began = Instant::now();
             }
-            self.counts.queued.fetch_sub(count, Relaxed);
-            self.write(&mut file, bytes, count);
+            self.write_lines(&mut file);
+            self.write_losses(&mut file);
             for done in flushes {
                 file.flush();
                 let _ = done.send(());
@@ -154,21 +147,49 @@ impl Reader {
         }
     }
 
-    /// Writes `count` lines, and one more if the log has yet to tell of dropped ones.
-    fn write(&mut self, file: &mut AuditFile, mut bytes: Vec<u8>, count: u64) {
-        let dropped = self.counts.dropped.load(Relaxed);
-        if dropped > self.told {
-            let line = Line {
-                count: Some(dropped - self.told),
-                ..Line::new(now(), Event::Dropped)
-            };
-            line.encode(&mut bytes);
-        }
-        match file.append(&bytes) {
-            Ok(()) => self.told = dropped,
-            Err(_) => self.counts.drop_lines(count),
+    fn write_lines(&self, file: &mut AuditFile) {
+        let bytes = lock(&self.state).backlog.take_lines();
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let end = rest
+                .iter()
+                .skip(WRITE_BYTES)
+                .position(|byte| *byte == b'\n');
+            let (lines, later) = rest.split_at(end.map_or(rest.len(), |end| WRITE_BYTES + end + 1));
+            rest = later;
+            if self.append(file, lines).is_err() {
+                let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
+                let mut state = lock(&self.state);
+                state.count_dropped(count);
+                state.backlog.note_loss(None, count);
+            }
         }
     }
+
+    /// A loss that can't be told now is told later.
+    fn write_losses(&self, file: &mut AuditFile) {
+        let losses = lock(&self.state).backlog.take_losses(now());
+        let mut bytes = Vec::new();
+        losses.iter().for_each(|line| line.encode(&mut bytes));
+        if !losses.is_empty() && self.append(file, &bytes).is_err() {
+            let mut state = lock(&self.state);
+            for line in losses {
+                state
+                    .backlog
+                    .note_loss(line.principal, line.count.unwrap_or(0));
+            }
+        }
+    }
+
+    fn append(&self, file: &mut AuditFile, lines: &[u8]) -> io::Result<()> {
+        let written = file.append(lines);
+        lock(&self.state).failure = written.as_ref().err().map(ToString::to_string);
+        written
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now() -> TimestampMs {

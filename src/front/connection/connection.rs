@@ -11,7 +11,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use corelog_base::Monotonic;
 use corelog_rt::{Credit, Runtime, Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
@@ -21,14 +20,17 @@ use super::door::Counters;
 use super::frames::{Ended, Frames};
 use super::lane::{End, Lane, Outgoing};
 use super::options::{CLOSE_WAIT_MAX, DRAIN_MAX, SEND_BYTES_MAX};
+use super::pause::Pause;
 use super::pushes::Pushes;
 use super::service::{Aside, Frame, Order, Reply, Response, Service, Started, Task};
 use super::stopwatch::Stopwatch;
-use crate::quota::Admission;
+use super::ticket::Ticket;
 use crate::tls::note_unexpected_tls;
 
 /// A client that pipelines gets about so many responses by one send.
 const PARTS_EXPECTED: usize = 16;
+/// A large frame is read after its pause. A close that is right behind it is read within this time.
+const CLOSE_SEEN_WITHIN: Duration = Duration::from_millis(2);
 
 pub(crate) struct Connection {
     pub(crate) rt: Runtime,
@@ -37,6 +39,7 @@ pub(crate) struct Connection {
     pub(crate) service: Box<dyn Service>,
     pub(crate) counters: Shared<Counters>,
     pub(super) stopwatch: Stopwatch,
+    pub(super) ticket: Ticket,
 }
 
 impl Connection {
@@ -92,21 +95,25 @@ impl Connection {
             }
             self.lane.all_sent().await;
         }
+        match self.ticket.admit_principal() {
+            Some(pools) => frames.confine_to(pools.frames.clone()),
+            None => return Ended::Closed,
+        }
         loop {
             self.lane.may_read().await;
-            self.unmuted().await;
-            match frames.next().await {
+            match frames.next(self.pause()).await {
                 Ok(mut frame) => {
                     self.stopwatch.read(&mut frame);
                     let bytes = frame.bytes.len() as u64;
                     self.counters.with(|c| c.received(bytes));
-                    // A throttle that began while this frame arrived holds for it too.
-                    self.unmuted().await;
-                    if self.service.charge(&frame.bytes) == Admission::Refused {
-                        return Ended::Closed;
-                    }
+                    self.service.note_read(&frame.bytes);
                     match self.service.order(&frame.bytes) {
-                        Order::Aside => self.aside(frame),
+                        Order::Aside => {
+                            if self.is_throttled(&frame) {
+                                self.pause().over(&frame.bytes).await;
+                            }
+                            self.aside(frame);
+                        }
                         _ => self.lane.push(frame),
                     }
                 }
@@ -118,6 +125,7 @@ impl Connection {
     /// A request that has no place in the order is done when it is read: it neither waits for others
     /// nor holds them up.
     fn aside(&self, frame: Frame) {
+        self.service.charge(&frame.bytes);
         match self.service.aside(frame, Pushes(self.lane.clone())) {
             Aside::Nothing => {}
             Aside::Stream(task) => self.lane.stream(task),
@@ -125,19 +133,44 @@ impl Connection {
         }
     }
 
-    /// Waits while the connection is throttled.
-    async fn unmuted(&self) {
-        loop {
-            let until = self.lane.muted_until();
-            let mut left = self.service.throttled_for();
-            if until != Monotonic::default() {
-                left = left.max(until.since(self.rt.now()));
-            }
-            if left.is_zero() {
-                return;
-            }
-            self.rt.sleep(left).await;
+    fn pause(&self) -> Pause<'_> {
+        Pause {
+            rt: &self.rt,
+            lane: &self.lane,
+            service: &*self.service,
         }
+    }
+
+    fn is_throttled(&self, frame: &Frame) -> bool {
+        !frame.is_pooled && !self.pause().left(&frame.bytes).is_zero()
+    }
+
+    /// Waits for the quota, unless the connection ends first. Only a request without an answer outlasts its peer. A
+    /// client sends any other one again, and its retries would keep the quota in debt.
+    async fn outlast_pause(&self, frame: &Frame) -> Result<(), End> {
+        let is_answered = self.service.is_answered(&frame.bytes);
+        let over = async {
+            if !frame.has_paused {
+                self.pause().over(&frame.bytes).await;
+            } else if is_answered {
+                self.rt.sleep(CLOSE_SEEN_WITHIN).await;
+            }
+            Ok(())
+        };
+        let ended = async {
+            if is_answered {
+                return Err(self.lane.ended().await);
+            }
+            self.lane.dismissed().await;
+            Err(End::Drained)
+        };
+        or(over, ended).await
+    }
+
+    /// The request that was taken last gets no answer, so none may follow the earlier ones.
+    fn give_up(&self) {
+        self.lane.drop_taken();
+        self.lane.run(Box::pin(ready(Reply::Close)));
     }
 
     fn note(&self, ended: &Ended) {
@@ -156,6 +189,17 @@ impl Connection {
     async fn work(&self) {
         while let Some(frame) = self.lane.next_request().await {
             if self.service.order(&frame.bytes) == Order::Overlaps {
+                if frame.has_paused || self.is_throttled(&frame) {
+                    match self.outlast_pause(&frame).await {
+                        Ok(()) => {}
+                        Err(End::Gone) => {
+                            self.lane.drop_taken();
+                            continue;
+                        }
+                        Err(End::Drained) => return self.give_up(),
+                    }
+                }
+                self.service.charge(&frame.bytes);
                 match self.stopwatch.start(&*self.service, frame).await {
                     Started::Later(task) => self.lane.run(task),
                     Started::Done(reply) => self.lane.run(Box::pin(ready(reply))),
@@ -164,6 +208,10 @@ impl Connection {
             }
             let alone = async {
                 self.lane.earlier_finished().await;
+                if self.is_throttled(&frame) {
+                    self.pause().over(&frame.bytes).await;
+                }
+                self.service.charge(&frame.bytes);
                 match self.stopwatch.start(&*self.service, frame).await {
                     Started::Done(reply) => reply,
                     Started::Later(task) => task.await,
@@ -174,12 +222,7 @@ impl Connection {
             match or(ended, async { Ok(alone.await) }).await {
                 Ok(reply) => self.lane.finish_taken(reply),
                 Err(End::Gone) => self.lane.drop_taken(),
-                // Its answer is missing, so none may follow the earlier ones.
-                Err(End::Drained) => {
-                    self.lane.drop_taken();
-                    self.lane.run(Box::pin(ready(Reply::Close)));
-                    return;
-                }
+                Err(End::Drained) => return self.give_up(),
             }
         }
     }

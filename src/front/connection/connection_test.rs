@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_rt::local::{Receiver, Sender};
-use corelog_rt::{Credits, Shared, oneshot};
+use corelog_rt::{Shared, oneshot};
 
 use super::budget::Budget;
 use super::door::Door;
@@ -108,11 +108,7 @@ impl Setup {
             Box::new(move |_| Box::new(Words(book.clone())) as Box<dyn Service>)
         };
         let address = "127.0.0.1:0".parse().unwrap();
-        let budget = Budget {
-            work: Credits::new(1),
-            records: Credits::new(1),
-            ..Budget::new(&options)
-        };
+        let budget = Budget::new(&options);
         let framing = crate::kafka::FRAMING;
         let door = Door::listen(rt.handle(), address, options, budget, framing, services);
         let door = futures_lite::future::block_on(door).unwrap();

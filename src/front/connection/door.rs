@@ -1,14 +1,11 @@
 //! The listener of one core: its accept loop, its table of connections, its sweep, its drain.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Add;
 use std::rc::Rc;
-use std::time::Duration;
 
-use corelog_base::Monotonic;
 use corelog_rt::{Gate, Listener, Notify, Runtime, Shared, Stream, TcpStream};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
@@ -18,14 +15,11 @@ use super::connection::Connection;
 use super::frames::{Frames, Framing};
 use super::lane::{End, Lane, Pressed};
 use super::options::{ACCEPT_PAUSE_MAX, ACCEPT_PAUSE_MIN, Options, SWEEP_EVERY};
-use super::places::{Admission, Place};
 use super::service::Service;
 use super::session::Session;
 use super::stopwatch::Stopwatch;
+use super::ticket::Ticket;
 use crate::tls::{Accepted, Handshakes};
-
-/// Clients connect again at once, so the log says only this often that the limit is reached.
-const TELL_FULL_EVERY: Duration = Duration::from_secs(60);
 
 /// What the listener has done on this core, for metrics.
 #[derive(Clone, Copy, Default, Debug)]
@@ -85,7 +79,7 @@ impl Clone for Door {
 
 struct Inner {
     rt: Runtime,
-    options: Options,
+    options: Rc<Options>,
     address: SocketAddr,
     budget: Budget,
     framing: Framing,
@@ -93,12 +87,10 @@ struct Inner {
     /// None without TLS.
     handshakes: Option<Handshakes>,
     /// Bounded by `connections_max`.
-    open: Shared<BTreeMap<u64, (Lane, TcpStream)>>,
+    open: Shared<BTreeMap<u64, (Lane, TcpStream, Session)>>,
     counters: Shared<Counters>,
     /// Every connection is inside.
     gate: Gate,
-    /// When the log last said that there are too many connections.
-    told_full: Cell<Option<Monotonic>>,
     stop_accepting: Notify,
     stop_sweeping: Notify,
 }
@@ -119,20 +111,19 @@ impl Door {
         framing: Framing,
         services: Services,
     ) -> io::Result<Self> {
-        assert!(budget.frames.total() >= u64::from(options.request_bytes_max));
+        assert!(budget.pools.frames.total() >= u64::from(options.request_bytes_max));
         let listener = rt.listen(address).await?;
         let door = Self(Rc::new(Inner {
             address: listener.local_addr()?,
             handshakes: options.tls.clone().map(Handshakes::new),
             rt,
-            options,
+            options: Rc::new(options),
             budget,
             framing,
             services,
             open: Shared::new(BTreeMap::new()),
             counters: Shared::new(Counters::default()),
             gate: Gate::new(),
-            told_full: Cell::new(None),
             stop_accepting: Notify::new(),
             stop_sweeping: Notify::new(),
         }));
@@ -154,18 +145,18 @@ impl Door {
 
     /// Bytes of the frames' memory that nobody holds, for metrics.
     pub fn free_frame_bytes(&self) -> u64 {
-        self.0.budget.frames.free()
+        self.0.budget.pools.frames.free()
     }
 
     /// The memory for frames, for decoding and for records. Tests look for leaks in it.
     pub fn pools(&self) -> [corelog_rt::Credits; 3] {
-        let budget = self.0.budget.clone();
-        [budget.frames, budget.work, budget.records]
+        let pools = &self.0.budget.pools;
+        [&pools.frames, &pools.work, &pools.records].map(Clone::clone)
     }
 
     /// Bytes of the streams' memory that nobody holds.
     pub fn stream_bytes_free(&self) -> u64 {
-        self.0.budget.streams.free()
+        self.0.budget.pools.streams.free()
     }
 
     /// All listeners of a core share it.
@@ -184,7 +175,7 @@ impl Door {
         let lanes: Vec<Lane> = self
             .0
             .open
-            .with(|open| open.values().map(|(lane, _)| lane.clone()).collect());
+            .with(|open| open.values().map(|(lane, ..)| lane.clone()).collect());
         let closed = self.0.gate.close();
         for lane in lanes {
             lane.end(End::Drained);
@@ -215,11 +206,10 @@ impl Inner {
 
     fn admit(self: &Rc<Self>, stream: TcpStream) {
         let lane = Lane::new(self.rt.now(), &self.options);
-        let admitted = self
-            .gate
-            .enter()
-            .and_then(|pass| Some((self.place(&stream, &lane)?, pass)));
-        let Some((place, pass)) = admitted else {
+        let session = Session::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
+        let ticket = || Ticket::new(&self.budget, &self.options, &session, &lane);
+        let admitted = self.gate.enter().and_then(|pass| Some((ticket()?, pass)));
+        let Some((ticket, pass)) = admitted else {
             self.counters
                 .with(|counters| counters.connections_refused += 1);
             stream.close();
@@ -231,18 +221,20 @@ impl Inner {
             counters.connections_accepted
         });
         self.open
-            .with(|open| open.insert(id, (lane.clone(), stream.clone())));
+            .with(|open| open.insert(id, (lane.clone(), stream.clone(), session.clone())));
         let inner = Rc::clone(self);
         self.rt.spawn(async move {
-            let session = Session::new(stream.peer_addr());
+            if !ticket.delay.is_zero() {
+                inner.rt.sleep(ticket.delay).await;
+            }
             if let Some(stream) = inner.secure(stream, &lane, &session).await {
-                inner.serve(stream, lane, session).await;
+                inner.serve(stream, lane, session, ticket).await;
             }
             inner.open.with(|open| open.remove(&id));
             inner
                 .counters
                 .with(|counters| counters.connections_open -= 1);
-            drop((place, pass));
+            drop(pass);
         });
     }
 
@@ -264,7 +256,9 @@ impl Inner {
             None
         };
         let Accepted { stream, principal } = or(ended, shaken).await?;
-        session.has_shown(stream.peer_certificates());
+        if stream.is_tls() {
+            session.has_shown(stream.peer_certificates());
+        }
         if let Some(principal) = principal {
             session.authenticated_as(principal);
         }
@@ -276,11 +270,12 @@ impl Inner {
         stream: MaybeTls<TcpStream>,
         lane: Lane,
         session: Session,
+        ticket: Ticket,
     ) -> impl Future<Output = ()> {
         let frames = Frames::new(
             stream.clone(),
             lane.clone(),
-            self.budget.frames.clone(),
+            self.budget.pools.frames.clone(),
             self.framing,
             self.options.request_bytes_max,
         );
@@ -292,32 +287,9 @@ impl Inner {
             lane,
             service: (self.services)(session),
             counters: self.counters.clone(),
+            ticket,
         };
         connection.serve(frames)
-    }
-
-    /// None if the connection is refused. A client can't be told why, so the log says it.
-    fn place(&self, stream: &TcpStream, lane: &Lane) -> Option<Place> {
-        let address = stream.peer_addr().ip();
-        let (place, closed) = match self.budget.connections.take(address, lane) {
-            Admission::Free(place) => return Some(place),
-            Admission::Displaced(place, other) => (Some(place), other),
-            Admission::Refused => (None, address),
-        };
-        let now = self.rt.now();
-        if self
-            .told_full
-            .get()
-            .is_none_or(|at| now.since(at) >= TELL_FULL_EVERY)
-        {
-            self.told_full.set(Some(now));
-            tracing::warn!(
-                "closed a connection from {closed}: this core has reached its limit of {} connections. Look for a \
-                 client that leaks connections, or raise kafka.connections_max",
-                self.options.connections_max
-            );
-        }
-        place
     }
 
     /// Closes what is overdue. One timer a core, instead of several a request.
@@ -325,14 +297,16 @@ impl Inner {
         loop {
             self.rt.sleep(SWEEP_EVERY).await;
             let now = self.rt.now();
-            let pressed = Pressed {
-                frames: self.budget.frames.is_awaited(),
-                any: self.budget.is_awaited(),
-            };
+            self.budget.forget_unused_shares();
             let idle_max = self.options.idle_max;
             let overdue: Vec<_> = self.open.with(|open| {
                 let swept = open.values();
-                let look = |(lane, stream): &(Lane, TcpStream)| {
+                let look = |(lane, stream, session): &(Lane, TcpStream, Session)| {
+                    let pools = [&*self.budget.pools, session.pools()];
+                    let pressed = Pressed {
+                        frames: pools.iter().any(|pools| pools.frames.is_awaited()),
+                        any: pools.iter().any(|pools| pools.is_awaited()),
+                    };
                     Some((lane.sweep(now, idle_max, pressed)?, stream.clone()))
                 };
                 swept.filter_map(look).collect()

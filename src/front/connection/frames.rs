@@ -1,7 +1,8 @@
 //! Frames out of a socket: a prefix that tells the length, then that many bytes.
 //!
 //! A frame's whole length is reserved before its body is read: in the connection's own memory, or
-//! in the pool once nothing of the connection waits to be started. A small frame is copied out of the
+//! in the pool once nothing of the connection waits to be started and its quota lets it start.
+//! A small frame is copied out of the
 //! connection's chunk into memory of its own size, so that a batch that the log keeps pins
 //! nothing else; a larger one is received in place.
 
@@ -11,7 +12,8 @@ use bytes::BytesMut;
 use corelog_rt::{Credit, Credits, Stream};
 
 use super::lane::Lane;
-use super::options::{CHUNK_BYTES, LOGIN_FRAME_BYTES_MAX, OWN_FRAME_BYTES};
+use super::options::{CHUNK_BYTES, HEAD_BYTES, LOGIN_FRAME_BYTES_MAX, OWN_FRAME_BYTES};
+use super::pause::Pause;
 use super::service::Frame;
 
 /// How a protocol's frames are told apart.
@@ -64,6 +66,8 @@ pub(crate) struct Frames<S: Stream> {
     position: usize,
     own: Credits,
     pool: Credits,
+    /// The connection's part of the core's pool.
+    running_bytes_max: u64,
     framing: Framing,
     bytes_max: u32,
 }
@@ -86,32 +90,56 @@ impl<S: Stream> Frames<S> {
             chunk: BytesMut::with_capacity(CHUNK_BYTES),
             position: 0,
             own: Credits::new(OWN_FRAME_BYTES),
+            running_bytes_max: pool.total() / POOL_SHARES,
             pool,
             framing,
             bytes_max,
         }
     }
 
-    pub(crate) async fn next(&mut self) -> Result<Frame, Ended> {
+    /// Further frames take their memory from this share of the pool.
+    pub(super) fn confine_to(&mut self, share: Credits) {
+        self.pool = share;
+    }
+
+    pub(super) async fn next(&mut self, pause: Pause<'_>) -> Result<Frame, Ended> {
         let bytes = self.length(self.framing).await?;
-        let credit = match self.own.try_take(u64::from(bytes)) {
-            Some(credit) => credit,
-            None => {
-                // Its deadline is for the peer, who need not wait for others.
-                self.lane.pause_frame(true);
-                self.lane.nothing_before().await;
-                let share = self.pool.total() / POOL_SHARES;
-                self.lane
-                    .running_at_most(share.saturating_sub(bytes.into()))
-                    .await;
-                // A prefix on top of the largest request may not fit: then it has all that there is.
-                let wanted = u64::from(bytes).min(self.pool.total());
-                let credit = self.pool.take(wanted).await;
-                self.lane.pause_frame(false);
-                credit
+        if let Some(credit) = self.own.try_take(u64::from(bytes)) {
+            return self.body(bytes, credit).await;
+        }
+        // Its deadline is for the peer, who need not wait for others.
+        self.lane.pause_frame(true);
+        self.lane.nothing_before().await;
+        let mut has_paused = false;
+        if pause.service.has_quotas() {
+            let head_bytes = HEAD_BYTES.min(bytes as usize);
+            self.lane.pause_frame(false);
+            while self.unread().len() < head_bytes {
+                self.lane.frame_begins(bytes.into());
+                self.fill_chunk().await?;
             }
-        };
-        self.body(bytes, credit).await
+            self.lane.pause_frame(true);
+            let head = &self.unread()[..head_bytes];
+            has_paused = !pause.left(head).is_zero();
+            if has_paused {
+                pause.over(head).await;
+            }
+        }
+        self.lane
+            .running_at_most(self.running_bytes_max.saturating_sub(bytes.into()))
+            .await;
+        // A prefix on top of the largest request may not fit: then it has all that there is.
+        let credit = self
+            .pool
+            .take(u64::from(bytes).min(self.pool.total()))
+            .await;
+        self.lane.pause_frame(false);
+        let frame = self.body(bytes, credit).await?;
+        Ok(Frame {
+            is_pooled: true,
+            has_paused,
+            ..frame
+        })
     }
 
     /// A frame of a client that has not logged in. It takes nothing from the pool.
@@ -136,6 +164,8 @@ impl<S: Stream> Frames<S> {
         Ok(Frame {
             bytes: frame,
             credit,
+            is_pooled: false,
+            has_paused: false,
             timed: None,
         })
     }
@@ -159,23 +189,27 @@ impl<S: Stream> Frames<S> {
                 }
                 return Ok(length);
             }
-            // Less than a prefix is left: it moves to the front, and the whole rest is free.
-            let left = self.unread().len();
-            self.chunk.copy_within(self.position.., 0);
-            self.chunk.truncate(left);
-            self.position = 0;
-            if left > 0 {
-                self.lane.frame_begins(0);
-            }
-            let chunk = std::mem::take(&mut self.chunk);
-            let (received, chunk) = self.stream.recv(chunk).await;
-            self.chunk = chunk;
-            match received {
-                Ok(0) if left == 0 => return Err(Ended::Closed),
-                Ok(0) => return Err(Ended::Truncated),
-                Ok(_) => {}
-                Err(error) => return Err(Ended::Io(error)),
-            }
+            self.fill_chunk().await?;
+        }
+    }
+
+    /// Receives once. The few unread bytes move to the front first, so the whole rest is free.
+    async fn fill_chunk(&mut self) -> Result<(), Ended> {
+        let left = self.unread().len();
+        self.chunk.copy_within(self.position.., 0);
+        self.chunk.truncate(left);
+        self.position = 0;
+        if left > 0 {
+            self.lane.frame_begins(0);
+        }
+        let chunk = std::mem::take(&mut self.chunk);
+        let (received, chunk) = self.stream.recv(chunk).await;
+        self.chunk = chunk;
+        match received {
+            Ok(0) if left == 0 => Err(Ended::Closed),
+            Ok(0) => Err(Ended::Truncated),
+            Ok(_) => Ok(()),
+            Err(error) => Err(Ended::Io(error)),
         }
     }
 

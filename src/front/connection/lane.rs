@@ -55,6 +55,8 @@ struct State {
     own_finished_bytes: u64,
     own_sending_bytes: u64,
     end: Option<End>,
+    /// The node wants the connection closed, so no request waits for its quota any longer.
+    is_dismissed: bool,
     clock: Clock,
     /// The connection's task: all its loops are one task, so there is one to wake.
     waker: Option<Waker>,
@@ -231,6 +233,11 @@ impl Lane {
         })
     }
 
+    /// A connection whose request waits for a quota is not idle.
+    pub(crate) fn note_active(&self) {
+        self.0.with(|state| state.clock.active = state.clock.now);
+    }
+
     /// Until when nothing is read; zero if no throttle holds.
     pub(crate) fn muted_until(&self) -> Monotonic {
         self.0.with(|state| state.clock.muted_until)
@@ -383,10 +390,21 @@ impl Lane {
     /// Ends the connection. The peer's going overrides a drain.
     pub(crate) fn end(&self, why: End) {
         self.change(|state| {
+            state.is_dismissed |= why == End::Drained;
             if state.end != Some(End::Gone) {
                 state.end = Some(why);
             }
         });
+    }
+
+    /// Ends the connection, because another one gets its place.
+    pub(crate) fn displace(&self) {
+        self.change(|state| (state.end, state.is_dismissed) = (Some(End::Gone), true));
+    }
+
+    /// Waits until the node ends the connection, whether or not the peer has gone before.
+    pub(crate) fn dismissed(&self) -> impl Future<Output = ()> {
+        self.until_given(|state| state.is_dismissed.then_some(()))
     }
 
     /// Waits for the end.

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use corelog_tls::Protocol;
+
+use super::limits::Census;
 use crate::access::Access;
 use crate::quota::Ledger;
 use crate::sasl::Sasl;
@@ -13,6 +16,10 @@ use crate::tls::ListenerTls;
 /// received, half holds small frames, so that these need nothing from the pool.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 pub(crate) const OWN_FRAME_BYTES: u64 = 32 << 10;
+
+/// So much of a frame tells which quotas it uses.
+pub(crate) const HEAD_BYTES: usize = 5 << 10;
+const _: () = assert!(HEAD_BYTES < CHUNK_BYTES);
 
 /// A frame before the login. It is the connection's own memory, in the place of what a poll may take later.
 pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
@@ -76,7 +83,7 @@ pub struct Options {
     /// The core's pool: three quarters for frames; of the rest, three quarters for records that
     /// are sent, and one for decoding and other responses.
     pub memory_bytes: u64,
-    /// Connections of this core. Those above it are closed at once, unless another address holds more than half.
+    /// Connections of this core. Those above it are closed at once, unless an address or a principal holds more than half.
     pub connections_max: u32,
     /// A frame must arrive whole within this and a second for each MiB of its length.
     pub frame_wait: Duration,
@@ -87,8 +94,23 @@ pub struct Options {
     pub tls: Option<ListenerTls>,
     /// What clients have used of their quotas. The listeners of all cores of a node get clones of one.
     pub ledger: Ledger,
+    /// The connections of the node, by address and principal.
+    pub census: Census,
     /// None for a listener without logins.
     pub sasl: Option<Arc<Sasl>>,
+    /// How a node's key logs in where certificates name the clients. It has no mechanism.
+    pub node_logins: Option<Arc<Sasl>>,
+}
+
+impl Options {
+    pub(crate) fn protocol(&self) -> Protocol {
+        match (&self.tls, &self.sasl) {
+            (None, None) => Protocol::Plaintext,
+            (Some(_), None) => Protocol::Ssl,
+            (None, Some(_)) => Protocol::SaslPlaintext,
+            (Some(_), Some(_)) => Protocol::SaslSsl,
+        }
+    }
 }
 
 impl Default for Options {
@@ -104,7 +126,9 @@ impl Default for Options {
             send_wait: Duration::from_secs(30),
             tls: None,
             ledger: Ledger::default(),
+            census: Census::default(),
             sasl: None,
+            node_logins: None,
         }
     }
 }

@@ -10,7 +10,6 @@ use corelog_rt::Credit;
 
 use super::frames::Framing;
 use super::pushes::Pushes;
-use crate::quota::Admission;
 
 /// A future of this core.
 pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -19,6 +18,10 @@ pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 pub(crate) struct Frame {
     pub(crate) bytes: BytesMut,
     pub(crate) credit: Credit,
+    /// The memory is not the connection's own. Such a frame has waited for its quota before it was read.
+    pub(crate) is_pooled: bool,
+    /// It has waited for its quota before it was read, so its peer may have left unnoticed.
+    pub(crate) has_paused: bool,
     /// Of a request that was chosen to be timed. Boxed, for few are.
     pub(crate) timed: Option<Box<Timed>>,
 }
@@ -102,18 +105,30 @@ pub(crate) trait Service: 'static {
     /// From a frame's first bytes.
     fn order(&self, frame: &[u8]) -> Order;
 
-    /// Charges a request that has been read to its client's quotas. A refusal closes the connection.
-    fn charge(&self, _frame: &[u8]) -> Admission {
-        Admission::Admitted
+    /// A request has been read. Earlier ones may still run.
+    fn note_read(&self, _frame: &[u8]) {}
+
+    /// False if [`Service::pause`] is zero for any request.
+    fn has_quotas(&self) -> bool {
+        false
     }
 
-    /// The connection reads and starts nothing for this long, and then asks again.
-    fn throttled_for(&self) -> Duration {
+    /// The next request waits for this long, and then asks again. `head` is its frame, or at least
+    /// [`HEAD_BYTES`](super::HEAD_BYTES) of it.
+    fn pause(&self, _head: &[u8]) -> Duration {
         Duration::ZERO
     }
 
+    /// Whether the client waits for an answer to this request, which [`Order::Overlaps`].
+    fn is_answered(&self, _frame: &[u8]) -> bool {
+        true
+    }
+
+    /// Charges a request that starts to its client's quotas.
+    fn charge(&self, _frame: &[u8]) {}
+
     /// Starts a request. The future may be dropped when the peer has gone, unless the request
-    /// [`Order::Overlaps`]: those are started once they are read, whatever becomes of the peer.
+    /// [`Order::Overlaps`]: those go on whatever becomes of the peer.
     fn start(&self, frame: Frame) -> Task<Started>;
 
     /// Does a request of [`Order::Aside`], at once. A protocol without streams has none.

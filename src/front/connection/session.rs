@@ -7,8 +7,9 @@ use std::rc::Rc;
 use corelog_base::Principal;
 use corelog_tls::rustls::pki_types::CertificateDer;
 
+use super::budget::Pools;
 use super::hurry::Hurry;
-use crate::access::{Grants, Viewer};
+use crate::access::{Grants, Password, Viewer};
 use crate::quota::Account;
 
 /// One a connection. Clones share it.
@@ -17,23 +18,29 @@ pub(crate) struct Session(Rc<Inner>);
 
 struct Inner {
     peer: SocketAddr,
+    core_pools: Rc<Pools>,
+    share: OnceCell<Rc<Pools>>,
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
     account: Account,
     principal: RefCell<Principal>,
     is_node: Cell<bool>,
+    password: Password,
     grants: RefCell<Grants>,
     hurry: Hurry,
     is_at_end: Cell<bool>,
 }
 
 impl Session {
-    pub(crate) fn new(peer: SocketAddr) -> Self {
+    pub(crate) fn new(peer: SocketAddr, core_pools: Rc<Pools>) -> Self {
         Self(Rc::new(Inner {
             peer,
+            core_pools,
+            share: OnceCell::new(),
             certificates: OnceCell::new(),
             account: Account::default(),
             principal: RefCell::new(Principal::anonymous()),
             is_node: Cell::new(false),
+            password: Password::default(),
             grants: RefCell::default(),
             hurry: Hurry::default(),
             is_at_end: Cell::new(false),
@@ -50,8 +57,23 @@ impl Session {
         self.0.certificates.get().map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn is_tls(&self) -> bool {
+        self.0.certificates.get().is_some()
+    }
+
+    /// After each TLS handshake, also with an empty chain.
     pub(super) fn has_shown(&self, chain: &[CertificateDer<'static>]) {
         self.0.certificates.get_or_init(|| chain.to_vec());
+    }
+
+    /// All shared memory is taken from here: the principal's share if it has one, or else the core's.
+    pub(crate) fn pools(&self) -> &Pools {
+        self.0.share.get().unwrap_or(&self.0.core_pools)
+    }
+
+    /// A connection's principal doesn't change after its first login.
+    pub(super) fn confine_to(&self, share: Rc<Pools>) {
+        self.0.share.get_or_init(|| share);
     }
 
     pub(crate) fn account(&self) -> &Account {
@@ -83,6 +105,10 @@ impl Session {
     pub(crate) fn authenticated_as_node(&self, principal: Principal) {
         self.authenticated_as(principal);
         self.0.is_node.set(true);
+    }
+
+    pub(crate) fn password(&self) -> &Password {
+        &self.0.password
     }
 
     pub(crate) fn viewer(&self) -> Viewer {

@@ -55,6 +55,7 @@ impl Setup {
                 ClientNames {
                     rules: "RULE:CN=app-(.*)/$1/".parse().unwrap(),
                     is_required: client_auth == ClientAuth::Required,
+                    passes_nodes: false,
                 }
             });
         let options = Options {

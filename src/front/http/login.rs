@@ -5,6 +5,7 @@ use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode};
 
+use super::origin::Origin;
 use super::port::Peer;
 use crate::login::{HttpLogins, HttpRefusal};
 
@@ -21,7 +22,7 @@ pub(super) async fn log_in<B>(
         .headers()
         .get(AUTHORIZATION)
         .map(HeaderValue::as_bytes);
-    if is_open(asked.uri().path(), header, peer) {
+    if is_open(asked.uri().path(), header, peer.origin(asked.headers())) {
         return Ok(());
     }
     let principal = match (&peer.principal, header) {
@@ -33,8 +34,9 @@ pub(super) async fn log_in<B>(
 }
 
 /// A proxy on this machine may pass on somebody's login. That is judged as if it had come by itself.
-fn is_open(path: &str, header: Option<&[u8]>, peer: &Peer) -> bool {
-    matches!(path, "/live" | "/ready") || path == "/metrics" && peer.is_local() && header.is_none()
+fn is_open(path: &str, header: Option<&[u8]>, origin: Origin) -> bool {
+    matches!(path, "/live" | "/ready")
+        || path == "/metrics" && origin == Origin::Loopback && header.is_none()
 }
 
 pub(super) fn refused(refusal: HttpRefusal) -> Response<Full<Bytes>> {

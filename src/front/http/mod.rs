@@ -9,6 +9,7 @@
 mod board;
 mod guard;
 mod login;
+mod origin;
 mod page;
 mod pipe;
 mod port;

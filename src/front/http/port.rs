@@ -14,9 +14,10 @@ use corelog_rt::TokioSocket;
 use corelog_tls_stream::sniff;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::{Response, StatusCode};
+use hyper::{HeaderMap, Response, StatusCode};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::origin::{Ends, Origin};
 use super::pipe::Pipe;
 use crate::audit::Audit;
 use crate::housekeeping::Housekeeping;
@@ -26,9 +27,11 @@ use crate::tls::{Accepted, ListenerTls, note_unexpected_tls};
 pub struct Port {
     pub listener: TcpListener,
     pub tls: Option<ListenerTls>,
+    /// A visitor needs no login while `User:ANONYMOUS` has an ACL on the cluster.
+    pub takes_anonymous: bool,
 }
 
-/// Among the extensions of each request.
+/// The other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
     pub address: SocketAddr,
@@ -45,14 +48,16 @@ impl From<TcpListener> for Port {
         Self {
             listener,
             tls: None,
+            takes_anonymous: false,
         }
     }
 }
 
 impl Peer {
-    /// Whether it has asked at a loopback address.
-    pub(super) fn is_local(&self) -> bool {
-        self.local.ip().to_canonical().is_loopback()
+    /// Where a request with these headers comes from.
+    pub(super) fn origin(&self, headers: &HeaderMap) -> Origin {
+        let (peer, local) = (self.address.ip(), self.local.ip());
+        Origin::of(Ends { peer, local }, headers)
     }
 
     /// Why this path is forbidden on this connection, whatever the request's credentials are.
@@ -96,6 +101,7 @@ pub(super) async fn open(
     };
     let Accepted { stream, principal } = accepted.ok_or(io::ErrorKind::ConnectionAborted)?;
     let restriction = match tls {
+        Some(tls) if tls.takes_plaintext() && !stream.is_tls() => None,
         Some(_) if !stream.is_tls() => Some("this port has TLS: use https://\n"),
         Some(tls) if tls.requires_certificate() && principal.is_none() => {
             Some("a client certificate is required\n")

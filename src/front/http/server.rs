@@ -10,7 +10,7 @@ use bytes::Bytes;
 use corelog_base::Principal;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -20,9 +20,11 @@ use tokio::net::TcpListener;
 use super::board::Board;
 use super::guard::Guard;
 use super::login::{log_in, refused};
+use super::origin::Origin;
 use super::page::{self, Visit};
 use super::port::{Peer, Port, forbidden, open};
 use crate::access::Viewer;
+use crate::login::HttpRefusal;
 use crate::status::Refusal;
 
 /// Listens; [`serve`] answers.
@@ -38,7 +40,11 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// A connection that goes without a
 /// response for `wait` is closed.
 pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> ! {
-    let Port { listener, tls } = port.into();
+    let Port {
+        listener,
+        tls,
+        takes_anonymous,
+    } = port.into();
     let mut guard = Guard::new(listener, wait);
     loop {
         let guarded = guard.accept().await;
@@ -55,13 +61,15 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
                 if let Some(logins) = board.logins()
                     && let Err(refusal) = log_in(&logins, peer, &mut asked).await
                 {
-                    return Ok(refused(refusal));
+                    return match takes_anonymous && !asked.headers().contains_key(AUTHORIZATION) {
+                        true => route_anonymous(board, asked, peer).await,
+                        false => Ok(refused(refusal)),
+                    };
                 }
                 if let Err(refusal) = check_scrape(board, &asked, peer).await {
                     return Ok(refused_scrape(&refusal));
                 }
-                asked.extensions_mut().insert(peer.clone());
-                route(board, asked, peer.address).await
+                route(board, asked, peer).await
             });
             let served = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
@@ -73,13 +81,41 @@ pub async fn serve(port: impl Into<Port>, board: Arc<Board>, wait: Duration) -> 
     }
 }
 
+/// What the ACLs refuse is answered with a request to log in, or else a browser would never ask for a password.
+async fn route_anonymous(
+    board: &Board,
+    mut asked: Request<Incoming>,
+    peer: &Peer,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    match board.desk().expects_anonymous().await {
+        Ok(true) => {}
+        Ok(false) => return Ok(refused(HttpRefusal::Unauthorized)),
+        Err(_) => return Ok(refused(HttpRefusal::Unavailable)),
+    }
+    // The page gets no principal, so that it keeps its rules for visitors without a login.
+    if asked.uri().path() == "/metrics" {
+        asked.extensions_mut().insert(Principal::anonymous());
+    }
+    let response = match check_scrape(board, &asked, peer).await {
+        Ok(()) => route(board, asked, peer).await?,
+        Err(refusal) => refused_scrape(&refusal),
+    };
+    Ok(match response.status() {
+        StatusCode::FORBIDDEN => refused(HttpRefusal::Unauthorized),
+        _ => response,
+    })
+}
+
 /// A scraper that has logged in, or has needed a certificate to come from elsewhere, is judged by its ACLs.
 async fn check_scrape(
     board: &Board,
     asked: &Request<Incoming>,
     peer: &Peer,
 ) -> Result<(), Refusal> {
-    let certified = peer.principal.as_ref().filter(|_| !peer.is_local());
+    let certified = peer
+        .principal
+        .as_ref()
+        .filter(|_| peer.origin(asked.headers()) != Origin::Loopback);
     let principal = asked.extensions().get::<Principal>().or(certified);
     let Some(principal) = principal.filter(|_| asked.uri().path() == "/metrics") else {
         return Ok(());
@@ -104,16 +140,14 @@ fn refused_scrape(refusal: &Refusal) -> Response<Full<Bytes>> {
 async fn route(
     board: &Board,
     asked: Request<Incoming>,
-    peer: SocketAddr,
+    peer: &Peer,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    let (method, uri, headers) = (asked.method(), asked.uri(), asked.headers());
-    let certified = asked.extensions().get::<Peer>();
-    let certified = certified.and_then(|peer| peer.principal.as_ref());
+    let (method, uri) = (asked.method(), asked.uri());
     let visit = Visit {
         uri,
-        headers,
-        peer,
-        principal: asked.extensions().get().or(certified),
+        origin: peer.origin(asked.headers()),
+        peer: peer.address,
+        principal: asked.extensions().get().or(peer.principal.as_ref()),
     };
     let page = match *method {
         Method::GET | Method::HEAD => page::answer(board, &visit).await,

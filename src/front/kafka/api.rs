@@ -21,7 +21,6 @@ use super::{handlers, quotas};
 use crate::access::Needs;
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
 use crate::operation::Throttle;
-use crate::quota::Admission;
 
 /// What begins to answer a call.
 pub(super) type Start = fn(Call) -> Task<Started>;
@@ -375,15 +374,26 @@ impl Service for Requests {
         }
     }
 
-    fn charge(&self, frame: &[u8]) -> Admission {
+    fn note_read(&self, frame: &[u8]) {
         if is_urgent(frame) {
             self.session.hurry().note_read();
         }
-        quotas::charge(&self.throttle, &self.session, frame)
     }
 
-    fn throttled_for(&self) -> Duration {
-        self.throttle.pause()
+    fn has_quotas(&self) -> bool {
+        self.throttle.is_on()
+    }
+
+    fn pause(&self, head: &[u8]) -> Duration {
+        quotas::pause(&self.throttle, &self.session, head)
+    }
+
+    fn is_answered(&self, frame: &[u8]) -> bool {
+        quotas::acks(frame) != Some(0)
+    }
+
+    fn charge(&self, frame: &[u8]) {
+        quotas::charge(&self.throttle, &self.session, frame);
     }
 
     fn start(&self, frame: Frame) -> Task<Started> {

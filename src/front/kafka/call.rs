@@ -107,7 +107,7 @@ impl Call {
             Estimate::Image => frame + self.image_bytes(),
             Estimate::Handler => 0,
         };
-        self.context.take_work(bytes).await
+        self.session.pools().take_work(bytes).await
     }
 
     /// About what the whole metadata takes in a response.
@@ -138,7 +138,7 @@ impl Call {
 
 impl Origin for Call {
     fn listener(&self) -> &str {
-        &self.context.listener.name
+        &self.context.label
     }
 
     fn api(&self) -> String {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::NodeId;
 use corelog_broker::Broker;
 use corelog_cluster::Node;
-use corelog_rt::{Credit, Credits, Shared};
+use corelog_rt::Shared;
 use corelog_wire::kafka::NodeEndpoint;
 
 use super::door::Listener;
@@ -26,17 +26,13 @@ pub(super) struct Context {
     pub(super) shares: Shared<ShareSessions>,
     pub(super) ledger: Ledger,
     pub(super) roll_calls: RollCalls,
-    /// Memory for decoding and for responses without records. Who waits for it holds a frame at
-    /// most, and who holds it waits for `records` at most, so it always comes free.
-    pub(super) work: Credits,
-    /// Memory for records on their way out, and for recompressed batches. Who holds it waits for
-    /// a socket or a disk, and those have deadlines: shorter ones while somebody waits for it.
-    pub(super) records: Credits,
     pub(super) meter: Meter,
     /// `socket.request.max.bytes`: decompressed batches are bounded by it too.
     pub(super) request_bytes_max: u32,
     /// By which the clients of these handlers have come.
     pub(super) listener: Listener,
+    /// The listener's name in the audit log.
+    pub(super) label: String,
 }
 
 /// Where a broker can be reached.
@@ -60,11 +56,6 @@ impl Endpoint {
 }
 
 impl Context {
-    /// Waits for memory, at most for all that there is. Who holds some of it already must not.
-    pub(super) async fn take_work(&self, bytes: u64) -> Credit {
-        self.work.take(bytes.min(self.work.total())).await
-    }
-
     /// Where clients of this listener can go, by id: to the brokers that are up.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let all = self.registered();

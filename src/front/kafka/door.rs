@@ -82,7 +82,9 @@ pub fn open(
     Box::pin(async move {
         let rt = broker.runtime().clone();
         let address = listener.at;
-        let logins = Logins::start(&broker, &listener.name, &options);
+        let label = options.protocol().label(&listener.name).to_owned();
+        let logins = Logins::start(&broker, &label, &options);
+        let budget = budget.limited_by(&broker, &options);
         let context = Rc::new(Context {
             access: options.access.clone(),
             broker,
@@ -91,11 +93,10 @@ pub fn open(
             shares: Shared::new(ShareSessions::default()),
             ledger: options.ledger.clone(),
             roll_calls: RollCalls::default(),
-            work: budget.work.clone(),
-            records: budget.records.clone(),
             meter: budget.meter.clone(),
             request_bytes_max: options.request_bytes_max,
             listener,
+            label,
         });
         let services: Services = Box::new(move |session| {
             let handlers = Box::new(Requests::new(Rc::clone(&context), session.clone()));

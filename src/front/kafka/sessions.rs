@@ -13,6 +13,12 @@ use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Principal, To
 const SESSIONS_MAX: usize = 1000;
 /// A session unused for so long makes room for another.
 const UNUSED_MIN: Duration = Duration::from_secs(120);
+/// A session unused for so long ends. The longest poll takes half of this.
+const UNUSED_MAX: Duration = Duration::from_secs(600);
+/// Requests look for such sessions at most this often.
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
+/// No topic has a longer name.
+const NAME_BYTES_MAX: usize = 249;
 /// Partitions in all sessions of a core, at about 150 bytes each.
 const PARTITIONS_MAX: usize = 100_000;
 
@@ -91,6 +97,8 @@ pub(super) enum SessionError {
 pub(super) struct Plan {
     pub(super) membership: Membership,
     pub(super) parts: Vec<(Key, Wanted)>,
+    /// The request has added partitions to a session.
+    has_added: bool,
 }
 
 struct Cached {
@@ -109,10 +117,17 @@ struct Session {
     first: Option<Key>,
 }
 
+#[derive(Clone, Copy, Default)]
+struct Size {
+    sessions: usize,
+    partitions: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Sessions {
     sessions: BTreeMap<i32, Session>,
     partitions: usize,
+    next_sweep: Monotonic,
 }
 
 impl Sessions {
@@ -124,6 +139,10 @@ impl Sessions {
         now: Monotonic,
         random: u64,
     ) -> Result<Plan, SessionError> {
+        if now >= self.next_sweep {
+            self.next_sweep = now + SWEEP_EVERY;
+            self.expire(now);
+        }
         if asked.epoch > 0 {
             return self.incremental(asked, now);
         }
@@ -138,7 +157,22 @@ impl Sessions {
         Ok(Plan {
             membership: id.map_or(Membership::None, |id| Membership::New { id }),
             parts: asked.wanted,
+            has_added: id.is_some(),
         })
+    }
+
+    /// Ends the session if the request has added to it, and a partition is refused or can't exist. Without the
+    /// session, the client names all partitions again, so it keeps hearing of the refusal.
+    pub(super) fn forget_refused(
+        &mut self,
+        plan: &mut Plan,
+        is_any_refused: impl FnOnce() -> bool,
+    ) {
+        let is_too_long = |(key, _): &(Key, Wanted)| matches!(&key.topic, TopicRef::Name(name) if name.len() > NAME_BYTES_MAX);
+        if plan.has_added && (is_any_refused() || plan.parts.iter().any(is_too_long)) {
+            self.remove(plan.membership.id());
+            plan.membership = Membership::None;
+        }
     }
 
     fn create(&mut self, asked: &Asked, now: Monotonic, random: u64) -> Option<i32> {
@@ -146,8 +180,14 @@ impl Sessions {
         let id = i32::try_from(random & 0x7fff_ffff)
             .ok()
             .filter(|id| *id > 0)?;
-        let full = self.partitions + wanted.len() > PARTITIONS_MAX;
-        if wanted.is_empty() || full || self.sessions.contains_key(&id) || !self.make_room(now) {
+        let more = Size {
+            sessions: 1,
+            partitions: wanted.len(),
+        };
+        if wanted.is_empty()
+            || self.sessions.contains_key(&id)
+            || !self.make_room(&asked.owner, more, now)
+        {
             return None;
         }
         let cached = |wanted| Cached { wanted, told: None };
@@ -167,19 +207,45 @@ impl Sessions {
         Some(id)
     }
 
-    /// True if a slot is free, maybe because the least used session has made way.
-    fn make_room(&mut self, now: Monotonic) -> bool {
-        if self.sessions.len() < SESSIONS_MAX {
-            return true;
-        }
-        let least = self.sessions.iter().min_by_key(|(_, session)| session.used);
-        match least {
-            Some((id, session)) if now.since(session.used) >= UNUSED_MIN => {
-                self.remove(*id);
-                true
+    /// True if so much more fits, maybe because unused sessions have made way.
+    fn make_room(&mut self, owner: &Option<Principal>, more: Size, now: Monotonic) -> bool {
+        while !self.fits(owner, more) {
+            let least = self.sessions.iter().min_by_key(|(_, session)| session.used);
+            match least {
+                Some((id, session)) if now.since(session.used) >= UNUSED_MIN => self.remove(*id),
+                _ => return false,
             }
-            _ => false,
         }
+        true
+    }
+
+    /// One principal gets half of the table.
+    fn fits(&self, owner: &Option<Principal>, more: Size) -> bool {
+        let is_within_half = || {
+            let mut own = more;
+            for session in self
+                .sessions
+                .values()
+                .filter(|session| session.owner == *owner)
+            {
+                own.sessions += 1;
+                own.partitions += session.partitions.len();
+            }
+            own.sessions <= SESSIONS_MAX / 2 && own.partitions <= PARTITIONS_MAX / 2
+        };
+        self.sessions.len() + more.sessions <= SESSIONS_MAX
+            && self.partitions + more.partitions <= PARTITIONS_MAX
+            && (owner.is_none() || is_within_half())
+    }
+
+    fn expire(&mut self, now: Monotonic) {
+        self.sessions
+            .retain(|_, session| now.since(session.used) < UNUSED_MAX);
+        self.partitions = self
+            .sessions
+            .values()
+            .map(|session| session.partitions.len())
+            .sum();
     }
 
     fn remove(&mut self, id: i32) {
@@ -201,7 +267,11 @@ impl Sessions {
             return Err(SessionError::TopicIds);
         }
         let before = session.partitions.len();
-        session.update(asked.wanted, &asked.forgotten);
+        session.update(asked.wanted);
+        let has_added = session.partitions.len() > before;
+        for key in &asked.forgotten {
+            session.partitions.remove(key);
+        }
         session.used = now;
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         let parts = session.in_turn();
@@ -209,16 +279,18 @@ impl Sessions {
         self.partitions = self.partitions - before + after;
         // An empty session is of no use, and one that has outgrown the table must go: a whole
         // answer with session id 0 tells the client so.
-        if after == 0 || self.partitions > PARTITIONS_MAX {
+        if after == 0 || has_added && !self.make_room(&asked.owner, Size::default(), now) {
             self.remove(asked.id);
             return Ok(Plan {
                 membership: Membership::None,
                 parts,
+                has_added: false,
             });
         }
         Ok(Plan {
             membership: Membership::Incremental { id: asked.id },
             parts,
+            has_added,
         })
     }
 
@@ -264,16 +336,13 @@ impl Session {
         wanted.chain(&asked.forgotten).all(|key| by_id(key) == here)
     }
 
-    fn update(&mut self, wanted: Vec<(Key, Wanted)>, forgotten: &[Key]) {
+    fn update(&mut self, wanted: Vec<(Key, Wanted)>) {
         for (key, wanted) in wanted {
             let cached = Cached { wanted, told: None };
             self.partitions
                 .entry(key)
                 .and_modify(|known| known.wanted = wanted)
                 .or_insert(cached);
-        }
-        for key in forgotten {
-            self.partitions.remove(key);
         }
     }
 

@@ -172,3 +172,21 @@ fn another_principal_neither_uses_a_session_nor_ends_it() {
     let own = sessions.plan(asked(id, 1, Vec::new()), NOW, 6).unwrap();
     assert_eq!(own.membership, Membership::Incremental { id });
 }
+
+#[test]
+fn a_principal_gets_half_and_unused_sessions_end() {
+    let mut sessions = Sessions::default();
+    let mut ids = 1..;
+    let mut opens = |user, partitions, now| {
+        let request = Asked {
+            owner: Some(Principal::user(user)),
+            ..asked(0, 0, (0..partitions).map(|n| want(n, 0)).collect())
+        };
+        let plan = sessions.plan(request, now, ids.next().unwrap());
+        plan.unwrap().membership != Membership::None
+    };
+    assert_eq!((0..600).filter(|_| opens("many", 1, NOW)).count(), 500);
+    assert!(opens("wide", 50_000, NOW) && !opens("wide", 1, NOW));
+    assert!(opens("other", 1, NOW) && opens("other", 1, NOW + UNUSED_MAX));
+    assert_eq!((sessions.sessions.len(), sessions.partitions), (1, 1));
+}

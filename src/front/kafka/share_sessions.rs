@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use corelog_base::TopicId;
+use corelog_base::{Principal, TopicId};
 use corelog_coordinator::shares::ConnectionId;
 use corelog_wire::kafka::ErrorCode;
 
@@ -16,6 +16,8 @@ use corelog_wire::kafka::ErrorCode;
 const SESSIONS_MAX: usize = 2_000;
 /// Sessions of one connection, so that it leaves some to others. A client needs one.
 const CONNECTION_SESSIONS_MAX: usize = SESSIONS_MAX / 2;
+/// Sessions of one principal, where ACLs are enforced.
+const PRINCIPAL_SESSIONS_MAX: usize = SESSIONS_MAX / 4 * 3;
 /// Partitions of one session.
 const PARTITIONS_MAX: usize = 10_000;
 
@@ -30,6 +32,8 @@ pub(super) type Member = (String, String);
 
 #[derive(Default)]
 struct Session {
+    /// It has opened the session. None if ACLs are not enforced.
+    owner: Option<Principal>,
     /// Of the next request.
     epoch: i32,
     places: BTreeSet<Place>,
@@ -61,6 +65,30 @@ pub(super) struct Entry<'a> {
 }
 
 impl ShareSessions {
+    /// As [`ShareSessions::enter`], for a request that opens a session where ACLs are enforced.
+    pub(super) fn open_as(
+        &mut self,
+        owner: Principal,
+        member: &Member,
+        peer: SocketAddr,
+        random: u64,
+        entry: &Entry<'_>,
+    ) -> Result<ConnectionId, ErrorCode> {
+        let owner = Some(owner);
+        let own = self
+            .open
+            .iter()
+            .filter(|(other, session)| session.owner == owner && *other != member);
+        if own.count() >= PRINCIPAL_SESSIONS_MAX {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        let connection = self.enter(member, peer, random, entry)?;
+        if let Some(session) = self.open.get_mut(member) {
+            session.owner = owner;
+        }
+        Ok(connection)
+    }
+
     /// Takes a request of a session. `random` names the connection if it is new here.
     ///
     /// # Errors
@@ -221,6 +249,24 @@ mod tests {
         assert_eq!(enter(&mut sessions, &member, 1, CLOSE, &[]), here);
         assert_eq!(sessions.close(&member, peer(1)), [place(1), place(2)]);
         assert_eq!(enter(&mut sessions, &member, 1, 2, &[]), missing);
+    }
+
+    #[test]
+    fn a_principal_leaves_sessions_to_others() {
+        let mut sessions = ShareSessions::default();
+        let entry = Entry {
+            epoch: OPEN,
+            adds: &[],
+            forgets: &[],
+        };
+        let mut opens = |user, port: u16| {
+            let member = ("g".to_owned(), port.to_string());
+            sessions
+                .open_as(Principal::user(user), &member, peer(port), 1, &entry)
+                .is_ok()
+        };
+        assert_eq!((0..2000).filter(|port| opens("many", *port)).count(), 1500);
+        assert!(opens("many", 7) && opens("other", 2000));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use super::state::Login;
 use crate::connection::{
     Aside, Frame, Framing, Order, Pushes, Reply, Service, Session, Started, Task,
 };
-use crate::quota::Admission;
 
 /// How a protocol carries a login. One per connection.
 pub(crate) trait Dialect: Default + 'static {
@@ -35,14 +34,14 @@ pub(crate) struct Guarded<D> {
 }
 
 impl<D: Dialect> Guarded<D> {
-    /// The handlers themselves if the listener has no logins.
+    /// The handlers themselves if the connection needs no login.
     pub(crate) fn around(
         handlers: Box<dyn Service>,
         logins: Option<&Rc<Logins>>,
         session: Session,
         framing: Framing,
     ) -> Box<dyn Service> {
-        let Some(logins) = logins else {
+        let Some(logins) = logins.filter(|logins| logins.guards(&session)) else {
             return handlers;
         };
         Box::new(Self {
@@ -62,12 +61,29 @@ impl<D: Dialect> Service for Guarded<D> {
         }
     }
 
-    fn charge(&self, frame: &[u8]) -> Admission {
-        self.handlers.charge(frame)
+    fn note_read(&self, frame: &[u8]) {
+        self.handlers.note_read(frame);
     }
 
-    fn throttled_for(&self) -> Duration {
-        self.handlers.throttled_for()
+    fn has_quotas(&self) -> bool {
+        self.handlers.has_quotas()
+    }
+
+    fn pause(&self, head: &[u8]) -> Duration {
+        match self.login.has_logged_in() {
+            true => self.handlers.pause(head),
+            false => Duration::ZERO,
+        }
+    }
+
+    fn is_answered(&self, frame: &[u8]) -> bool {
+        self.handlers.is_answered(frame)
+    }
+
+    fn charge(&self, frame: &[u8]) {
+        if self.login.has_logged_in() {
+            self.handlers.charge(frame);
+        }
     }
 
     fn start(&self, frame: Frame) -> Task<Started> {

@@ -13,12 +13,13 @@ use corelog_metrics::tallies::LOGINS_FAILED;
 use corelog_rt::{Credits, Shared};
 
 use crate::audit::{self, Audit};
-use crate::connection::Options;
+use crate::connection::{Options, Session};
 use crate::sasl::Sasl;
+use crate::tls::ListenerTls;
 
 /// How often deadlines and revocations are looked at.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// Anybody can cause a refusal, so the log tells of one at most this often. The audit log has them all.
+/// Anybody can cause a refusal, so the log tells of one at most this often. The audit log counts them all.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 /// One address may hold one of so many parts of a core's connections without having logged in, but at least the minimum.
 const WAITING_SHARES: u32 = 16;
@@ -30,6 +31,7 @@ pub(crate) struct Logins {
     /// From the connection's start to the end of its first login.
     pub(super) login_wait: Duration,
     name: String,
+    tls: Option<ListenerTls>,
     audit: Audit,
     waiting_max: u32,
     /// Bounded by the listener's connections, and by those that have ended since the last sweep.
@@ -61,10 +63,18 @@ pub(super) struct Event<'a> {
 }
 
 impl Logins {
-    /// None if the listener has no SASL.
+    /// None if the listener has no SASL, and doesn't pass a node's key.
     pub(crate) fn start(broker: &Broker, name: &str, options: &Options) -> Option<Rc<Self>> {
+        let sasl = match options.tls.as_ref().is_some_and(ListenerTls::passes_nodes) {
+            true => options
+                .node_logins
+                .clone()
+                .expect("a listener that passes nodes can check them"),
+            false => options.sasl.clone()?,
+        };
         let logins = Rc::new(Self {
-            sasl: options.sasl.clone()?,
+            sasl,
+            tls: options.tls.clone(),
             broker: broker.clone(),
             login_wait: options.frame_wait,
             name: name.to_owned(),
@@ -81,6 +91,15 @@ impl Logins {
             }
         });
         Some(logins)
+    }
+
+    /// Whether this connection must log in.
+    pub(super) fn guards(&self, session: &Session) -> bool {
+        match &self.tls {
+            Some(tls) if tls.passes_nodes() => tls.leaves_to_login(session.certificates()),
+            Some(tls) if tls.takes_plaintext() => session.is_tls(),
+            _ => true,
+        }
     }
 
     pub(super) fn address(&self, ip: IpAddr) -> Rc<Address> {

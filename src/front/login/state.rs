@@ -308,6 +308,8 @@ impl Login {
         let lifetime = left.into_iter().chain(self.logins.sasl.session_max).min();
         self.record(mechanism.name(), Some(&identity.principal), None);
         self.session.authenticated_as(identity.principal.clone());
+        let stored = broker.image(|image| ImageUsers(image).login(&identity));
+        self.session.password().set_login(stored);
         self.attempt.replace(None);
         self.has_logged_in.set(true);
         self.status.replace(Status::LoggedIn(Proof {
@@ -378,6 +380,7 @@ impl Reviewed for Login {
             {
                 "the session has expired"
             }
+            Status::LoggedIn(_) if self.session.password().take_own_change() => return,
             Status::LoggedIn(proof) => match broker.image(|image| proof.is_revoked(image)) {
                 true => "the user was deleted, or has a new password",
                 false => return,

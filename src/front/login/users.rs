@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use corelog_auth::{Credential, ExposeSecret, Hash, ITERATIONS_MIN, SecretString, Users};
-use corelog_cluster::{Credential as Stored, Image, ScramMechanism};
+use corelog_auth::{
+    Credential, ExposeSecret, Hash, ITERATIONS_MIN, Identity, SALT_BYTES, SecretString, Users,
+};
+use corelog_cluster::{Credential as Stored, Image, ScramMechanism, StoredLogin, TWIN_SALT_BYTES};
+
+const _: () = assert!(SALT_BYTES == TWIN_SALT_BYTES);
 
 /// For a core, which has the image.
 pub(super) struct ImageUsers<'i>(pub(super) &'i Image);
@@ -12,6 +16,7 @@ pub(super) struct ImageUsers<'i>(pub(super) &'i Image);
 pub(super) struct UsersSnapshot {
     by_name: BTreeMap<String, Vec<Stored>>,
     decoy_key: [u8; 16],
+    are_known: bool,
 }
 
 /// What is stored of a password, for each mechanism. It takes milliseconds.
@@ -29,9 +34,28 @@ pub fn stored_credentials(password: &SecretString, salt: &[u8]) -> Vec<Stored> {
     Hash::ALL.map(stored).into()
 }
 
+impl ImageUsers<'_> {
+    /// For an identity that is not revoked. None if it is no stored user's.
+    pub(super) fn login(&self, identity: &Identity) -> Option<StoredLogin> {
+        let (name, mechanism) = (identity.principal.name(), mechanism(identity.hash()?));
+        Some(StoredLogin {
+            credential: self.0.users().credential(name, mechanism)?.clone(),
+            is_cleartext: identity.is_cleartext,
+        })
+    }
+}
+
 impl Users for ImageUsers<'_> {
+    fn are_known(&self) -> bool {
+        self.0.are_users_known()
+    }
+
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
         find(self.0.users().of(name), hash)
+    }
+
+    fn newest(&self, name: &str) -> Option<Hash> {
+        newest(self.0.users().of(name))
     }
 
     fn example(&self, hash: Hash) -> Option<Credential> {
@@ -56,13 +80,22 @@ impl UsersSnapshot {
                 .map(|(name, stored)| (name.to_owned(), stored.to_vec()))
                 .collect(),
             decoy_key: ImageUsers(image).decoy_key(),
+            are_known: image.are_users_known(),
         }
     }
 }
 
 impl Users for UsersSnapshot {
+    fn are_known(&self) -> bool {
+        self.are_known
+    }
+
     fn credential(&self, name: &str, hash: Hash) -> Option<Credential> {
         find(self.by_name.get(name)?, hash)
+    }
+
+    fn newest(&self, name: &str) -> Option<Hash> {
+        newest(self.by_name.get(name)?)
     }
 
     fn example(&self, hash: Hash) -> Option<Credential> {
@@ -82,6 +115,10 @@ fn mechanism(hash: Hash) -> ScramMechanism {
         Hash::Sha256 => ScramMechanism::Sha256,
         Hash::Sha512 => ScramMechanism::Sha512,
     }
+}
+
+fn newest(stored: &[Stored]) -> Option<Hash> {
+    Hash::from_number(stored.first()?.mechanism().number())
 }
 
 fn find(stored: &[Stored], hash: Hash) -> Option<Credential> {

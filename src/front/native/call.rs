@@ -95,8 +95,7 @@ impl Call {
 
     /// Waits for memory that the handler needs beyond the frame, at most for all that there is.
     pub(super) async fn admit(&self, bytes: u64) -> Credit {
-        let work = &self.context.budget.work;
-        work.take(bytes.min(work.total())).await
+        self.session.pools().take_work(bytes).await
     }
 
     /// Takes the payload out, to be split without a copy, and the memory reserved for the frame.

@@ -7,7 +7,7 @@ use corelog_wire::native::Api;
 
 use super::board::Board;
 use crate::access::Access;
-use crate::connection::{ApiId, Budget};
+use crate::connection::{ApiId, Meter, Session};
 use crate::operation::Memory;
 use crate::quota::Ledger;
 
@@ -34,7 +34,7 @@ pub(super) struct Context {
     pub(super) access: Access,
     pub(super) board: Board,
     pub(super) broker: Broker,
-    pub(super) budget: Budget,
+    pub(super) meter: Meter,
     pub(super) address: Address,
     pub(super) ledger: Ledger,
     /// The largest payload; decompressed batches are bounded by it too.
@@ -54,13 +54,13 @@ pub(super) fn silence_max(idle_max: Option<Duration>) -> Duration {
 impl Context {
     /// The API of a response, and its first error code.
     pub(super) fn count_outcome(&self, (api, code): (Api, i16)) {
-        self.budget.meter.outcome(ApiId::native(api.number()), code);
+        self.meter.outcome(ApiId::native(api.number()), code);
     }
 
-    pub(super) fn memory(&self) -> Memory<'_> {
+    pub(super) fn memory<'a>(&'a self, session: &'a Session) -> Memory<'a> {
         Memory {
             broker: &self.broker,
-            records: &self.budget.records,
+            records: &session.pools().records,
         }
     }
 }

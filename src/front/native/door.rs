@@ -67,12 +67,13 @@ pub fn open(
 ) -> BoxFuture<'static, io::Result<Door>> {
     Box::pin(async move {
         let rt = broker.runtime().clone();
+        let budget = budget.limited_by(&broker, &options);
         let logins = Logins::start(&broker, "native", &options);
         let context = Rc::new(Context {
             access: options.access.clone(),
             board: Board::default(),
             broker,
-            budget: budget.clone(),
+            meter: budget.meter.clone(),
             address: told,
             ledger: options.ledger.clone(),
             payload_bytes_max: options.request_bytes_max,

@@ -1,5 +1,6 @@
 //! The way from a frame to its handler.
 
+use std::cell::OnceCell;
 use std::future::ready;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -17,7 +18,6 @@ use super::handlers::{
 use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
 use crate::operation::Throttle;
-use crate::quota::Admission;
 
 /// Where the header has the API's number.
 const API_AT: usize = 4;
@@ -28,14 +28,15 @@ pub(super) struct Requests {
     context: Rc<Context>,
     peer: SocketAddr,
     session: Session,
-    subscriptions: Subscriptions,
+    /// From the first one on, because their memory depends on the login.
+    subscriptions: OnceCell<Subscriptions>,
     throttle: Throttle,
 }
 
 impl Requests {
     pub(super) fn new(context: Rc<Context>, session: Session) -> Self {
         Self {
-            subscriptions: Subscriptions::new(context.budget.streams.clone()),
+            subscriptions: OnceCell::new(),
             throttle: Throttle::new(&context.broker, &context.ledger, &session),
             context,
             peer: session.peer(),
@@ -74,6 +75,14 @@ pub(super) fn api_of(frame: &[u8]) -> Option<Api> {
     Api::from_number(u16::from_le_bytes(*number))
 }
 
+fn quota_of(frame: &[u8]) -> Option<QuotaKind> {
+    match api_of(frame)? {
+        Api::Produce => Some(QuotaKind::Produce),
+        Api::Fetch => Some(QuotaKind::Fetch),
+        _ => None,
+    }
+}
+
 impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
         match api_of(frame) {
@@ -84,20 +93,21 @@ impl Service for Requests {
         }
     }
 
-    fn charge(&self, frame: &[u8]) -> Admission {
-        if !self.throttle.is_on() {
-            return Admission::Admitted;
-        }
-        let uses = match api_of(frame) {
-            Some(Api::Produce) => Some(QuotaKind::Produce),
-            Some(Api::Fetch) => Some(QuotaKind::Fetch),
-            _ => None,
-        };
-        self.throttle.charge(uses, frame.len())
+    fn has_quotas(&self) -> bool {
+        self.throttle.is_on()
     }
 
-    fn throttled_for(&self) -> Duration {
-        self.throttle.pause()
+    fn pause(&self, head: &[u8]) -> Duration {
+        match self.throttle.is_on() {
+            true => self.throttle.pause(quota_of(head)),
+            false => Duration::ZERO,
+        }
+    }
+
+    fn charge(&self, frame: &[u8]) {
+        if self.throttle.is_on() {
+            self.throttle.charge(quota_of(frame), frame.len());
+        }
     }
 
     fn start(&self, frame: Frame) -> Task<Started> {
@@ -128,7 +138,9 @@ impl Service for Requests {
         let Some(call) = self.call(frame) else {
             return Aside::Reply(Reply::Close);
         };
-        let known = &self.subscriptions;
+        let known = self
+            .subscriptions
+            .get_or_init(|| Subscriptions::new(self.session.pools().streams.clone()));
         let done = match (Api::from_number(call.header.api), call.header.version) {
             (Some(Api::Subscribe), 1) => subscribe::begin(&call, Version::V1, known, pushes),
             (Some(Api::Subscribe), 2) => subscribe::begin(&call, Version::V2, known, pushes),

@@ -19,7 +19,7 @@ const PART_BYTES: u64 = 256;
 pub(super) struct Subscriptions {
     open: Shared<BTreeMap<u64, Control>>,
     own: Credits,
-    /// Of the core.
+    /// Of the core, or the principal's share of that.
     pool: Credits,
     /// What this connection may still take of the pool: half of it, or one subscription that is larger.
     share: Credits,

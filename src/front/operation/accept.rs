@@ -48,9 +48,7 @@ impl Batches {
         let checked = rules.check(place.partition, bytes)?;
         if let Some(batch) = &checked.recompressed {
             let none = "no memory is free to recompress this batch";
-            // One that is larger than all that there is takes all of it, as in a read.
-            let bytes = (batch.len() as u64).min(records.total());
-            let credit = records.try_take(bytes);
+            let credit = take_from_core(records, batch.len() as u64);
             // Retriable: others give theirs back once their batches are committed.
             let credit = credit.ok_or_else(|| Fault::new(ErrorCode::REQUEST_TIMED_OUT, none))?;
             self.recompressed.push(credit);
@@ -89,5 +87,25 @@ impl Batches {
         }
         parts.reverse();
         (parts, std::mem::take(&mut self.recompressed))
+    }
+}
+
+/// Not from the principal's share: its fetches may hold all of that, and a batch can't wait.
+fn take_from_core(records: &Credits, bytes: u64) -> Option<Credit> {
+    let pool = records.whole().unwrap_or_else(|| records.clone());
+    // One that is larger than all that there is takes all of it, as in a read.
+    pool.try_take(bytes.min(pool.total()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_recompressed_while_fetches_hold_the_share_of_its_principal() {
+        let share = Credits::new(100).share(50);
+        let _fetches = share.try_take(50).unwrap();
+        assert!(take_from_core(&share, 50).is_some());
+        assert!(take_from_core(&share, 51).is_none());
     }
 }

@@ -32,7 +32,7 @@ pub(crate) async fn admin<T>(
     let broker = rights.broker;
     let sentences = broker.image(|image| changes::of_admin(image, &request));
     let changes = Changes::new(rights, sentences);
-    let outcomes = match broker.admin(request, limit).await {
+    let outcomes = match rights.ask_controller(request, limit).await {
         Ok(reply) => outcomes(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
             .take(count)
@@ -89,7 +89,7 @@ pub(crate) async fn create_missing<'n>(
     };
     let sentences = broker.image(|image| changes::of_admin(image, &request));
     let changes = Changes::new(&rights, sentences);
-    match broker.admin(request, CREATE_WAIT_MAX).await {
+    match rights.ask_controller(request, CREATE_WAIT_MAX).await {
         Ok(AdminReply::Created(outcomes)) => {
             changes.end(&outcomes);
             for (known, outcome) in missing.values_mut().zip(outcomes) {

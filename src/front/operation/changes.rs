@@ -1,26 +1,46 @@
 //! One line for each change of the metadata that a client has asked for: in the node's log, and in the audit log.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use corelog_broker::{AdminRequest, Error, Outcomes};
 use corelog_cluster::{
-    ConfigChange, ConfigOperation, ConfigResource, ConfigType, Image, NodeState, PolicyRequest,
-    QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
+    ConfigChange, ConfigOperation, ConfigResource, ConfigType, Definition, Image, NodeState,
+    PolicyRequest, QuotaChange, Reassignment, TopicSpec, UserChange, broker_definitions,
 };
 
 use super::rights::Rights;
-use crate::audit::{Event, Line, Outcome, text};
+use crate::audit::{Event, Line, Outcome, cut, text};
+
+/// No valid change is longer, because its names and values are cut one by one. So padding hides nothing.
+const CHANGE_BYTES_MAX: usize = 64 << 10;
+/// Of one resource, so many configs are named that don't exist. They change nothing.
+const UNKNOWN_CONFIGS_MAX: usize = 8;
 
 /// Changes that are on their way to the controller, one sentence per part of the request.
 ///
 /// A client may close its connection before the answer. The change happens all the same, so a drop writes the lines too.
 pub(crate) struct Changes<'a> {
     rights: &'a Rights<'a>,
-    sentences: Vec<String>,
+    sentences: Vec<Sentence>,
+}
+
+/// It takes one line per ending, or one line if it has none.
+pub(crate) struct Sentence {
+    start: String,
+    endings: Vec<String>,
+}
+
+impl From<String> for Sentence {
+    fn from(start: String) -> Self {
+        let endings = Vec::new();
+        Self { start, endings }
+    }
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) fn new(rights: &'a Rights<'a>, sentences: Vec<String>) -> Self {
+    pub(crate) fn new(rights: &'a Rights<'a>, sentences: Vec<impl Into<Sentence>>) -> Self {
+        let sentences = sentences.into_iter().map(Into::into).collect();
         Self { rights, sentences }
     }
 
@@ -36,8 +56,17 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn tell(&self, sentence: &str, outcome: Outcome) {
-        let (rights, change) = (self.rights, text(sentence));
+    fn tell(&self, sentence: &Sentence, outcome: Outcome) {
+        if sentence.endings.is_empty() {
+            self.write(&sentence.start, outcome);
+        }
+        for ending in &sentence.endings {
+            self.write(&format!("{}: {ending}", sentence.start), outcome);
+        }
+    }
+
+    fn write(&self, sentence: &str, outcome: Outcome) {
+        let (rights, change) = (self.rights, cut(sentence, CHANGE_BYTES_MAX));
         let doubt = match outcome {
             Outcome::Done => "",
             Outcome::Unknown => "asked for, and not confirmed: ",
@@ -78,7 +107,42 @@ fn printable(sentence: &str) -> String {
 }
 
 /// There are none for a request that only validates.
-pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<String> {
+pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<Sentence> {
+    let AdminRequest::AlterConfigs {
+        resources,
+        replace,
+        validate_only: false,
+    } = request
+    else {
+        return single_lines(image, request)
+            .into_iter()
+            .map(Sentence::from)
+            .collect();
+    };
+    let verb = if *replace { "replaced" } else { "changed" };
+    let sentences = resources.iter().map(|(resource, changes)| Sentence {
+        start: format!("{verb} the configs of {}", text(&owner(resource))),
+        endings: distinct(changes, |change| &change.name)
+            .map(config)
+            .collect(),
+    });
+    sentences.collect()
+}
+
+/// The last change of each config. Their number is bounded, however long the request is.
+fn distinct<T>(configs: &[T], name: fn(&T) -> &String) -> impl Iterator<Item = &T> {
+    let (mut known, mut unknown) = (BTreeMap::new(), Vec::new());
+    for config in configs {
+        if definition(name(config)).is_some() {
+            known.insert(name(config), config);
+        } else if unknown.len() < UNKNOWN_CONFIGS_MAX {
+            unknown.push(config);
+        }
+    }
+    known.into_values().chain(unknown)
+}
+
+fn single_lines(image: &Image, request: &AdminRequest) -> Vec<String> {
     match request {
         AdminRequest::CreateTopics {
             topics,
@@ -93,15 +157,6 @@ pub(super) fn of_admin(image: &Image, request: &AdminRequest) -> Vec<String> {
             validate_only: false,
         } => each(topics, |new| {
             format!("raised topic {} to {} partitions", new.topic, new.total)
-        }),
-        AdminRequest::AlterConfigs {
-            resources,
-            replace,
-            validate_only: false,
-        } => each(resources, |(resource, changes)| {
-            let verb = if *replace { "replaced" } else { "changed" };
-            let changes = each(changes, config).join(", ");
-            format!("{verb} the configs of {}: {changes}", owner(resource))
         }),
         AdminRequest::Reassign { partitions, .. } => each(partitions, reassigned),
         AdminRequest::SetCopies(topics) => each(topics, |(topic, count)| {
@@ -132,6 +187,12 @@ fn of_policy(request: &PolicyRequest) -> Vec<String> {
             changes,
             validate_only: false,
         } => each(changes, quota),
+        PolicyRequest::SetEntry { new, .. } if new.key == corelog_cluster::ACL_SCOPE_FEATURE => {
+            vec![match new.value.as_deref() {
+                Some([0]) => "left the enforcement of ACLs to each node's settings".into(),
+                _ => "made all nodes enforce ACLs".into(),
+            }]
+        }
         PolicyRequest::AlterQuotas { .. }
         | PolicyRequest::FirstUser { .. }
         | PolicyRequest::SetEntry { .. } => Vec::new(),
@@ -151,7 +212,7 @@ fn created(topic: &TopicSpec) -> String {
     for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
         let _ = write!(sentence, ", {name}={count}");
     }
-    for (name, value) in &topic.configs {
+    for (name, value) in distinct(&topic.configs, |(name, _)| name) {
         let _ = write!(sentence, ", {name}={}", shown(name, value.as_deref()));
     }
     sentence
@@ -167,7 +228,10 @@ fn owner(resource: &ConfigResource) -> String {
 }
 
 fn config(change: &ConfigChange) -> String {
-    let (name, value) = (&change.name, shown(&change.name, change.value.as_deref()));
+    let (name, value) = (
+        text(&change.name),
+        shown(&change.name, change.value.as_deref()),
+    );
     match change.operation {
         ConfigOperation::Set => format!("{name}={value}"),
         ConfigOperation::Delete => format!("{name} removed"),
@@ -177,17 +241,33 @@ fn config(change: &ConfigChange) -> String {
 }
 
 /// Only values of known configs are shown. A request that is not confirmed may have had a password under any other name.
-fn shown<'v>(name: &str, value: Option<&'v str>) -> &'v str {
+fn shown(name: &str, value: Option<&str>) -> String {
+    let Some(known) = definition(name).filter(|known| known.kind != ConfigType::Password) else {
+        return "[hidden]".into();
+    };
+    // Blanks, leading zeros and repeated elements would push the meaning beyond the cut.
+    let value = value.unwrap_or_default();
+    let normal = known
+        .parse(value)
+        .unwrap_or_else(|_| value.trim().to_owned());
+    let mut seen = BTreeSet::new();
+    let elements = normal.split(',').filter(|element| seen.insert(*element));
+    match known.kind {
+        ConfigType::List => text(&elements.collect::<Vec<_>>().join(",")),
+        _ => text(&normal),
+    }
+}
+
+fn definition(name: &str) -> Option<&'static Definition> {
     let tables = [
         corelog_cluster::topic_definitions(),
         corelog_cluster::group_definitions(),
         broker_definitions(),
     ];
-    let mut known = tables.into_iter().flatten();
-    match known.any(|config| config.name == name && config.kind != ConfigType::Password) {
-        true => value.unwrap_or_default(),
-        false => "[hidden]",
-    }
+    tables
+        .into_iter()
+        .flatten()
+        .find(|config| config.name == name)
 }
 
 fn reassigned(reassignment: &Reassignment) -> String {

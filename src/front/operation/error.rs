@@ -50,7 +50,7 @@ pub(crate) fn source_number(source: ConfigSource) -> i8 {
 }
 
 fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
-    use corelog_cluster::Kind;
+    use corelog_cluster::{Kind, ResourceType};
     match kind {
         Kind::InvalidTopic => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Kind::TopicExists => ErrorCode::TOPIC_ALREADY_EXISTS,
@@ -68,6 +68,9 @@ fn cluster_code(kind: corelog_cluster::Kind) -> ErrorCode {
         Kind::UnacceptableCredential => ErrorCode::UNACCEPTABLE_CREDENTIAL,
         Kind::UnknownCredential => ErrorCode::RESOURCE_NOT_FOUND,
         Kind::Conflict => ErrorCode::INVALID_UPDATE_VERSION,
+        Kind::Forbidden(ResourceType::Topic) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        Kind::Forbidden(ResourceType::Group) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        Kind::Forbidden(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
         Kind::Malformed => ErrorCode::UNKNOWN_SERVER_ERROR,
     }
 }

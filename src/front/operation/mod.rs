@@ -7,6 +7,7 @@ mod admin;
 mod batch;
 mod changes;
 mod elections;
+mod envelope;
 mod error;
 mod fault;
 mod labels;

@@ -8,7 +8,7 @@ use corelog_wire::kafka::ErrorCode;
 use super::fault::Fault;
 use crate::quota::{Account, Admission};
 
-/// The changes of one request.
+/// The changes of one request. They happen even if the client leaves before the answer, so a drop charges them too.
 pub(crate) struct Mutations<'a> {
     broker: &'a Broker,
     account: &'a Account,
@@ -51,7 +51,7 @@ impl<'a> Mutations<'a> {
                     *part = Err(Fault::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, why));
                 }
                 balance -= f64::from(count);
-                partitions.push(count);
+                partitions.push(if part.is_ok() { count } else { 0 });
             }
         }
         Self {
@@ -62,9 +62,9 @@ impl<'a> Mutations<'a> {
     }
 
     /// Charges the parts that have happened, or may still happen. There is one outcome per part.
-    pub(crate) fn charge<T>(self, outcomes: &[Result<T, Fault>]) {
+    pub(crate) fn charge<T>(mut self, outcomes: &[Result<T, Fault>]) {
         let now = self.broker.runtime().now();
-        for (count, outcome) in self.partitions.into_iter().zip(outcomes) {
+        for (count, outcome) in self.partitions.drain(..).zip(outcomes) {
             match outcome.as_ref().map_err(|fault| fault.code) {
                 Ok(_) | Err(ErrorCode::REQUEST_TIMED_OUT) => {
                     self.account.charge(now, QuotaKind::Mutation, count.into());
@@ -74,6 +74,27 @@ impl<'a> Mutations<'a> {
                 }
                 Err(_) => {}
             }
+        }
+    }
+
+    /// As [`Mutations::charge`], but the connection goes on. `failures` has the index of each part that has failed.
+    pub(crate) fn charge_quietly(mut self, failures: impl Iterator<Item = (usize, ErrorCode)>) {
+        for (part, code) in failures {
+            if code != ErrorCode::REQUEST_TIMED_OUT
+                && let Some(count) = self.partitions.get_mut(part)
+            {
+                *count = 0;
+            }
+        }
+    }
+}
+
+impl Drop for Mutations<'_> {
+    fn drop(&mut self) {
+        for count in self.partitions.drain(..).filter(|count| *count > 0) {
+            let now = self.broker.runtime().now();
+            self.account
+                .charge_quietly(now, QuotaKind::Mutation, count.into());
         }
     }
 }

@@ -201,9 +201,12 @@ impl Rights<'_> {
         Ok(())
     }
 
-    fn conclude(&self, want: Want<'_>, ground: Ground<'_>) -> Checked {
+    pub(super) fn conclude(&self, want: Want<'_>, ground: Ground<'_>) -> Checked {
         if self.session.grants(|grants| grants.is_news(want)) {
-            self.access.tell(want, ground, || self.line(Event::Access));
+            let fate = self
+                .access
+                .try_tell(want, ground, || self.line(Event::Access));
+            self.session.grants(|grants| grants.note_line(fate));
         }
         let Want {
             operation,

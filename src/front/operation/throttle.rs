@@ -8,7 +8,7 @@ use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
 
 use crate::connection::{Session, Started, Task};
-use crate::quota::{Admission, Ledger};
+use crate::quota::Ledger;
 
 /// Request time is measured in a request's handler. This is added for its socket, and for the cores that own its
 /// partitions.
@@ -44,30 +44,23 @@ impl Throttle {
         self.session.account().is_limited() || self.broker.image(|i| !i.quotas().is_empty())
     }
 
-    /// Charges a request that has been read. `uses` is the quota of bytes or partitions that it needs, if any.
-    pub(crate) fn charge(&self, uses: Option<QuotaKind>, frame_bytes: usize) -> Admission {
+    /// Charges a request that starts. `uses` is the quota of bytes or partitions that it needs, if any.
+    pub(crate) fn charge(&self, uses: Option<QuotaKind>, frame_bytes: usize) {
         let (account, now) = (self.session.account(), self.update());
-        if let Some(kind) = uses
-            && account.admit(now, kind) == Admission::Refused
-        {
-            let (peer, quota) = (self.session.peer(), kind.key());
-            tracing::debug!(%peer, quota, "a new connection of a client far above its quota: closed");
-            return Admission::Refused;
-        }
         if uses == Some(QuotaKind::Produce) {
             account.charge(now, QuotaKind::Produce, frame_bytes as f64);
         }
         account.charge(now, QuotaKind::Request, REQUEST_OVERHEAD.as_secs_f64());
-        Admission::Admitted
     }
 
-    /// How long the connection waits before it asks again. Zero if it is not throttled.
-    pub(crate) fn pause(&self) -> Duration {
-        let account = self.session.account();
-        match account.is_limited() {
-            true => account.delay(self.update()).min(LOOK_EVERY),
-            false => Duration::ZERO,
+    /// How long the next request waits before it asks again. Zero if it may start.
+    pub(crate) fn pause(&self, uses: Option<QuotaKind>) -> Duration {
+        let (account, now) = (self.session.account(), self.update());
+        account.queue_up(now, QuotaKind::Request);
+        if let Some(kind) = uses {
+            account.queue_up(now, kind);
         }
+        account.delay(now).min(LOOK_EVERY)
     }
 
     /// Charges the time for which a request holds this core. Waiting for records or for a commit is free.

@@ -5,19 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Principal};
-use corelog_cluster::{QuotaKind, Quotas};
+use corelog_cluster::{Quota, QuotaKind, Quotas};
 use corelog_metrics::tallies::THROTTLED_SECONDS;
 
-use super::bucket::Bucket;
+use super::bucket::{BURST, Usage};
 use super::ledger::{Holder, Ledger};
 
 /// No quota names a longer client id, so the rest needn't be kept.
-const CLIENT_ID_BYTES_MAX: usize = 4096;
+pub(crate) const CLIENT_ID_BYTES_MAX: usize = 4096;
 /// As in Kafka. A longer pause would make consumers miss their heartbeats.
 const REQUEST_DEBT_MAX: Duration = Duration::from_secs(1);
-/// A connection is throttled after its request. So a client that connects again for each request would never wait, and
-/// it is refused once its debt exceeds this. Clients' requests time out after as long.
-const NEW_CONNECTION_DEBT_MAX: Duration = Duration::from_secs(30);
 /// The metrics take a lock, so a connection adds its throttled time in steps of at least this.
 const REPORT_STEP: Duration = Duration::from_millis(100);
 
@@ -45,10 +42,22 @@ struct Meter {
     kind: QuotaKind,
     /// In bytes, in seconds of a core, or in partitions.
     per_second: f64,
-    bucket: Arc<Bucket>,
-    /// None until this connection has been charged.
-    throttled_until: Option<Monotonic>,
+    /// Of this principal alone. It keeps the whole debt.
+    own: Arc<Usage>,
+    /// Of all principals, for the quota of a client id. Anybody can use that id, so this debt is at most [`BURST`].
+    common: Option<Arc<Usage>>,
+    stage: Stage,
+    throttled_until: Monotonic,
     unreported: Duration,
+}
+
+/// How far a connection has come with one quota.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    New,
+    /// Its first request knows how long to wait.
+    Queued,
+    Charged,
 }
 
 impl Account {
@@ -86,11 +95,18 @@ impl Account {
         let mut before = std::mem::take(&mut state.meters);
         for (kind, quota) in QuotaKind::ALL.into_iter().zip(found) {
             let Some(quota) = quota else { continue };
-            let bucket = ledger.bucket(now, kind, quota, holder);
-            let is_same =
-                |meter: &mut Meter| meter.kind == kind && Arc::ptr_eq(&meter.bucket, &bucket);
+            let per_user = Quota {
+                is_per_user: true,
+                ..quota
+            };
+            let own = ledger.bucket(now, kind, per_user, holder);
+            let common = (!quota.is_per_user).then(|| ledger.bucket(now, kind, quota, holder));
+            // A full ledger may give the same spare bucket twice.
+            let common = common.filter(|common| !Arc::ptr_eq(common, &own));
+            let is_same = |meter: &mut Meter| meter.kind == kind && Arc::ptr_eq(&meter.own, &own);
             let kept = before.extract_if(.., is_same).next();
-            let meter = kept.unwrap_or_else(|| Meter::new(kind, quota.limit, bucket));
+            let mut meter = kept.unwrap_or_else(|| Meter::new(kind, quota.limit, own));
+            meter.common = common;
             state.meters.push(meter);
         }
         state.found_for = Some(current);
@@ -105,15 +121,17 @@ impl Account {
         self.with(kind, |_| ()).is_some()
     }
 
-    /// Whether a request that will use this quota may start.
-    pub(crate) fn admit(&self, now: Monotonic, kind: QuotaKind) -> Admission {
-        let is_refused = |meter: &mut Meter| {
-            meter.throttled_until.is_none() && meter.bucket.debt(now) > NEW_CONNECTION_DEBT_MAX
-        };
-        match self.with(kind, is_refused) {
-            Some(true) => Admission::Refused,
-            _ => Admission::Admitted,
-        }
+    /// A request wants to use this quota. If it is the connection's first, it waits for the first requests of others.
+    ///
+    /// A connection pauses after each request, so a client that always connects again would never pause. But if a new
+    /// connection waited for the whole debt, its request could time out again and again beside busy connections.
+    pub(crate) fn queue_up(&self, now: Monotonic, kind: QuotaKind) {
+        self.with(kind, |meter| {
+            if meter.stage == Stage::New {
+                meter.stage = Stage::Queued;
+                meter.throttle(now, meter.own.first_requests.debt(now));
+            }
+        });
     }
 
     /// Counts bytes, seconds of a core, or partitions. The connection waits if they exceed the quota.
@@ -137,20 +155,20 @@ impl Account {
 
     /// The connection waits until the debt of all that share this quota is paid.
     pub(crate) fn throttle_for_debt(&self, now: Monotonic, kind: QuotaKind) {
-        self.with(kind, |meter| meter.throttle(now, meter.bucket.debt(now)));
+        self.with(kind, |meter| meter.throttle(now, meter.debt(now)));
     }
 
     /// How long it takes until all that share this quota owe nothing.
     pub(crate) fn debt(&self, now: Monotonic, kind: QuotaKind) -> Duration {
-        let debt = self.with(kind, |meter| meter.bucket.debt(now));
+        let debt = self.with(kind, |meter| meter.debt(now));
         debt.unwrap_or_default()
     }
 
     /// How much may be used without a debt. It is negative while there is one, and infinite without a quota.
     pub(crate) fn balance(&self, now: Monotonic, kind: QuotaKind) -> f64 {
         let balance = self.with(kind, |meter| {
-            let missing = meter.bucket.missing(now).as_secs_f64();
-            (super::bucket::BURST.as_secs_f64() - missing) * meter.per_second
+            let missing = meter.missing(now).as_secs_f64();
+            (BURST.as_secs_f64() - missing) * meter.per_second
         });
         balance.unwrap_or(f64::INFINITY)
     }
@@ -165,7 +183,7 @@ impl Account {
     /// How long the connection still waits.
     pub(crate) fn delay(&self, now: Monotonic) -> Duration {
         let state = self.0.borrow();
-        let until = state.meters.iter().filter_map(|m| m.throttled_until).max();
+        let until = state.meters.iter().map(|m| m.throttled_until).max();
         until.map_or(Duration::ZERO, |until| until.since(now))
     }
 
@@ -176,33 +194,54 @@ impl Account {
 }
 
 impl Meter {
-    fn new(kind: QuotaKind, limit: f64, bucket: Arc<Bucket>) -> Self {
+    fn new(kind: QuotaKind, limit: f64, own: Arc<Usage>) -> Self {
         Self {
             kind,
             per_second: match kind {
                 QuotaKind::Request => limit / 100.0,
                 _ => limit,
             },
-            bucket,
-            throttled_until: None,
+            own,
+            common: None,
+            stage: Stage::New,
+            throttled_until: Monotonic::default(),
             unreported: Duration::ZERO,
         }
     }
 
-    fn charge(&self, now: Monotonic, amount: f64) -> Duration {
+    fn charge(&mut self, now: Monotonic, amount: f64) -> Duration {
         let cost = Duration::try_from_secs_f64(amount / self.per_second);
         let debt_max = match self.kind {
             QuotaKind::Request => REQUEST_DEBT_MAX,
             _ => Duration::MAX,
         };
         let cost = cost.unwrap_or(Duration::MAX);
-        self.bucket.charge(now, cost, debt_max)
+        if std::mem::replace(&mut self.stage, Stage::Charged) != Stage::Charged {
+            self.own.first_requests.charge(now, cost, debt_max);
+        }
+        let common = self
+            .common
+            .as_ref()
+            .map(|common| common.all.charge(now, cost, debt_max.min(BURST)));
+        self.own
+            .all
+            .charge(now, cost, debt_max)
+            .max(common.unwrap_or_default())
+    }
+
+    fn missing(&self, now: Monotonic) -> Duration {
+        let common = self.common.as_ref().map(|common| common.all.missing(now));
+        self.own.all.missing(now).max(common.unwrap_or_default())
+    }
+
+    fn debt(&self, now: Monotonic) -> Duration {
+        self.missing(now).saturating_sub(BURST)
     }
 
     fn throttle(&mut self, now: Monotonic, delay: Duration) {
-        let before = self.throttled_until.unwrap_or(now).max(now);
+        let before = self.throttled_until.max(now);
         let until = before.max(now + delay);
-        self.throttled_until = Some(until);
+        self.throttled_until = until;
         self.report(until.since(before));
     }
 

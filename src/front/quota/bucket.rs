@@ -13,24 +13,38 @@ use corelog_base::Monotonic;
 /// Kafka measures rates over this window, so it lets the same bursts pass.
 pub(super) const BURST: Duration = Duration::from_secs(10);
 
-/// Each has a cache line of its own, because other cores write to its neighbours.
+/// What the clients that share a quota have used. Each has a cache line of its own, because other cores write to its
+/// neighbours.
 #[derive(Default, Debug)]
 #[repr(align(64))]
+pub(super) struct Usage {
+    pub(super) all: Bucket,
+    /// The first request of each connection counts here too. See [`super::Account::queue_up`].
+    pub(super) first_requests: Bucket,
+}
+
+#[derive(Default, Debug)]
 pub(super) struct Bucket {
     /// That time plus [`BURST`]. So 0 is a full bucket, however young the clock is.
     full_at: AtomicU64,
 }
 
 impl Bucket {
-    /// Takes what the quota gives in the time `cost`, and says how long the client waits for it. A debt above `debt_max`
-    /// is forgiven.
+    /// Takes what the quota gives in the time `cost`, and says how long the client waits for it. The charge raises the
+    /// debt to `debt_max` at most.
     pub(super) fn charge(&self, now: Monotonic, cost: Duration, debt_max: Duration) -> Duration {
         let latest = now + BURST + debt_max;
-        let moved = |full_at: u64| (Monotonic(full_at).max(now) + cost).min(latest);
+        let moved = |full_at: u64| {
+            (Monotonic(full_at).max(now) + cost)
+                .min(latest)
+                .max(Monotonic(full_at))
+        };
         let before = self
             .full_at
             .fetch_update(Relaxed, Relaxed, |at| Some(moved(at).0));
-        moved(before.unwrap_or_else(|at| at)).since(now + BURST)
+        moved(before.unwrap_or_else(|at| at))
+            .since(now + BURST)
+            .min(debt_max)
     }
 
     /// How long it takes until nothing is owed.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, Principal};
 use corelog_cluster::{Quota, QuotaKind};
 
-use super::bucket::Bucket;
+use super::bucket::Usage;
 
 /// Each takes about 160 bytes, however long the names are.
 const BUCKETS_MAX: usize = 32_768;
@@ -30,8 +30,8 @@ struct Inner {
 
 #[derive(Default, Debug)]
 struct Buckets {
-    by_hash: BTreeMap<u64, Arc<Bucket>>,
-    spare: BTreeMap<u64, Arc<Bucket>>,
+    by_hash: BTreeMap<u64, Arc<Usage>>,
+    spare: BTreeMap<u64, Arc<Usage>>,
     next_sweep: Monotonic,
 }
 
@@ -50,7 +50,7 @@ impl Ledger {
         kind: QuotaKind,
         quota: Quota,
         holder: Holder<'_>,
-    ) -> Arc<Bucket> {
+    ) -> Arc<Usage> {
         let user = quota.is_per_user.then_some(holder.principal);
         let client_id = quota.is_per_client_id.then_some(holder.client_id);
         let limit = (kind, quota.limit.to_bits());
@@ -73,7 +73,8 @@ impl Buckets {
     fn make_space(&mut self, now: Monotonic) -> bool {
         if self.by_hash.len() >= BUCKETS_MAX && now >= self.next_sweep {
             self.next_sweep = now + SWEEP_EVERY;
-            let is_used = |b: &Arc<Bucket>| Arc::strong_count(b) > 1 || !b.missing(now).is_zero();
+            let is_used =
+                |b: &Arc<Usage>| Arc::strong_count(b) > 1 || !b.all.missing(now).is_zero();
             self.by_hash.retain(|_, bucket| is_used(bucket));
         }
         self.by_hash.len() < BUCKETS_MAX
@@ -100,14 +101,14 @@ mod tests {
                 client_id,
             };
             let bucket = ledger.bucket(now, QuotaKind::Produce, quota, holder);
-            bucket.charge(now, SWEEP_EVERY, Duration::MAX);
+            bucket.all.charge(now, SWEEP_EVERY, Duration::MAX);
             bucket
         };
         let count = || ledger.0.buckets.lock().unwrap().by_hash.len();
         let connected = bucket(0, "connected");
         (0..BUCKETS_MAX + 100).for_each(|n| drop(bucket(0, &n.to_string())));
         assert_eq!(count(), BUCKETS_MAX);
-        assert!(bucket(0, "one more").debt(Monotonic(0)) > 90 * SWEEP_EVERY);
+        assert!(bucket(0, "one more").all.debt(Monotonic(0)) > 90 * SWEEP_EVERY);
         // Buckets that are full again are forgotten, unless a connection has them.
         drop(bucket(5, "later"));
         assert_eq!(count(), 2);

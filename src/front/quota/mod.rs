@@ -5,7 +5,9 @@
 
 mod account;
 mod bucket;
+mod connections;
 mod ledger;
 
-pub(crate) use account::{Account, Admission};
+pub(crate) use account::{Account, Admission, CLIENT_ID_BYTES_MAX};
+pub(crate) use connections::ConnectionRates;
 pub use ledger::Ledger;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use corelog_base::NodeId;
+use corelog_base::{NodeId, Principal};
 use corelog_broker::Broker;
-use corelog_cluster::Image;
+use corelog_cluster::{AclFilter, Image, Permission, ResourceType};
 use corelog_metrics::Figures;
 use corelog_rt::Runtime;
 use corelog_status::{Detail, HintChange, History, Window};
@@ -136,6 +136,19 @@ impl Desk {
         Ok(status
             .shown(detail, &|resource| permissions.may_describe(resource))
             .to_json())
+    }
+
+    /// Whether an ACL allows `User:ANONYMOUS` something on the cluster. One for `User:*` may be meant for those who log in.
+    pub(crate) async fn expects_anonymous(&self) -> Result<bool, Refusal> {
+        self.attached()?;
+        let anonymous = Principal::anonymous();
+        let filter = AclFilter {
+            principal: Some(anonymous.as_str()),
+            resource_type: Some(ResourceType::Cluster),
+            permission: Some(Permission::Allow),
+            ..AclFilter::default()
+        };
+        Ok(!self.image().await?.acls().matching(&filter).is_empty())
     }
 
     /// Metrics name all topics, groups and clients.

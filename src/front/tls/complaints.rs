@@ -9,13 +9,13 @@ const LINE_EVERY_MS: u64 = 10_000;
 
 /// One kind of line, for all cores.
 #[derive(Debug)]
-pub(super) struct Complaints {
+pub(crate) struct Complaints {
     written_ms: AtomicI64,
     skipped: AtomicU64,
 }
 
 impl Complaints {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             written_ms: AtomicI64::new(i64::MIN),
             skipped: AtomicU64::new(0),
@@ -23,7 +23,7 @@ impl Complaints {
     }
 
     /// Some if a line is due, with the number of lines that were skipped since the last one.
-    pub(super) fn admit(&self, now: TimestampMs) -> Option<u64> {
+    pub(crate) fn admit(&self, now: TimestampMs) -> Option<u64> {
         let due = |last: i64| (now.0.abs_diff(last) >= LINE_EVERY_MS).then_some(now.0);
         if self
             .written_ms

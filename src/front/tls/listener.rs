@@ -9,6 +9,8 @@ use std::time::Duration;
 use corelog_base::{Principal, TimestampMs};
 use corelog_metrics::tallies::HANDSHAKES_FAILED;
 use corelog_rt::Stream;
+use corelog_tls::authority::Holder;
+use corelog_tls::rustls::pki_types::CertificateDer;
 use corelog_tls::rustls::{self, InvalidMessage};
 use corelog_tls::{Acceptor, Certificate, PrincipalRules, explain, is_tls_error};
 use corelog_tls_stream::{Host, MaybeTls, Sniffed, sniff};
@@ -30,6 +32,8 @@ pub struct ClientNames {
     pub rules: PrincipalRules,
     /// A client without a certificate gets nothing. HTTP lets it shake hands all the same, because probes have none.
     pub is_required: bool,
+    /// A member's certificate gets no name here. The login checks it, and serves nothing unless it is of this cluster.
+    pub passes_nodes: bool,
 }
 
 #[derive(Debug)]
@@ -37,6 +41,7 @@ struct Inner {
     name: String,
     acceptor: Acceptor,
     names: Option<ClientNames>,
+    takes_plaintext: bool,
     /// One per kind, so that a client with a wrong port doesn't hide one with a wrong certificate.
     plain_clients: Complaints,
     refusals: Complaints,
@@ -57,14 +62,43 @@ impl ListenerTls {
             name: name.to_owned(),
             acceptor,
             names,
+            takes_plaintext: false,
             plain_clients: Complaints::new(),
             refusals: Complaints::new(),
             floods: Complaints::new(),
         }))
     }
 
+    /// Also serves clients without TLS. They don't log in, and are `User:ANONYMOUS`.
+    ///
+    /// # Panics
+    /// If there is a clone already.
+    #[must_use]
+    pub fn or_plaintext(mut self) -> Self {
+        let inner = Arc::get_mut(&mut self.0).expect("no listener has it yet");
+        inner.takes_plaintext = true;
+        self
+    }
+
+    pub(crate) fn takes_plaintext(&self) -> bool {
+        self.0.takes_plaintext
+    }
+
     pub(crate) fn requires_certificate(&self) -> bool {
         self.0.names.as_ref().is_some_and(|names| names.is_required)
+    }
+
+    pub(crate) fn passes_nodes(&self) -> bool {
+        self.0
+            .names
+            .as_ref()
+            .is_some_and(|names| names.passes_nodes)
+    }
+
+    /// Whether the login must check this chain, because it claims to be a member's.
+    pub(crate) fn leaves_to_login(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let leaf = chain.first().filter(|_| self.passes_nodes());
+        leaf.is_some_and(|leaf| matches!(Holder::of(leaf), Holder::Member(_)))
     }
 
     /// Shakes hands. None if that fails: then the socket is closed, and the log says why.
@@ -79,6 +113,10 @@ impl ListenerTls {
         // A connection that ends or waits before its first byte is a check of the port, and no failed handshake.
         let shaken = async {
             let sniffed = sniff(socket.clone()).await.ok()?;
+            if self.takes_plaintext() && !sniffed.is_tls() {
+                let (stream, principal) = (sniffed.plain(), None);
+                return Some(Accepted { stream, principal });
+            }
             has_begun.store(true, Ordering::Relaxed);
             self.accept_sniffed(host, sniffed, wait, audit).await
         };
@@ -157,6 +195,9 @@ impl ListenerTls {
         let (Some(names), Some(leaf)) = (&self.0.names, stream.peer_certificates().first()) else {
             return Ok(None);
         };
+        if self.leaves_to_login(stream.peer_certificates()) {
+            return Ok(None);
+        }
         let principal =
             Certificate::parse(leaf).and_then(|leaf| names.rules.principal(&leaf.subject));
         principal

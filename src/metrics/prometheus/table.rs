@@ -222,6 +222,8 @@ metrics! {
     Counter "requests_denied_total" [operation] "Operations that no ACL has allowed" Source::Tally(&tallies::REQUESTS_DENIED);
     Counter "audit_lines_dropped_total" [] "Lines of the audit log that were not written"
         Source::Tally(&tallies::AUDIT_LINES_DROPPED);
+    Counter "connections_limited_total" [limit] "Connections that were closed at a limit, by its setting or quota"
+        Source::Tally(&tallies::CONNECTIONS_LIMITED);
     Counter "throttled_seconds_total" [quota] "Time for which quotas have held clients back"
         Source::Tally(&tallies::THROTTLED_SECONDS);
 }

@@ -6,9 +6,8 @@ use std::path::Path;
 
 use corelog_base::TimestampMs;
 use corelog_front::{ClientNames, ListenerTls};
-use corelog_tls::{Acceptor, Certificate, ClientAuth, Identity, ServerOptions, Stores};
+use corelog_tls::{Acceptor, ClientAuth, Identity, ServerOptions, Stores, Trust};
 
-use crate::config::listeners::PLAINTEXT;
 use crate::config::protocols::{Endpoint, ListenerKind};
 use crate::config::tls::TlsConfig;
 
@@ -16,10 +15,15 @@ use crate::config::tls::TlsConfig;
 /// because Kubernetes renews a secret by turning one.
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
+/// A warning names so many certificates of a trust store, and counts the others.
+const SUBJECTS_TOLD_MAX: usize = 5;
+
 pub(super) struct Source {
     /// None for the node's own files, which are only watched for expiry.
     pub(super) listener: Option<Endpoint>,
     config: TlsConfig,
+    /// The cluster's authority, where a node's key passes beside the clients' certificates.
+    nodes: Stores,
     /// The node issues the certificate itself. It is replaced by one rename, and renewed if it has expired.
     is_own: bool,
     acceptor: Acceptor,
@@ -28,7 +32,7 @@ pub(super) struct Source {
     /// When the files were last read, with or without success.
     tried: Option<Stamps>,
     pub(super) identity: Option<Identity>,
-    pub(super) trusted: Vec<Certificate>,
+    pub(super) trust: Option<Trust>,
     /// Why the files are not the ones in use.
     pub(super) failure: Option<corelog_tls::Error>,
 }
@@ -37,8 +41,7 @@ impl Endpoint {
     /// Its name in the log, the metrics and the audit log. One that was given none is not called PLAINTEXT there.
     pub(super) fn label(&self) -> String {
         match self.kind {
-            ListenerKind::Kafka if self.name == PLAINTEXT => self.protocol.to_string(),
-            ListenerKind::Kafka => self.name.clone(),
+            ListenerKind::Kafka => self.protocol.label(&self.name).to_owned(),
             ListenerKind::Native | ListenerKind::Http => self.name.to_lowercase(),
         }
     }
@@ -52,10 +55,13 @@ impl Source {
         node: Option<&Stores>,
     ) -> (Self, ListenerTls) {
         let asked = config.client_auth;
+        let passed =
+            node.filter(|_| asked != ClientAuth::None && endpoint.kind != ListenerKind::Http);
         let names =
             (asked != ClientAuth::None && !endpoint.protocol.has_sasl()).then(|| ClientNames {
                 rules: config.rules.clone(),
                 is_required: asked == ClientAuth::Required,
+                passes_nodes: passed.is_some(),
             });
         let is_own = !config.stores.names_identity();
         if let Some(node) = node {
@@ -77,9 +83,13 @@ impl Source {
             }
             _ => asked,
         };
-        let source = Self::new(Some(endpoint.clone()), config, is_own);
+        let mut source = Self::new(Some(endpoint.clone()), config, is_own);
+        source.nodes.truststore = passed.and_then(|node| node.truststore.clone());
         let tls = ListenerTls::new(&endpoint.label(), source.acceptor.clone(), names);
-        (source, tls)
+        match endpoint.takes_plaintext {
+            true => (source, tls.or_plaintext()),
+            false => (source, tls),
+        }
     }
 
     pub(super) fn of_node(stores: Stores) -> Self {
@@ -96,18 +106,41 @@ impl Source {
         Self {
             listener,
             config,
+            nodes: Stores::default(),
             is_own,
             acceptor: Acceptor::pending(),
             seen: Vec::new(),
             tried: None,
             identity: None,
-            trusted: Vec::new(),
+            trust: None,
             failure: None,
         }
     }
 
     pub(super) fn is_own(&self) -> bool {
         self.is_own
+    }
+
+    /// A warning if a client may be able to sign certificates for other names.
+    pub(super) fn doubt_of_trust(&self) -> Option<String> {
+        let checks_clients =
+            self.listener.is_some() && self.config.client_auth != ClientAuth::Unchecked;
+        let mut subjects = self
+            .trust
+            .as_ref()
+            .filter(|_| checks_clients)?
+            .doubtful_authorities();
+        if subjects.len() > SUBJECTS_TOLD_MAX {
+            let more = subjects.split_off(SUBJECTS_TOLD_MAX).len();
+            subjects.push(format!("{more} more"));
+        }
+        (!subjects.is_empty()).then(|| {
+            format!(
+                "the trust store lets {} sign certificates for any user. That is right for an authority. Make a \
+                 client's own certificate with `openssl req -x509 … -addext basicConstraints=critical,CA:FALSE`",
+                subjects.join(" and ")
+            )
+        })
     }
 
     /// The files that hold a key or a password.
@@ -171,18 +204,22 @@ impl Source {
             trust: stores
                 .trust()?
                 .filter(|_| self.config.client_auth != ClientAuth::None),
+            nodes: self.nodes.trust()?,
             versions: self.config.versions,
         };
         self.acceptor.replace(&options)?;
-        self.trusted = options
-            .trust
-            .map_or(Vec::new(), |trust| trust.certificates().to_vec());
+        self.trust = options.trust;
         self.identity = Some(options.identity);
         Ok(())
     }
 
     fn stamps(&self) -> Stamps {
-        let files = self.config.stores.files().into_iter();
+        let files = self
+            .config
+            .stores
+            .files()
+            .into_iter()
+            .chain(self.nodes.files());
         let files = files.chain(self.config.password_files.values().map(AsRef::as_ref));
         let stamp = |file: fs::Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
         files

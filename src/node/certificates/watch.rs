@@ -69,7 +69,11 @@ impl Certificates {
         let mut told: Vec<(String, String)> = kafka.map(|one| (one.name, one.host)).collect();
         let native = settings.native_listen().ok().flatten();
         told.extend(native.map(|at| (NATIVE.to_owned(), settings.native_host(at))));
-        let mut doubts = Vec::new();
+        let mut doubts: Vec<String> = self
+            .sources
+            .iter()
+            .filter_map(Source::doubt_of_trust)
+            .collect();
         for source in self.sources.iter().filter(|source| !source.is_own()) {
             let (Some(listener), Some(identity)) = (&source.listener, &source.identity) else {
                 continue;
@@ -89,6 +93,9 @@ impl Certificates {
                 let path = path.display();
                 format!("every user of this host can read the secret in {path}: chmod 600 {path}")
             }));
+        }
+        for (_, config) in settings.tls_configs() {
+            doubts.extend(config.rules.doubts());
         }
         doubts.sort();
         doubts.dedup();
@@ -153,6 +160,9 @@ impl Certificates {
                     expires,
                     "reloaded the certificate"
                 );
+                if let Some(doubt) = source.doubt_of_trust() {
+                    tracing::warn!("{doubt}");
+                }
             }
         }
     }
@@ -172,7 +182,8 @@ impl Certificates {
                 .identity
                 .iter()
                 .flat_map(|identity| identity.certificates());
-            chain.chain(without_renewed(&source.trusted))
+            let trusted = source.trust.iter().map(|trust| trust.certificates());
+            chain.chain(trusted.flat_map(without_renewed))
         });
         let expires = warning(in_use, now)
             .map(|why| format!("{why}: replace its file; no restart is needed"));

@@ -1,6 +1,6 @@
 //! Whether this node enforces ACLs, who needs none, and where its audit log is.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use corelog_base::Principal;
 use corelog_front::Access;
@@ -74,20 +74,35 @@ impl Settings {
     /// # Errors
     /// The file can't be opened.
     pub(crate) fn access(&self) -> Result<Access, String> {
-        let access = match self.enforces_acls() {
-            true => Access::enforcing(self.authorization.super_users.iter().cloned()),
-            false => Access::default(),
-        };
-        let Some(path) = self.audit_path() else {
-            return Ok(access);
-        };
-        match Audit::to_file(&path, self.authorization.audit_file_bytes_max) {
-            Ok(audit) => Ok(access.with_audit(audit)),
-            Err(error) => Err(format!(
+        let access = Access::enforcing(self.authorization.super_users.iter().cloned());
+        access.set_enforced(self.enforces_acls());
+        match self.audit_path() {
+            Some(path) => Ok(access.with_audit(self.open_audit(&path)?)),
+            None => Ok(access),
+        }
+    }
+
+    /// Opens the audit log that this node would have if its own settings enforced ACLs.
+    ///
+    /// # Errors
+    /// The file can't be opened.
+    pub(crate) fn open_default_audit(&self, access: &Access) -> Result<(), String> {
+        match self.authorization.audit_file {
+            AuditFile::Default => {
+                access.open_audit(|| self.open_audit(&self.data.join(AUDIT_FILE)))
+            }
+            AuditFile::Off | AuditFile::At(_) => Ok(()),
+        }
+    }
+
+    fn open_audit(&self, path: &Path) -> Result<Audit, String> {
+        let opened = Audit::to_file(path, self.authorization.audit_file_bytes_max);
+        opened.map_err(|error| {
+            format!(
                 "open the audit log {}: {error}; see audit.file",
                 path.display()
-            )),
-        }
+            )
+        })
     }
 
     fn audit_path(&self) -> Option<PathBuf> {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use corelog_base::NodeId;
-use corelog_cluster::Local;
+use corelog_cluster::{ConnectionLimits, Local};
 use corelog_front::kafka::Listener;
 
 use crate::config::Settings;
 use crate::config::listeners::told;
+use crate::config::peer_name::first_address;
 use crate::config::protocols::ListenerKind;
 
 /// Whether topics come by themselves if nothing is said: only while nobody else can ask for them.
@@ -20,6 +21,25 @@ pub(crate) fn creates_topics(settings: &Settings) -> bool {
     let kafka = places.filter_map(|place| place.resolve().ok());
     let native = settings.native_listen().ok().flatten();
     kafka.chain(native).all(|at| at.ip().is_loopback())
+}
+
+/// The overrides of connection limits with addresses in the place of host names, and a warning per name that has none.
+/// It may ask a name server.
+pub(crate) fn with_addresses(value: &str) -> (String, Vec<String>) {
+    let (mut resolved, mut skipped) = (Vec::new(), Vec::new());
+    for element in value.split(',') {
+        match element.trim().split_once(':') {
+            Some((host, count)) if !count.contains(':') => match first_address(host.trim()) {
+                Ok(address) => resolved.push(format!("{address}:{count}")),
+                Err(why) => skipped.push(format!(
+                    "warning: {host} in {} is skipped: {why}",
+                    ConnectionLimits::OVERRIDES
+                )),
+            },
+            _ => resolved.push(element.to_owned()),
+        }
+    }
+    (resolved.join(","), skipped)
 }
 
 /// What the file sets.

@@ -177,8 +177,6 @@ pub(super) static RULES: &[Rule] = &[
     ),
     idle("max.connection.creation.rate", MEMORY),
     idle("max.connections", MEMORY),
-    idle("max.connections.per.ip", MEMORY),
-    idle("max.connections.per.ip.overrides", MEMORY),
     idle("max.incremental.fetch.session.cache.slots", BY_ITSELF),
     idle("max.request.partition.size.limit", BY_ITSELF),
     idle("metadata.", BY_ITSELF),

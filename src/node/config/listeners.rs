@@ -22,6 +22,8 @@ pub(crate) struct HostPort {
     /// Empty: every address.
     pub(crate) host: String,
     pub(crate) port: u16,
+    /// The address of `host`, once the start has looked it up.
+    pub(crate) resolved: Option<IpAddr>,
 }
 
 impl fmt::Display for HostPort {
@@ -38,8 +40,12 @@ impl fmt::Display for HostPort {
 
 impl HostPort {
     pub(crate) fn of(host: String, port: u16) -> Self {
-        let name = None;
-        Self { name, host, port }
+        Self {
+            name: None,
+            host,
+            port,
+            resolved: None,
+        }
     }
 
     pub(crate) fn loopback(port: u16) -> Self {
@@ -93,6 +99,13 @@ impl HostPort {
         address.is_ok_and(|address| address.is_unspecified())
     }
 
+    /// None if it is written as an address, or stands for every one.
+    pub(crate) fn host_name(&self) -> Option<&str> {
+        // An IPv6 address with a zone doesn't parse, and is no name either.
+        let is_address = self.host.contains(':') || self.host.parse::<IpAddr>().is_ok();
+        Some(self.host.as_str()).filter(|host| !is_address && !matches!(*host, "" | "*"))
+    }
+
     pub(crate) fn name_or_default(&self) -> &str {
         self.name.as_deref().unwrap_or(PLAINTEXT)
     }
@@ -117,7 +130,7 @@ impl HostPort {
         Ok(places)
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (name, address) = match text.split_once("://") {
             Some((name, address)) => (Some(name.trim().to_uppercase()), address),
             None => (None, text),
@@ -143,7 +156,10 @@ impl HostPort {
             return Err(wrong());
         }
         let host = bare.unwrap_or(host).to_lowercase();
-        Ok(Self { name, host, port })
+        Ok(Self {
+            name,
+            ..Self::of(host, port)
+        })
     }
 
     /// For clients: a host and a port are needed.
@@ -160,7 +176,7 @@ impl HostPort {
         Ok(self)
     }
 
-    /// Where to listen. A name is looked up here and now.
+    /// Where to listen. A name is looked up here and now, unless it is resolved already.
     ///
     /// # Errors
     /// This host does not know the name.
@@ -173,7 +189,7 @@ impl HostPort {
         } else {
             host
         };
-        if let Ok(address) = host.parse::<IpAddr>() {
+        if let Some(address) = self.resolved.or(host.parse().ok()) {
             return Ok(SocketAddr::new(address, self.port));
         }
         let found = (host, self.port).to_socket_addrs();
@@ -201,8 +217,7 @@ impl HostPort {
 pub(crate) fn told(listener: &Listener) -> String {
     let place = HostPort {
         name: Some(listener.name.clone()),
-        host: listener.host.clone(),
-        port: listener.port,
+        ..HostPort::of(listener.host.clone(), listener.port)
     };
     place.to_string()
 }
@@ -272,10 +287,12 @@ fn listener(place: &HostPort, told: Option<&HostPort>) -> Result<Listener, Strin
     if told.is_none() && at.port() == 0 {
         return Err("port 0 gives a port that clients cannot be told: name one".into());
     }
+    // Clients check the host that they are told against the certificate, so a name must stay a name.
+    let host = told.map(|told| told.host.as_str()).or(place.host_name());
     Ok(Listener {
         name: place.name_or_default().to_owned(),
         at,
-        host: told.map_or(at.ip().to_string(), |told| told.host.clone()),
+        host: host.map_or(at.ip().to_string(), str::to_owned),
         port: told.map_or(at.port(), |told| told.port),
     })
 }
@@ -287,8 +304,7 @@ mod tests {
     fn place(name: Option<&str>, host: &str, port: u16) -> HostPort {
         HostPort {
             name: name.map(str::to_owned),
-            host: host.to_owned(),
-            port,
+            ..HostPort::of(host.to_owned(), port)
         }
     }
 
@@ -363,6 +379,7 @@ mod tests {
             assert_eq!(check(listen, advertise).as_deref(), Ok(expected));
         };
         good("127.0.0.1:5", "", "PLAINTEXT 127.0.0.1:5 127.0.0.1:5");
+        good("SSL://localhost:5", "", "SSL 127.0.0.1:5 localhost:5");
         good("0.0.0.0:5", "b:6", "PLAINTEXT 0.0.0.0:5 b:6");
         good("0.0.0.0:5", "EXTERNAL://b:6", "PLAINTEXT 0.0.0.0:5 b:6");
         good(

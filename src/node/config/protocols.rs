@@ -13,10 +13,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use corelog_tls::Protocol;
+use corelog_tls::{ClientAuth, Protocol};
 
 use crate::config::Settings;
 use crate::config::listeners::{HostPort, PLAINTEXT};
+use crate::config::sasl::ClearPasswords;
 
 /// The names of the two listeners that have no other, as in `listener.name.native.ssl.client.auth`.
 pub(crate) const NATIVE: &str = "NATIVE";
@@ -38,6 +39,8 @@ pub(crate) struct Endpoint {
     /// None if its host doesn't resolve.
     pub(crate) at: Option<SocketAddr>,
     pub(crate) protocol: Protocol,
+    /// It also serves clients without TLS, as `User:ANONYMOUS`: see [`Settings::is_turning_secure`].
+    pub(crate) takes_plaintext: bool,
 }
 
 /// What the settings say.
@@ -86,13 +89,10 @@ impl Protocols {
     }
 }
 
-/// The protocol of a listener that no setting gives one.
-///
-/// `--insecure` keeps listeners as they were, also on a node that has got a certificate since. HTTP on loopback has no
-/// TLS, so that a browser and Prometheus on this machine need no trust store.
-fn default_protocol(settings: &Settings, kind: ListenerKind, at: Option<SocketAddr>) -> Protocol {
+/// The protocol of a secure node's listener that no setting gives one. HTTP on loopback has no TLS, so that a browser and
+/// Prometheus on this machine need no trust store.
+fn secure_protocol(kind: ListenerKind, at: Option<SocketAddr>) -> Protocol {
     match kind {
-        _ if settings.insecure || !settings.is_secure() => Protocol::Plaintext,
         ListenerKind::Http if at.is_some_and(|at| at.ip().is_loopback()) => Protocol::Plaintext,
         ListenerKind::Http => Protocol::Ssl,
         ListenerKind::Kafka | ListenerKind::Native => Protocol::SaslSsl,
@@ -102,34 +102,65 @@ fn default_protocol(settings: &Settings, kind: ListenerKind, at: Option<SocketAd
 impl Settings {
     /// Kafka's listeners in their order, the native one unless it is off, and HTTP.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        // `--insecure` keeps listeners as they were, also on a node that has got a certificate since.
+        let is_open = self.insecure || !self.is_secure();
         let endpoint = |kind, name: &str, at, given: Option<Protocol>| Endpoint {
             kind,
             name: name.to_owned(),
             at,
-            protocol: given
-                .or(self.protocols.all)
-                .unwrap_or_else(|| default_protocol(self, kind, at)),
+            protocol: given.or(self.protocols.all).unwrap_or(match is_open {
+                true => Protocol::Plaintext,
+                false => secure_protocol(kind, at),
+            }),
+            takes_plaintext: false,
         };
         let kafka = self.kafka_places().into_iter().map(|place| {
             let (at, given) = (place.resolve().ok(), self.given_protocol(&place));
             endpoint(ListenerKind::Kafka, place.name_or_default(), at, given)
         });
+        let mut all: Vec<Endpoint> = kafka.collect();
+        let is_turning = self.is_turning_secure(&all);
+        let single = |kind, name: &str, at, given: Option<Protocol>| {
+            let mut one = endpoint(kind, name, Some(at), given);
+            // A node whose settings for SASL are complete only for its other listeners must still start.
+            let can_log_in = || self.sasl.of(name, ClearPasswords::Allowed).is_ok();
+            if is_turning && given.or(self.protocols.all).is_none() && can_log_in() {
+                one.protocol = secure_protocol(kind, Some(at));
+                one.takes_plaintext = one.protocol.has_tls();
+            }
+            one
+        };
         let native = self.native_listen().ok().flatten();
-        let native = native.map(|at| {
-            endpoint(
-                ListenerKind::Native,
-                NATIVE,
-                Some(at),
-                self.protocols.native,
-            )
-        });
-        let http = endpoint(
+        all.extend(
+            native.map(|at| single(ListenerKind::Native, NATIVE, at, self.protocols.native)),
+        );
+        all.push(single(
             ListenerKind::Http,
             HTTP,
-            Some(self.http_listen),
+            self.http_listen,
             self.protocols.http,
-        );
-        kafka.chain(native).chain([http]).collect()
+        ));
+        all
+    }
+
+    /// Whether clients are moving to TLS and logins. Kafka's clients get a second listener for that. There is only one
+    /// native listener and one for HTTP, so each of them serves old and new clients.
+    fn is_turning_secure(&self, kafka: &[Endpoint]) -> bool {
+        let authenticates = |one: &Endpoint| {
+            one.protocol.has_sasl()
+                || one.protocol.has_tls() && self.tls.config(one).client_auth != ClientAuth::None
+        };
+        self.insecure && kafka.iter().any(authenticates) && self.is_secure()
+    }
+
+    /// Whether HTTP gives a visitor without a login what `User:ANONYMOUS` gets from one of Kafka's listeners anyway.
+    pub(crate) fn http_takes_anonymous(&self) -> bool {
+        let is_open =
+            |one: &Endpoint| one.kind == ListenerKind::Kafka && one.protocol == Protocol::Plaintext;
+        let asked = self.protocols.http.or(self.protocols.all);
+        self.insecure
+            && !asked.is_some_and(Protocol::has_sasl)
+            && self.endpoints().iter().any(is_open)
     }
 
     /// PLAINTEXT for a listener that there is not.
@@ -148,9 +179,11 @@ impl Settings {
             _ => None,
         };
         let endpoints = self.endpoints().into_iter();
-        let mut all = endpoints.filter(|one| kind.is_none_or(|kind| kind == one.kind));
-        let first = all.next()?.protocol;
-        all.all(|one| one.protocol == first)
+        let all = endpoints.filter(|one| kind.is_none_or(|kind| kind == one.kind));
+        // No value stands for a listener that takes two protocols.
+        let mut all = all.map(|one| Some(one.protocol).filter(|_| !one.takes_plaintext));
+        let first = all.next()??;
+        all.all(|protocol| protocol == Some(first))
             .then(|| first.to_string())
     }
 
@@ -275,6 +308,42 @@ mod tests {
             &[(map, "SSL:SSL,PLAINTEXT:PLAINTEXT")],
             "PLAINTEXT PLAINTEXT PLAINTEXT",
         );
+    }
+
+    #[test]
+    fn only_a_listener_that_insecure_leaves_open_takes_both_kinds_of_clients() {
+        let turning = [
+            ("security.dir", "keys"),
+            ("insecure", "true"),
+            (
+                "kafka.listen",
+                "PLAINTEXT://127.0.0.1:1,SASL_SSL://127.0.0.1:2",
+            ),
+            ("http.listen", "0.0.0.0:3"),
+        ];
+        for (change, both, anonymous) in [
+            (("insecure", "true"), "NATIVE HTTP", true),
+            (("insecure", "false"), "", false),
+            (("protocol", "SASL_SSL"), "", false),
+            (("native.protocol", "SASL_SSL"), "HTTP", true),
+            (("http.listen", "127.0.0.1:3"), "NATIVE", true),
+            (
+                ("kafka.listen", "SASL_SSL://127.0.0.1:2"),
+                "NATIVE HTTP",
+                false,
+            ),
+            (("kafka.listen", "SSL://127.0.0.1:2"), "", false),
+            (("security.dir", "off"), "", true),
+        ] {
+            let settings = settings(&[&turning[..], &[change]].concat());
+            let found = settings
+                .endpoints()
+                .into_iter()
+                .filter(|one| one.takes_plaintext);
+            let found: Vec<String> = found.map(|one| one.name).collect();
+            assert_eq!(found.join(" "), both, "{change:?}");
+            assert_eq!(settings.http_takes_anonymous(), anonymous, "{change:?}");
+        }
     }
 
     #[test]

@@ -238,7 +238,10 @@ impl File<'_> {
         }
         let listener = controller_listener(self.kafka, LISTEN);
         let port = listener.as_ref().map(|place| place.port);
-        if let Some(HostPort { name, host, port }) = listener {
+        if let Some(HostPort {
+            name, host, port, ..
+        }) = listener
+        {
             outcome.listener = name;
             // The start finds the address of this node's own name. Nodes on loopback serve no other host.
             let is_named =

@@ -17,7 +17,7 @@ use corelog_peers::Secret;
 use corelog_rt::RuntimeKind;
 
 use crate::config::authorization::{self, Authorization};
-use crate::config::broker_configs::configured;
+use crate::config::broker_configs::{configured, with_addresses};
 use crate::config::listeners::{HostPort, listeners};
 use crate::config::peer_name::{PeerName, names};
 use crate::config::protocols::Protocols;
@@ -67,6 +67,8 @@ pub struct Settings {
     pub native: Native,
     /// Host that clients of it are told; the listen address if none.
     pub native_advertise: Option<String>,
+    /// The host of `native.listen`, if it is written as a name.
+    pub(crate) native_name: Option<String>,
     /// A core's; fewer where memory or descriptors are short.
     pub connections_max: u32,
     /// A core's pool for requests and responses; None for as much as they need.
@@ -86,6 +88,8 @@ pub struct Settings {
     pub log_format: corelog_logging::Format,
     /// Kafka's broker configurations, by Kafka's names.
     pub broker: BTreeMap<String, String>,
+    /// A warning per host of `max.connections.per.ip.overrides` that has no address.
+    pub(crate) skipped_overrides: Vec<String>,
 }
 
 /// Where corelog's own protocol is served.
@@ -146,6 +150,7 @@ impl Default for Settings {
             sasl: SaslSettings::default(),
             native: Native::Beside,
             native_advertise: None,
+            native_name: None,
             connections_max: 16_384,
             request_memory_bytes: None,
             request_wait: Duration::from_secs(30),
@@ -158,6 +163,7 @@ impl Default for Settings {
             log_level: corelog_logging::Level::default(),
             log_format: corelog_logging::Format::default(),
             broker: BTreeMap::new(),
+            skipped_overrides: Vec::new(),
         }
     }
 }
@@ -183,9 +189,13 @@ impl Settings {
     /// An unknown key, with a suggestion; a value that the key does not take.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         if let Some(kafka) = name.strip_prefix(BROKER) {
+            let mut value = value.to_owned();
+            if kafka == corelog_cluster::ConnectionLimits::OVERRIDES {
+                (value, self.skipped_overrides) = with_addresses(&value);
+            }
             let mut check = Local::new(NodeId(0));
-            check.set(kafka, value).map_err(|e| e.to_string())?;
-            self.broker.insert(kafka.to_owned(), value.to_owned());
+            check.set(kafka, &value).map_err(|e| e.to_string())?;
+            self.broker.insert(kafka.to_owned(), value);
             return Ok(());
         }
         if let Some((listener, key)) = tls_key(name) {
@@ -293,9 +303,7 @@ impl Settings {
     /// [`Settings::check`] refuses it.
     pub(crate) fn resolve_listeners(&mut self) {
         for place in &mut self.kafka_listen {
-            if let Ok(found) = place.resolve() {
-                place.host = found.ip().to_string();
-            }
+            place.resolved = place.resolve().ok().map(|found| found.ip());
         }
     }
 
@@ -333,6 +341,7 @@ impl Settings {
         }
         doubts.extend(self.beyond_one_broker());
         doubts.extend(self.two_replicas());
+        doubts.extend_from_slice(&self.skipped_overrides);
         doubts.extend(self.doubts_of_logins());
         doubts
     }
@@ -399,9 +408,23 @@ impl Settings {
         address.map(Some).ok_or_else(|| none.into())
     }
 
+    fn set_native_listen(&mut self, value: &str) -> Result<(), String> {
+        (self.native, self.native_name) = match value.eq_ignore_ascii_case("off") {
+            true => (Native::Off, None),
+            false => {
+                let place = HostPort::parse(value.trim())?;
+                (
+                    Native::At(place.resolve()?),
+                    place.host_name().map(str::to_owned),
+                )
+            }
+        };
+        Ok(())
+    }
+
     /// The host that native clients are told.
     pub(crate) fn native_host(&self, listen: SocketAddr) -> String {
-        let told = self.native_advertise.clone();
+        let told = self.native_advertise.clone().or(self.native_name.clone());
         told.unwrap_or_else(|| listen.ip().to_string())
     }
 }

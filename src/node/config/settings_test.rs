@@ -11,7 +11,7 @@ fn flip(name: &str, value: &str) -> Settings {
 
 fn token() -> String {
     use corelog_tls::{ExposeSecret, authority::Authority, now};
-    let token = Authority::generate(now()).unwrap().token(now());
+    let token = Authority::generate(now()).unwrap().token(now(), None);
     token.text().expose_secret().to_owned()
 }
 
@@ -345,4 +345,13 @@ fn a_replication_factor_of_two_gets_a_warning() {
             assert_eq!(told.count(), warnings, "{doubts:?}");
         }
     }
+}
+
+#[test]
+fn an_override_for_a_host_without_an_address_is_skipped() {
+    // The label is too long for DNS, so no name server is asked.
+    let (name, host) = ("max.connections.per.ip.overrides", "x".repeat(64));
+    let settings = flip(&format!("broker.{name}"), &format!("{host}:1,10.0.0.7:2"));
+    assert_eq!(settings.broker[name], "10.0.0.7:2");
+    assert!(settings.doubts().iter().any(|doubt| doubt.contains(&host)));
 }

@@ -96,7 +96,7 @@ impl TlsSettings {
         Ok(())
     }
 
-    fn config(&self, endpoint: &Endpoint) -> TlsConfig {
+    pub(super) fn config(&self, endpoint: &Endpoint) -> TlsConfig {
         let of = |wanted: Option<&str>| {
             let given = self
                 .given

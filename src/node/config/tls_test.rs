@@ -81,6 +81,7 @@ fn the_general_client_auth_is_not_for_a_listener_with_logins() {
         name: "OUT".into(),
         at: None,
         protocol: corelog_tls::Protocol::SaslSsl,
+        takes_plaintext: false,
     };
     tls.set(None, CLIENT_AUTH, "required").unwrap();
     assert_eq!(tls.config(&endpoint).client_auth, ClientAuth::None);

@@ -14,13 +14,13 @@ use corelog_peers::Quorum;
 
 use crate::config::tls::TlsListeners;
 use crate::cores::findings::Reporter;
-use crate::logins::Logins;
+use crate::logins::{Enforcement, Logins};
 use crate::membership::metadata_link::CoreEnd;
 use crate::membership::monitor::Context;
 use crate::membership::split_brain::SplitBrain;
 use crate::membership::staleness::Staleness;
 use crate::membership::transport::TransportPlan;
-use crate::security::anonymous::AnonymousAcls;
+use crate::security::start::SecurityTasks;
 
 /// What all cores know.
 pub(crate) struct Plan {
@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     pub(crate) transport_plan: Option<TransportPlan>,
     pub(crate) core_end: CoreEnd,
     /// None if the node has no certificate, or no port for peers.
-    pub(crate) anonymous_acls: Option<AnonymousAcls>,
+    pub(crate) security: Option<SecurityTasks>,
     /// Why this node takes no writes: see [`crate::membership::split_brain`].
     pub(crate) split_brain: SplitBrain,
     pub(crate) findings: Reporter,
@@ -47,6 +47,7 @@ pub(crate) struct Plan {
     pub(crate) door: corelog_front::Options,
     pub(crate) tls: TlsListeners,
     pub(crate) logins: Logins,
+    pub(crate) enforcement: Enforcement,
     /// For Kafka's protocol; at least one.
     pub(crate) listeners: Vec<Listener>,
     /// Where each core listens for the native protocol, and what its clients are told; none if it

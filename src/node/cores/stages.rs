@@ -125,6 +125,7 @@ impl Listeners {
         let options = |kind, name: &str| corelog_front::Options {
             tls: plan.tls.of(kind, name),
             sasl: plan.logins.of(kind, name),
+            node_logins: plan.logins.of_nodes.clone(),
             ..plan.door.clone()
         };
         let budget = Budget::new(&plan.door);
@@ -299,8 +300,10 @@ async fn await_metadata(
     }
     if rt.core() == CoreId(0) {
         plan.findings.forward(broker);
+        plan.enforcement.follow(broker)?;
         if let Some(desk) = &plan.door.desk {
             desk.attach(broker, &plan.door.access);
+            corelog_front::audit::report_losses(broker, &plan.door.access);
         }
         let registered = register(broker, plan).await;
         if registered.is_err() && is_delisted(broker, plan) {
@@ -310,11 +313,10 @@ async fn await_metadata(
         }
         registered?;
         run_on_core(broker, &plan.core_end);
-        plan.logins
-            .run_on_core(broker, plan.door.access.audit())
-            .await;
-        if let Some(acls) = &plan.anonymous_acls {
-            acls.run_on_core(broker);
+        plan.enforcement.start(broker, &plan.logins).await?;
+        plan.logins.run_on_core(broker, plan.door.access.audit());
+        if let Some(tasks) = &plan.security {
+            tasks.run_on_core(broker);
         }
     }
     Ok(())

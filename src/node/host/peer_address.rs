@@ -214,7 +214,7 @@ pub(crate) async fn facing(
 }
 
 /// Where a node listens for others if nobody has said so: beside Kafka's clients, so that nodes can join one that
-/// runs alone. They are told what clients are told.
+/// runs alone. They are told the advertised host, or else the address.
 pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress> {
     let listeners = settings
         .listeners()
@@ -223,7 +223,11 @@ pub(crate) fn by_default(settings: &Settings, cores: u16) -> Option<PeerAddress>
     let first = listeners.first()?;
     let wanted = SocketAddr::new(first.at.ip(), PEERS_PORT);
     let listen = default_ports::for_peers(settings, wanted, cores)?;
-    let name = format!("{}:{}", first.host, listen.port());
+    let mut advertised = settings.kafka_advertise.iter();
+    let name = match advertised.any(|told| told.host == first.host) {
+        true => format!("{}:{}", first.host, listen.port()),
+        false => format!("{}:{}", first.at.ip(), listen.port()),
+    };
     Some(PeerAddress {
         name: name.parse().ok()?,
         listen,
@@ -250,7 +254,7 @@ fn default_kafka_listener(settings: &mut Settings, own: &PeerAddress) {
     }
     if let ([first, ..], []) = (&settings.kafka_listen[..], &settings.kafka_advertise[..]) {
         settings.kafka_advertise = vec![HostPort {
-            host: own.name.host.clone(),
+            host: first.host_name().unwrap_or(&own.name.host).to_owned(),
             ..first.clone()
         }];
     }

@@ -2,8 +2,10 @@
 //!
 //! Files and key sets are read on the housekeeping thread. No login is checked here.
 
+mod enforcement;
 mod first_admin;
 mod key_sets;
 mod setup;
 
+pub(crate) use enforcement::Enforcement;
 pub(crate) use setup::Logins;

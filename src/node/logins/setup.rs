@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use corelog_auth::Verifiers;
 use corelog_broker::Broker;
+use corelog_cluster::Image;
 use corelog_front::Sasl;
 use corelog_front::audit::Audit;
 use corelog_front::http::Board;
 use corelog_front::login::HttpLogins;
-use corelog_tls::authority::Anchor;
 
 use super::first_admin::FirstAdmin;
 use super::key_sets::KeySource;
@@ -26,6 +26,8 @@ const NO_USER_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Default)]
 pub(crate) struct Logins {
     listeners: BTreeMap<(ListenerKind, String), Arc<Sasl>>,
+    /// For listeners whose clients are named by their certificates.
+    pub(crate) of_nodes: Option<Arc<Sasl>>,
     http: Option<Arc<HttpLogins>>,
     first_admin: Option<FirstAdmin>,
 }
@@ -65,14 +67,25 @@ impl Logins {
         self.listeners.get(&(kind, name.to_owned())).cloned()
     }
 
-    /// Core 0 calls it once the node is registered, and before the listeners open.
-    pub(crate) async fn run_on_core(&self, broker: &Broker, audit: &Audit) {
-        let (core, rt) = (broker.clone(), broker.runtime());
+    pub(super) fn are_required(&self) -> bool {
+        !self.listeners.is_empty() || self.http.is_some()
+    }
+
+    pub(super) fn owes_first_admin(&self, image: &Image) -> bool {
+        self.first_admin.is_some() && !image.users().has_ever_had_user()
+    }
+
+    pub(super) async fn create_first_admin(&self, broker: &Broker) {
         if let Some(first_admin) = self.first_admin.clone() {
             first_admin.create(broker).await;
         } else if self.needs_stored_users() {
-            rt.spawn(warn_without_users(broker.clone()));
+            broker.runtime().spawn(warn_without_users(broker.clone()));
         }
+    }
+
+    /// Core 0 calls it once the node is registered, and before the listeners open.
+    pub(crate) fn run_on_core(&self, broker: &Broker, audit: &Audit) {
+        let (core, rt) = (broker.clone(), broker.runtime());
         let Some(http) = self.http.clone() else {
             return;
         };
@@ -81,7 +94,7 @@ impl Logins {
             let mut known = None;
             loop {
                 core.image(|image| {
-                    let revision = Some(image.users().revision());
+                    let revision = Some((image.users().revision(), image.are_users_known()));
                     if std::mem::replace(&mut known, revision) != revision {
                         http.set_users(image);
                     }
@@ -100,14 +113,7 @@ impl Logins {
 
     async fn read(settings: &Settings) -> Result<(Self, Vec<KeySource>), String> {
         let directory = settings.security_dir();
-        let has_authority = |directory: &&corelog_tls::authority::Directory| {
-            directory.authority_certificate().exists()
-        };
-        let anchor = directory
-            .as_ref()
-            .filter(has_authority)
-            .map(Anchor::read)
-            .transpose()?;
+        let anchor = settings.credentials().tls.map(|tls| tls.trusted().clone());
         // Only the machine on which the cluster's authority was made has this file.
         let beside = directory
             .map(|directory| directory.admin_password())
@@ -115,6 +121,11 @@ impl Logins {
         let password_file = settings.sasl.admin_password_file.clone().or(beside);
         let mut logins = Self {
             first_admin: password_file.as_deref().map(FirstAdmin::read).transpose()?,
+            of_nodes: Some(Arc::new(Sasl {
+                mechanisms: Vec::new(),
+                anchor: anchor.clone(),
+                ..Sasl::default()
+            })),
             ..Self::default()
         };
         let mut sources: Vec<KeySource> = Vec::new();

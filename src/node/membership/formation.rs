@@ -128,6 +128,13 @@ impl Formation {
         self.is_rejoining
     }
 
+    /// Whether it is to form a cluster with others, and nothing points to an existing one.
+    pub(crate) fn is_forming(&self) -> bool {
+        let is_new = self.former.is_none() && !self.is_rejoining && self.callers.is_empty();
+        let is_listed = self.me.join.len() > 1 && self.me.join.contains(&self.me.name);
+        is_new && is_listed && cluster(&self.heard).is_none()
+    }
+
     fn count(&mut self) {
         let Some(agreed) = &self.agreed else {
             return;

@@ -66,7 +66,6 @@ pub(crate) async fn form(
     let listener = rt.listen(own.listen).await;
     let listener = listener.map_err(|e| format!("listen on {}: {e}", own.listen))?;
     let (about, told) = watch::channel(formation.about().clone());
-
     let (knock, mut knocks) = mpsc::channel(ASKERS_MAX);
     // A member that is not heard knocks again.
     let knocked = move |contact| drop(knock.try_send(contact));
@@ -84,6 +83,9 @@ pub(crate) async fn form(
                 let (heard, called) = (heard.clone(), called.clone());
                 tasks.push(ask_again(rt, name, credentials.clone(), heard, called));
             }
+        }
+        if let Some(tls) = &credentials.tls {
+            tls.set_forming(formation.is_forming() && listening.waits(rt.now()).is_none());
         }
         match formation.decide_unless(listening.waits(rt.now())) {
             Decision::Wait(why) => waiting.say(why),

@@ -1,19 +1,23 @@
 //! The housekeeping thread's link to the metadata. Core 0 publishes the list of members, and passes that thread's
 //! requests to admit nodes on to the controller.
 
+use std::path::Path;
 use std::time::Duration;
 
 use corelog_broker::{AdminReply, AdminRequest, Broker};
 use corelog_cluster::{Admission, Image, MetadataReplica};
 use corelog_peers::MemberInfo;
+use corelog_rt::Runtime;
 use tokio::sync::{oneshot, watch};
 
-use crate::data_dir::member::MemberList;
+use crate::data_dir::member::{Member, MemberList};
 
 /// Between two looks at the metadata.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long the cluster may take to let a node in. It is asked again.
 const ADMIT_WAIT_MAX: Duration = Duration::from_secs(5);
+/// After a write of `member.json` has failed.
+const SAVE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// Nodes that wait for it.
 const JOIN_REQUESTS_MAX: usize = 16;
 
@@ -56,6 +60,24 @@ pub(crate) struct MetadataLink {
     /// Empty until this node has the metadata.
     pub(crate) member_list: watch::Receiver<MemberList>,
     pub(crate) join_requests: flume::Sender<JoinRequest>,
+}
+
+impl MetadataLink {
+    /// Keeps the feature level in `member.json` current until core 0 ends. With a port for peers, the monitor does that.
+    pub(crate) async fn store_level(&self, rt: &Runtime, dir: &Path, mut member: Member) {
+        let mut told = self.member_list.clone();
+        while told
+            .wait_for(|list| list.level > member.level)
+            .await
+            .is_ok()
+        {
+            member.level = told.borrow().level;
+            while let Err(why) = member.save(rt, dir).await {
+                tracing::debug!("the feature level is written later: {why}");
+                rt.sleep(SAVE_AGAIN_AFTER).await;
+            }
+        }
+    }
 }
 
 pub(crate) fn open() -> (CoreEnd, MetadataLink) {

@@ -62,6 +62,7 @@ pub(crate) async fn monitor(
     introductions: Introductions,
 ) -> End {
     let Some((credentials, directories)) = context.peers else {
+        link.store_level(rt, context.dir, member).await;
         return pending().await;
     };
     let Introductions { sender, receiver } = introductions;

@@ -54,7 +54,7 @@ impl fmt::Display for NoReply {
     }
 }
 
-/// Tries each address of the name in turn.
+/// Tries each address of the name in turn. [`Reply::Later`] counts as no reply.
 pub(super) async fn send(
     name: &str,
     connector: &Connector,
@@ -70,6 +70,7 @@ pub(super) async fn send(
         let sending = send_to(SocketAddr::new(address, name.port), connector, &content);
         let sent = timeout(REPLY_MAX, sending).await;
         match sent.unwrap_or_else(|_| Err(NoReply::new("no answer"))) {
+            Ok(Reply::Later(why)) => return Err(NoReply::new(why)),
             Ok(reply) => return Ok(reply),
             // A failed handshake says more than an address where nobody listens.
             Err(why) if failure.handshake.is_none() => failure = why,

@@ -1,66 +1,150 @@
 //! A machine gets the authority from a node of the cluster, by its token.
 //!
 //! The handshake only succeeds with a node of the authority that the token names. So the token is never sent to anybody
-//! else. The machine then makes its own key and certificate: that key never leaves it.
+//! else. `grants.rs` says what the machine gets. With the authority's key it makes its own, which never leaves it.
 
 use std::time::{Duration, Instant};
 
-use corelog_peers::HandshakeFailure;
-use corelog_tls::authority::{Authority, Token, TokenRefusal, client_config};
-use corelog_tls::{Connector, ExposeSecret};
+use corelog_peers::{HandshakeFailure, MutualTls};
+use corelog_tls::authority::{Anchor, KeyRing, Token, TokenRefusal, client_config};
+use corelog_tls::{Connector, ExposeSecret, Identity, SecretString};
 use tokio::time::sleep;
 
 use crate::membership::query::ASK_EVERY;
 use crate::security::caller::{NoReply, send};
-use crate::security::messages::{Reply, Request};
+use crate::security::messages::{Machine, Reply, Request};
 
 /// How often the log repeats for whom this node waits.
 const SAY_EVERY: Duration = Duration::from_secs(5);
 
-/// Asks the nodes of these names until one of them answers.
-///
-/// # Errors
-/// The token is refused, or waiting would not help.
-pub(super) async fn enrol(token: &Token, names: &[String]) -> Result<Authority, String> {
-    if names.is_empty() {
-        return Err("the token needs a node to show it to: name one with --join HOST:9292".into());
+pub(super) const APPLICANT_LIFETIME: Duration = Duration::from_secs(600);
+const RENEW_EVERY: Duration = Duration::from_secs(60);
+
+/// A machine with a token, and without the authority's key.
+pub(super) struct Enrolment {
+    pub(super) token: Token,
+    /// See [`Machine`].
+    pub(super) secret: SecretString,
+    pub(super) incarnation: u64,
+    /// The nodes that may take the token.
+    pub(super) names: Vec<String>,
+}
+
+pub(super) enum Granted {
+    Key(KeyRing),
+    /// With the trusted authorities: at least one.
+    Certificate(Identity, Vec<Anchor>),
+}
+
+impl Enrolment {
+    /// Asks until a node grants something.
+    ///
+    /// # Errors
+    /// The token is refused, or waiting would not help.
+    pub(super) async fn apply(&self) -> Result<Granted, String> {
+        self.ask(self.machine()).await
     }
-    let connector = Connector::from_config(client_config(token.authority(), None));
-    let request = Request::Join {
-        token: token.text().expose_secret().to_owned(),
-    };
-    let mut due = Instant::now();
-    loop {
-        let mut silent = Vec::new();
-        for name in names {
-            match send(name, &connector, &request).await {
-                Ok(reply) => return accept(token, name, reply),
-                Err(why) => silent.push((name, why)),
+
+    /// As [`Enrolment::apply`], for a member.
+    pub(super) async fn fetch_key(&self) -> Result<KeyRing, String> {
+        match self
+            .ask(Machine {
+                needs_key: true,
+                ..self.machine()
+            })
+            .await?
+        {
+            Granted::Key(keys) => Ok(keys),
+            Granted::Certificate(..) => {
+                Err("a member has sent a certificate, and not the authority's key".into())
             }
         }
-        if let Some(why) = hopeless(&silent) {
-            return Err(why);
+    }
+
+    /// Keeps the short certificate fresh. It only ends with the reason why the token is refused.
+    pub(super) async fn renew(&self, tls: &MutualTls) -> String {
+        loop {
+            sleep(RENEW_EVERY).await;
+            match self.apply().await {
+                Ok(Granted::Certificate(identity, trusted)) => {
+                    tls.trusted().replace(trusted);
+                    tls.renew(&identity);
+                }
+                // It has just been admitted, and is about to hear of that.
+                Ok(Granted::Key(_)) => {}
+                Err(why) => return why,
+            }
         }
-        if Instant::now() >= due {
-            let each: Vec<_> = silent
-                .iter()
-                .map(|(name, why)| format!("{name} ({why})"))
-                .collect();
-            tracing::info!("waits for a node that takes its token: {}", each.join(", "));
-            due = Instant::now() + SAY_EVERY;
+    }
+
+    fn machine(&self) -> Machine {
+        Machine {
+            secret: self.secret.expose_secret().to_owned(),
+            incarnation: self.incarnation,
+            needs_key: false,
         }
-        sleep(ASK_EVERY).await;
+    }
+
+    async fn ask(&self, machine: Machine) -> Result<Granted, String> {
+        if self.names.is_empty() {
+            return Err(
+                "the token needs a node to show it to: name one with --join HOST:9292".into(),
+            );
+        }
+        let connector = Connector::from_config(client_config(vec![self.token.authority()], None));
+        let request = Request::Join {
+            token: self.token.text().expose_secret().to_owned(),
+            machine: Some(machine),
+        };
+        let mut due = Instant::now();
+        loop {
+            let mut silent = Vec::new();
+            for name in &self.names {
+                match send(name, &connector, &request).await {
+                    Ok(reply) => return accept(&self.token, name, reply),
+                    Err(why) => silent.push((name, why)),
+                }
+            }
+            if let Some(why) = hopeless(&silent) {
+                return Err(why);
+            }
+            if Instant::now() >= due {
+                let each: Vec<_> = silent
+                    .iter()
+                    .map(|(name, why)| format!("{name} ({why})"))
+                    .collect();
+                tracing::info!("waits for a node that takes its token: {}", each.join(", "));
+                due = Instant::now() + SAY_EVERY;
+            }
+            sleep(ASK_EVERY).await;
+        }
     }
 }
 
-fn accept(token: &Token, name: &str, reply: Reply) -> Result<Authority, String> {
-    let authority = match reply {
+fn accept(token: &Token, name: &str, reply: Reply) -> Result<Granted, String> {
+    let granted = match reply {
         Reply::Refused(why) => return Err(format!("{name} refuses this node: {why}")),
-        Reply::Authority { pem } => Authority::from_pem(pem.as_bytes()).ok(),
+        Reply::Authority { pem } => {
+            let keys = KeyRing::from_pem(pem.as_bytes()).ok();
+            keys.filter(|keys| keys.knows(token.authority()))
+                .map(Granted::Key)
+        }
+        Reply::Certificate { pem, trusted } => {
+            let trusted: Vec<_> = trusted
+                .iter()
+                .flat_map(|pem| Anchor::from_pem(pem.as_bytes()))
+                .collect();
+            let is_named = trusted
+                .iter()
+                .any(|one| one.fingerprint() == token.authority());
+            let identity = Identity::from_pem(pem.as_bytes(), None).ok();
+            identity
+                .filter(|_| is_named)
+                .map(|identity| Granted::Certificate(identity, trusted))
+        }
         _ => None,
     };
-    let authority = authority.filter(|one| one.anchor().fingerprint() == token.authority());
-    authority.ok_or_else(|| format!("{name} has not sent the authority that the token names"))
+    granted.ok_or_else(|| format!("{name} has not sent the authority that the token names"))
 }
 
 /// Why none of these nodes will ever take the token. One that isn't started may still do so.

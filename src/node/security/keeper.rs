@@ -6,9 +6,9 @@ use std::time::Duration;
 use corelog_base::TimestampMs;
 use corelog_metrics::tallies::CERTIFICATE_EXPIRY;
 use corelog_peers::{MutualTls, Stage};
-use corelog_tls::authority::{Authority, Directory, Holder, Membership, Order};
+use corelog_tls::authority::{Directory, Holder, KeyRing, Membership, Order};
 use corelog_tls::{Identity, date, now};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
 use crate::config::Settings;
@@ -16,7 +16,7 @@ use crate::data_dir::blocking::on_disk;
 use crate::data_dir::member::Member;
 use crate::host::own_names::own_names;
 use crate::host::peer_address::PeerAddress;
-use crate::security::attendant::Attendant;
+use crate::security::messages::Step;
 
 /// The clock may jump, so the time of the renewal is not waited for in one piece.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
@@ -24,12 +24,20 @@ const LOOKS_PER_LIFETIME_MIN: u32 = 20;
 
 pub(super) struct Keeper {
     dir: Directory,
-    authority: Arc<Authority>,
-    attendant: Arc<Attendant>,
+    keys: KeyRing,
+    in_use: watch::Sender<InUse>,
     tls: MutualTls,
     order: Order,
     /// What the directory holds.
     stored: Identity,
+}
+
+/// What is stored, and counts for new connections.
+#[derive(Clone)]
+pub(super) struct InUse {
+    pub(super) keys: KeyRing,
+    /// Of the node's certificate.
+    pub(super) expires: TimestampMs,
 }
 
 /// Who the certificate of this data directory's node names.
@@ -76,16 +84,20 @@ fn show_expiry(certificate: &str, expires: TimestampMs) {
 }
 
 impl Keeper {
-    /// Keeps the stored certificate if it meets the order, and otherwise stores a new one. It blocks.
+    /// Keeps the stored certificate if it meets the order, and otherwise stores a new one. It blocks. `earlier` is
+    /// the TLS that the node has had as an applicant.
     ///
     /// # Errors
     /// What could not be written.
     pub(super) fn open(
         dir: Directory,
-        authority: Arc<Authority>,
+        keys: KeyRing,
         order: Order,
         stage: Stage,
+        earlier: Option<MutualTls>,
     ) -> Result<Self, String> {
+        dir.store_authority(&keys)?;
+        let authority = keys.signer();
         let is_good = |found: &Identity| {
             order.is_met_by(found, now())
                 && authority.anchor().holder(found.chain()) == order.holder
@@ -98,29 +110,53 @@ impl Keeper {
                 key.identity
             }
         };
-        let tls = MutualTls::new(authority.anchor(), &stored, stage);
-        let attendant = Arc::new(Attendant::new(Arc::clone(&authority)));
-        attendant.note_expiry(stored.certificate().not_after);
-        show_expiry("node", stored.certificate().not_after);
-        show_expiry("authority", authority.anchor().not_after());
-        let answering = Arc::clone(&attendant);
-        tls.attend(move |tls, from, request| answering.answer(tls, from, request));
-        Ok(Self {
+        let tls = earlier.unwrap_or_else(|| MutualTls::new(authority.anchor(), &stored, stage));
+        tls.trusted().replace(keys.anchors());
+        tls.renew(&stored);
+        let in_use = watch::Sender::new(InUse {
+            keys: keys.clone(),
+            expires: stored.certificate().not_after,
+        });
+        let keeper = Self {
             dir,
-            authority,
-            attendant,
+            keys,
+            in_use,
             tls,
             order,
             stored,
-        })
+        };
+        keeper.publish();
+        Ok(keeper)
     }
 
     pub(super) fn tls(&self) -> MutualTls {
         self.tls.clone()
     }
 
-    pub(super) fn attendant(&self) -> Arc<Attendant> {
-        Arc::clone(&self.attendant)
+    pub(super) fn in_use(&self) -> watch::Receiver<InUse> {
+        self.in_use.subscribe()
+    }
+
+    fn publish(&self) {
+        let (keys, expires) = (self.keys.clone(), self.stored.certificate().not_after);
+        show_expiry("node", expires);
+        show_expiry("authority", keys.signer().anchor().not_after());
+        self.in_use.send_replace(InUse { keys, expires });
+    }
+
+    /// The rename of `authority.key` takes the step. After a kill, the start makes the other files from that one.
+    ///
+    /// # Errors
+    /// The step is out of turn, or what could not be written. It may be repeated.
+    pub(super) async fn rotate(&mut self, step: &Step) -> Result<(), String> {
+        let (dir, keys) = (self.dir.clone(), step.apply(&self.keys)?);
+        self.keys = on_disk(move || dir.store_authority(&keys).map(|()| keys)).await?;
+        self.tls.trusted().replace(self.keys.anchors());
+        if self.keys.signer().anchor().holder(self.stored.chain()) != self.order.holder {
+            return self.issue().await;
+        }
+        self.publish();
+        Ok(())
     }
 
     /// The certificate says this from now on.
@@ -137,13 +173,11 @@ impl Keeper {
 
     /// Other nodes see the new certificate also if the disk is full or hangs. The listeners read it from the file.
     async fn issue(&mut self) -> Result<(), String> {
-        let key = self.authority.issue(&self.order, now())?;
+        let key = self.keys.signer().issue(&self.order, now())?;
         self.tls.renew(&key.identity);
         let dir = self.dir.clone();
         self.stored = on_disk(move || dir.store_node_key(&key).map(|()| key.identity)).await?;
-        self.attendant
-            .note_expiry(self.stored.certificate().not_after);
-        show_expiry("node", self.stored.certificate().not_after);
+        self.publish();
         Ok(())
     }
 

@@ -1,24 +1,29 @@
-//! `corelog security status` and `enable`: asks all nodes, and takes them through the stages together.
+//! The side of `corelog security`: manages tokens, asks all nodes, and takes them through the stages together.
 //!
 //! Only the nodes keep state, and each step may be repeated. So after an interruption the same command goes on.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corelog_base::entropy;
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
+use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, LEVEL_OF_SAFETY_RULES, LEVELS};
 use corelog_peers::Stage;
-use corelog_tls::Connector;
-use corelog_tls::authority::{Authority, client_config};
+use corelog_tls::authority::{Anchor, KeyRing, Token, client_config};
+use corelog_tls::{Connector, ExposeSecret};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::membership::query::ASK_EVERY;
 use crate::security::caller::send;
-use crate::security::messages::{Reply, Request, Status};
+use crate::security::messages::{ListedToken, Manage, Reply, Request, Status};
 use crate::security::setup::identity_of_a_tool;
 
 /// How long all nodes may take for one step.
 const STEP_MAX: Duration = Duration::from_secs(60);
+/// For one request. It outlasts an election.
+const MANAGE_MAX: Duration = Duration::from_secs(15);
+/// A token works without its record, and may be needed because the cluster is down.
+const RECORD_MAX: Duration = Duration::from_secs(5);
 
 /// Whoever has the authority's key, and talks to its nodes.
 pub struct Operator {
@@ -50,9 +55,10 @@ impl Operator {
     ///
     /// # Errors
     /// The library for cryptography has failed.
-    pub fn new(authority: &Authority, first: String) -> Result<Self, String> {
-        let identity = identity_of_a_tool(authority)?;
-        let config = client_config(authority.anchor().fingerprint(), Some(&identity));
+    pub fn new(keys: &KeyRing, first: String) -> Result<Self, String> {
+        let identity = identity_of_a_tool(keys.signer())?;
+        let trusted = keys.anchors().iter().map(Anchor::fingerprint).collect();
+        let config = client_config(trusted, Some(&identity));
         let connector = Connector::from_config(config);
         Ok(Self { connector, first })
     }
@@ -65,13 +71,62 @@ impl Operator {
         self.ask_all(Stage::Off).await
     }
 
+    /// Puts a new token on the list.
+    ///
+    /// # Errors
+    /// Here and for the other tokens' methods: the node is down, or lacks the feature level or the controller quorum.
+    pub async fn record_token(&self, token: &Token) -> Result<(), String> {
+        let token = token.text().expose_secret().to_owned();
+        let recording = self.manage(&self.first, Manage::RecordToken { token });
+        let recorded = timeout(RECORD_MAX, recording).await;
+        recorded
+            .map_err(|_| "the controller quorum doesn't answer")?
+            .map(drop)
+    }
+
+    /// The tokens that have not expired, by their ids.
+    pub async fn tokens(&self) -> Result<BTreeMap<String, ListedToken>, String> {
+        match self.manage(&self.first, Manage::ListTokens).await? {
+            Reply::Tokens(all) => Ok(all),
+            _ => Err(format!("the reply of {} is no list", self.first)),
+        }
+    }
+
+    /// `token` is an id, or the token itself.
+    pub async fn revoke_token(&self, token: String) -> Result<(), String> {
+        self.manage(&self.first, Manage::RevokeToken { token })
+            .await
+            .map(drop)
+    }
+
+    /// Repeats the request until the node of this name has done it.
+    pub(super) async fn manage(&self, name: &str, request: Manage) -> Result<Reply, String> {
+        let failed = |why| format!("ask the node at {name}: {why}");
+        let status = status(name, &self.connector, &Request::Status)
+            .await
+            .map_err(failed)?;
+        // A new cluster leaves the lowest level by itself.
+        if status.feature_level > *LEVELS.start() {
+            check_level(status.feature_level, LEVEL_OF_JOIN_TOKENS)?;
+        }
+        let (request, since) = (Request::Manage(request), Instant::now());
+        loop {
+            match send(name, &self.connector, &request).await {
+                Ok(Reply::Refused(why)) => return Err(failed(why)),
+                Ok(reply) => return Ok(reply),
+                Err(why) if since.elapsed() > MANAGE_MAX => return Err(failed(why.to_string())),
+                Err(_) => sleep(ASK_EVERY).await,
+            }
+        }
+    }
+
     /// Turns on TLS between all nodes. `done` hears of each step.
     ///
     /// # Errors
     /// What is in the way. The cluster works in whichever stage it is left.
     pub async fn enable(&self, mut done: impl FnMut(Enabled)) -> Result<(), String> {
         let reports = self.survey().await?;
-        check(&reports)?;
+        check(&reports, LEVEL_OF_SAFETY_RULES)?;
         let statuses = reports.iter().flat_map(|report| &report.status);
         let members: Vec<&Status> = statuses.filter(|status| status.node.is_some()).collect();
         // Once a member dials with TLS, this step was done. The operator may have deleted the ACLs since.
@@ -174,16 +229,21 @@ async fn status(name: &str, connector: &Connector, request: &Request) -> Result<
     }
 }
 
+fn check_level(level: u16, needed: u16) -> Result<(), String> {
+    match level >= needed {
+        true => Ok(()),
+        false => Err(format!(
+            "this needs feature level {needed}, and the cluster has feature level {level}: run `corelog cluster upgrade \
+             finalize` first"
+        )),
+    }
+}
+
 /// Nothing is changed unless all nodes are there with their certificates.
-fn check(reports: &[NodeReport]) -> Result<(), String> {
+pub(super) fn check(reports: &[NodeReport], level_min: u16) -> Result<(), String> {
     let statuses = reports.iter().flat_map(|report| &report.status);
     let level = statuses.map(|status| status.feature_level).max();
-    if let Some(level @ ..LEVEL_OF_SAFETY_RULES) = level {
-        return Err(format!(
-            "this needs feature level {LEVEL_OF_SAFETY_RULES}, and the cluster has feature level {level}: run \
-             `corelog cluster upgrade finalize` first"
-        ));
-    }
+    level.map_or(Ok(()), |level| check_level(level, level_min))?;
     match lagging(reports, Stage::Off) {
         Some(why) => Err(format!(
             "nothing was changed, because each node must run and have its certificate: {why}"
@@ -229,9 +289,9 @@ mod tests {
 
     #[test]
     fn nothing_starts_before_the_upgrade_is_finalized() {
-        let why = check(&[report(Stage::Off, 2, 4)]).unwrap_err();
+        let why = check(&[report(Stage::Off, 2, 4)], 5).unwrap_err();
         assert!(why.contains("cluster upgrade finalize"), "{why}");
-        assert_eq!(check(&[report(Stage::Off, 2, 5)]), Ok(()));
+        assert_eq!(check(&[report(Stage::Off, 2, 5)], 5), Ok(()));
     }
 
     #[test]

@@ -4,25 +4,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_peers::{MutualTls, Stage};
-use corelog_tls::authority::{Authority, Directory, Holder, Order};
+use corelog_tls::authority::{Authority, Directory, Holder, KeyRing, Order};
 use corelog_tls::{Identity, now};
 
 use crate::config::Settings;
+use crate::data_dir::member::Member;
 use crate::security::keeper::order;
-use crate::security::owner::as_owner_of;
 
 const TOOL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
-/// Makes an authority, a certificate for this machine, and the first administrator's password. The files belong to
-/// the directory's owner, also if root makes them.
+/// Makes an authority, a certificate for this machine, and the first administrator's password.
 ///
 /// # Errors
 /// The directory has an authority already, or what could not be written.
-pub fn init(dir: &Directory) -> Result<Authority, String> {
-    as_owner_of(dir.path(), || create(dir))
-}
-
-fn create(dir: &Directory) -> Result<Authority, String> {
+pub fn init(dir: &Directory) -> Result<(), String> {
     let is_new = || match dir.has_authority() {
         true => Err(format!(
             "{} has an authority already, and nothing was changed. `corelog security status` shows it. For another \
@@ -36,16 +31,15 @@ fn create(dir: &Directory) -> Result<Authority, String> {
     let _lock = dir.lock()?;
     is_new()?;
     dir.create_admin()?;
-    let authority = Authority::generate(now())?;
-    dir.store_authority(&authority)?;
+    let keys = KeyRing::from(Authority::generate(now())?);
+    dir.store_authority(&keys)?;
     let order = order(&Settings::default(), Holder::Blank, None);
-    dir.store_node_key(&authority.issue(&order, now())?)?;
-    Ok(authority)
+    dir.store_node_key(&keys.signer().issue(&order, now())?)
 }
 
 /// # Errors
 /// The directory lacks the authority's key, or it can't be read.
-pub fn authority(dir: &Directory) -> Result<Authority, String> {
+pub fn authority(dir: &Directory) -> Result<KeyRing, String> {
     dir.authority()?.ok_or_else(|| {
         format!(
             "{} lacks the authority's key: run this on a node of the cluster, and name its security directory with \
@@ -55,10 +49,22 @@ pub fn authority(dir: &Directory) -> Result<Authority, String> {
     })
 }
 
+/// The feature level that the node of these settings has noted; 0 before its first start. No version that lacks the level
+/// starts there any more. `folder` is the node's working directory.
+///
+/// # Errors
+/// Its data directory can't be read.
+pub fn stored_level(settings: &Settings, folder: &Path) -> Result<u16, String> {
+    let data = folder.join(&settings.data);
+    let member =
+        Member::peek(&data).map_err(|why| format!("member.json in {} {why}", data.display()))?;
+    Ok(member.map_or(0, |member| member.level))
+}
+
 /// By which a command talks to nodes. The key is never written down.
 pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, String> {
     let order = Order {
-        holder: Holder::Blank,
+        holder: Holder::Operator,
         hosts: Vec::new(),
         lifetime: TOOL_LIFETIME,
     };
@@ -72,9 +78,11 @@ pub(super) fn identity_of_a_tool(authority: &Authority) -> Result<Identity, Stri
 /// The authority can't be read.
 pub(crate) fn tls_of_a_tool(data: &Path, stage: Stage) -> Result<Option<MutualTls>, String> {
     let dir = Directory::of_variable_or(data).filter(|_| stage >= Stage::Dial);
-    let Some(authority) = dir.map(|dir| dir.authority()).transpose()?.flatten() else {
+    let Some(keys) = dir.map(|dir| dir.authority()).transpose()?.flatten() else {
         return Ok(None);
     };
-    let identity = identity_of_a_tool(&authority)?;
-    Ok(Some(MutualTls::new(authority.anchor(), &identity, stage)))
+    let identity = identity_of_a_tool(keys.signer())?;
+    let tls = MutualTls::new(keys.signer().anchor(), &identity, stage);
+    tls.trusted().replace(keys.anchors());
+    Ok(Some(tls))
 }

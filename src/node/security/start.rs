@@ -1,13 +1,18 @@
 //! Security at a node's start: the authority, then a certificate, and another one once the node knows its place.
+//!
+//! A machine that joins a running cluster gets the authority only once it knows its place. Until then it has a short
+//! certificate, in memory. After a kill at any point, it shows its token again.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use corelog_peers::{Directories, Stage};
+use corelog_broker::Broker;
+use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
+use corelog_peers::{Directories, MutualTls, Stage};
 use corelog_rt::Runtime;
-use corelog_tls::authority::{Authority, Directory, Holder, NodeAddress, Token};
-use tokio::sync::{Mutex, watch};
+use corelog_tls::authority::{Directory, Holder, KeyRing, NodeAddress, Order, Token};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::config::Settings;
@@ -19,22 +24,35 @@ use crate::data_dir::member::{Member, MemberList};
 use crate::host::peer_address::PeerAddress;
 use crate::security::anonymous::AnonymousAcls;
 use crate::security::attendant::{Attendant, Cluster};
-use crate::security::enrolment::enrol;
+use crate::security::auditor::Auditor;
+use crate::security::enrolment::{Enrolment, Granted};
+use crate::security::entries::Entries;
 use crate::security::keeper::{Keeper, holder, order};
+use crate::security::ledger::Ledger;
 
 /// A node may have been removed because its disk hangs. It ends all the same.
 const DELETE_MAX: Duration = Duration::from_secs(5);
 
-/// Of a node that has a certificate.
-pub(crate) struct Security {
+/// Of a node that has a certificate, and looks for its place.
+pub(crate) struct Starting {
     dir: Directory,
-    keeper: Arc<Mutex<Keeper>>,
-    attendant: Arc<Attendant>,
+    standing: Standing,
 }
+
+enum Standing {
+    HasKey(Arc<Attendant>),
+    Applicant(Enrolment, MutualTls),
+}
+
+/// Of a member.
+pub(crate) struct Security(Arc<Attendant>);
+
+/// What core 0 does for the attendant.
+pub(crate) struct SecurityTasks(AnonymousAcls, Entries);
 
 /// How a node comes by the authority.
 pub(crate) enum Source {
-    Stored(Box<Authority>),
+    Stored(KeyRing),
     Token(Token),
 }
 
@@ -47,12 +65,12 @@ pub(crate) fn source(settings: &Settings, dir: &Directory) -> Result<Source, Str
     let token = settings.security.token();
     match dir.authority()? {
         // The token has done its work. It may have expired since, and its file may be gone.
-        Some(authority) => match token {
-            Ok(Some(token)) if token.authority() != authority.anchor().fingerprint() => Err(format!(
+        Some(keys) => match token {
+            Ok(Some(token)) if !keys.knows(token.authority()) => Err(format!(
                 "the token is for another authority than the one in {shown}: leave out the token, or name an \
                  empty --security-dir DIR"
             )),
-            _ => Ok(Source::Stored(Box::new(authority))),
+            _ => Ok(Source::Stored(keys)),
         },
         None => token?.map(Source::Token).ok_or_else(|| {
             format!(
@@ -71,7 +89,7 @@ pub(crate) async fn start(
     rt: &Runtime,
     settings: &mut Settings,
     past: &mut DirState,
-) -> Result<Option<Security>, String> {
+) -> Result<Option<Starting>, String> {
     let Some(dir) = settings.security_dir() else {
         // An earlier start with a certificate has come to no cluster, so nobody counts on its stage.
         if let DirState::Blank(member) = past {
@@ -90,29 +108,62 @@ pub(crate) async fn start(
             (member, holder)
         }
     };
-    let authority = match source {
-        Source::Stored(authority) => *authority,
-        Source::Token(token) => enrol(&token, &others(settings, member)).await?,
+    let order = order(settings, holder, None);
+    let standing = match source {
+        Source::Stored(keys) => Standing::HasKey(attend(settings, &dir, keys, order, None).await?),
+        Source::Token(token) => {
+            let at = dir.clone();
+            let enrolment = Enrolment {
+                token,
+                secret: on_disk(move || at.join_secret()).await?,
+                incarnation: member.incarnation,
+                names: others(settings, member),
+            };
+            match enrolment.apply().await? {
+                Granted::Key(keys) => {
+                    Standing::HasKey(attend(settings, &dir, keys, order, None).await?)
+                }
+                Granted::Certificate(identity, trusted) => {
+                    let tls = MutualTls::new(&trusted[0], &identity, stage);
+                    tls.trusted().replace(trusted);
+                    Standing::Applicant(enrolment, tls)
+                }
+            }
+        }
     };
-    let (at, order) = (dir.clone(), order(settings, holder, None));
-    let keeper = on_disk(move || {
-        at.store_authority(&authority)?;
-        Keeper::open(at, Arc::new(authority), order, stage)
-    });
-    let keeper = keeper.await?;
     if member.tls != stage {
         member.tls = stage;
         member.save(rt, &settings.data).await?;
     }
-    settings.start_security(Some((dir.clone(), keeper.tls())));
-    let attendant = keeper.attendant();
-    let keeper = Arc::new(Mutex::new(keeper));
-    tokio::spawn(Keeper::renew(Arc::clone(&keeper)));
-    Ok(Some(Security {
-        dir,
-        keeper,
-        attendant,
-    }))
+    let tls = match &standing {
+        Standing::HasKey(attendant) => attendant.tls(),
+        Standing::Applicant(_, tls) => tls.clone(),
+    };
+    settings.start_security(Some((dir.clone(), tls)));
+    Ok(Some(Starting { dir, standing }))
+}
+
+/// Stores the authority and a certificate, and answers requests from then on.
+async fn attend(
+    settings: &Settings,
+    dir: &Directory,
+    keys: KeyRing,
+    order: Order,
+    earlier: Option<MutualTls>,
+) -> Result<Arc<Attendant>, String> {
+    let (dir, stage) = (dir.clone(), settings.stage_at_start());
+    let open = move || {
+        (
+            Keeper::open(dir.clone(), keys, order, stage, earlier),
+            Ledger::open(dir),
+        )
+    };
+    let (keeper, ledger) = on_disk(open).await;
+    Ok(Attendant::start(
+        keeper?,
+        ledger?,
+        Auditor::new(settings.clone()),
+    ))
 }
 
 /// The nodes that may take the token.
@@ -127,19 +178,38 @@ fn others(settings: &Settings, member: &Member) -> Vec<String> {
     names
 }
 
-impl Security {
+impl Starting {
+    /// Renews an applicant's certificate. It only ends if the token is refused.
+    pub(crate) async fn until_refused<O>(&self) -> Result<O, String> {
+        match &self.standing {
+            Standing::Applicant(enrolment, tls) => Err(enrolment.renew(tls).await),
+            Standing::HasKey(_) => std::future::pending().await,
+        }
+    }
+
     /// The node is a member now, and knows its names. No core runs yet.
     ///
     /// # Errors
-    /// The certificate could not be written.
+    /// The token is refused, or the certificate could not be written.
     pub(crate) async fn certify(
-        &self,
+        self,
         settings: &Settings,
         member: &Member,
         own: Option<&PeerAddress>,
-    ) -> Result<(), String> {
+    ) -> Result<Security, String> {
         let order = order(settings, holder(member), own);
-        self.keeper.lock().await.reorder(order).await?;
+        let attendant = match self.standing {
+            Standing::HasKey(attendant) => attendant.reorder(order).await.map(|()| attendant)?,
+            Standing::Applicant(enrolment, tls) => {
+                let enrolment = Enrolment {
+                    incarnation: member.incarnation,
+                    names: others(settings, member),
+                    ..enrolment
+                };
+                let keys = enrolment.fetch_key().await?;
+                attend(settings, &self.dir, keys, order, Some(tls)).await?
+            }
+        };
         let first = settings.listeners()?.into_iter().next();
         let has_tls = |name| settings.protocol_of(ListenerKind::Kafka, name).has_tls();
         let address = NodeAddress {
@@ -153,26 +223,39 @@ impl Security {
                 "commands on this machine have to be told where this node listens: {why}"
             );
         }
-        Ok(())
+        Ok(Security(attendant))
     }
+}
 
+impl Security {
     /// From now on, the commands are told of the cluster. Core 0 is to run what this gives.
     pub(crate) fn enter(
         &self,
         (identity, member): (Identity, &Member),
         (member_list, directories): (&watch::Receiver<MemberList>, &Directories),
         door: &corelog_front::Options,
-    ) -> AnonymousAcls {
+    ) -> SecurityTasks {
         let anonymous = AnonymousAcls::new();
-        self.attendant.enter(Cluster {
+        // A node that has just joined has not stored the cluster's level yet.
+        let has_joined = member.replaces || !member.learners.is_empty();
+        let is_behind = has_joined || member.level >= LEVEL_OF_JOIN_TOKENS;
+        let cluster = Cluster {
             node: identity.node,
             stored_level: member.level,
+            behind_since: is_behind.then(Instant::now),
             member_list: member_list.clone(),
             directories: directories.clone(),
-            enforces_acls: door.access.is_enforced(),
+            access: door.access.clone(),
             anonymous: anonymous.clone(),
-        });
-        anonymous
+        };
+        SecurityTasks(anonymous, self.0.enter(cluster))
+    }
+}
+
+impl SecurityTasks {
+    pub(crate) fn run_on_core(&self, broker: &Broker) {
+        self.0.run_on_core(broker);
+        self.1.run_on_core(broker);
     }
 }
 

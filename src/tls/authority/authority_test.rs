@@ -35,7 +35,13 @@ fn only_a_valid_certificate_of_this_authority_makes_a_node() {
         let key = by.issue(&order(holder), at).unwrap();
         ours.anchor().holder(key.identity.chain())
     };
-    for issued in [Holder::Other, Holder::Blank, MEMBER] {
+    for issued in [
+        Holder::Other,
+        Holder::Blank,
+        Holder::Applicant,
+        Holder::Operator,
+        MEMBER,
+    ] {
         assert_eq!(holder(&ours, issued, now()), issued);
         assert_eq!(holder(&theirs, issued, now()), Holder::Other);
         assert_eq!(holder(&ours, issued, after(-1010)), Holder::Other);
@@ -72,7 +78,7 @@ fn a_token_works_on_every_node_until_it_expires() {
     let first = Authority::generate(now()).unwrap();
     let second = Authority::from_pem(first.pem().expose_secret().as_bytes()).unwrap();
     let expires = after(60);
-    let text = first.token(expires).text();
+    let text = first.token(expires, None).text();
     let token: Token = format!("{}\n", text.expose_secret()).parse().unwrap();
     assert_eq!(second.check(&token, now()), Ok(()));
     let late = second.check(&token, expires);
@@ -85,7 +91,7 @@ fn a_token_works_on_every_node_until_it_expires() {
 #[test]
 fn no_altered_token_is_accepted() {
     let authority = Authority::generate(now()).unwrap();
-    let text = authority.token(after(60)).text();
+    let text = authority.token(after(60), 2.try_into().ok()).text();
     let text = text.expose_secret();
     for at in 0..text.len() {
         let other = if &text[at..=at] == "A" { "B" } else { "A" };
@@ -96,7 +102,7 @@ fn no_altered_token_is_accepted() {
     }
     // The fingerprint is public, and the checksum needs no key.
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"a guess");
-    let made_up = Token::sign(&key, authority.anchor().fingerprint(), after(60));
+    let made_up = Token::sign(&key, authority.anchor().fingerprint(), after(60), None);
     let made_up = made_up.text().expose_secret().parse().unwrap();
     assert_eq!(authority.check(&made_up, now()), Err(TokenRefusal::Altered));
 }
@@ -117,8 +123,8 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
     assert!(properties.contains(&format!("password=\"{}\";", password.trim())));
     assert!(properties.contains("z\\u00fcrich/authority.pem\n"));
     let authority = Authority::generate(now()).unwrap();
-    dir.store_authority(&authority).unwrap();
     let key = authority.issue(&order(MEMBER), now()).unwrap();
+    dir.store_authority(&authority.into()).unwrap();
     dir.store_node_key(&key).unwrap();
     for path in [
         dir.authority_key(),
@@ -129,7 +135,7 @@ fn secrets_are_for_the_owner_and_are_never_replaced() {
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o077, 0, "{path:?}");
     }
-    let anchor = Anchor::read(&dir).unwrap();
+    let anchor = Anchor::from_pem(&fs::read(dir.authority_certificate()).unwrap()).unwrap();
     assert_eq!(anchor.holder(dir.node_key().unwrap().chain()), MEMBER);
     fs::write(dir.client_properties(), "mine").unwrap();
     assert!(dir.create_admin().unwrap_err().contains("exists already"));
@@ -151,5 +157,50 @@ fn a_corrupt_authority_is_an_error_and_not_a_missing_one() {
         fs::write(dir.authority_key(), text).unwrap();
         let why = dir.authority().map(drop).unwrap_err();
         assert!(why.contains(says), "{why}");
+    }
+}
+
+#[test]
+fn nodes_that_are_one_step_apart_trust_each_other_and_no_step_is_skipped() {
+    let stored = |keys: Result<KeyRing, String>| {
+        KeyRing::from_pem(keys.unwrap().pem().expose_secret().as_bytes()).unwrap()
+    };
+    let first = KeyRing::from(Authority::generate(now()).unwrap());
+    let successor = || first.signer().successor(now()).unwrap();
+    let added = stored(first.add(successor()));
+    let new = added.next().unwrap().anchor().fingerprint().to_string();
+    let reissued = stored(stored(added.add(successor())).reissue(&new));
+    let dropped = stored(reissued.drop_old(&new));
+    assert!(first.reissue(&new).is_err() && added.drop_old(&new).is_err());
+    assert!(reissued.add(successor()).is_err());
+    assert!(dropped.knows(first.signer().anchor().fingerprint()));
+    let steps = [&first, &added, &reissued, &dropped];
+    let trusts = steps.map(|keys| {
+        let trusted = TrustList::of(keys.signer().anchor());
+        trusted.replace(keys.anchors());
+        steps.map(|other| {
+            let key = other.signer().issue(&order(MEMBER), now()).unwrap();
+            u8::from(trusted.holder(key.identity.chain()) == MEMBER)
+        })
+    });
+    assert_eq!(trusts, [[1, 1, 0, 0], [1; 4], [1; 4], [0, 0, 1, 1]]);
+}
+
+#[test]
+fn a_move_reads_all_files_first_and_leaves_those_of_an_operator() {
+    let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let dir = Directory::at(from.path());
+    let keys = KeyRing::from(Authority::generate(now()).unwrap());
+    dir.store_authority(&keys).unwrap();
+    let (own, unreadable) = (dir.client_properties(), dir.node_address());
+    fs::write(&own, "mine").unwrap();
+    fs::create_dir(&unreadable).unwrap();
+    assert!(dir.move_files(to.path()).is_err());
+    assert_eq!(fs::read_dir(to.path()).unwrap().count(), 0);
+    fs::remove_dir(unreadable).unwrap();
+    for _ in 0..2 {
+        dir.move_files(to.path()).unwrap();
+        assert!(!own.is_symlink() && from.path().join("authority.key").is_symlink());
+        assert_eq!(fs::read_to_string(dir.client_properties()).unwrap(), "mine");
     }
 }

@@ -2,27 +2,32 @@
 //!
 //! | file | mode | holds |
 //! |---|---|---|
-//! | `authority.key` | 0600 | the authority's key and certificate |
-//! | `authority.pem` | 0644 | that certificate alone: the trust store of clients |
+//! | `authority.key` | 0600 | the authority's key and certificate; see `key_ring.rs` |
+//! | `authority.pem` | 0644 | the certificates alone: the trust store of clients |
 //! | `node.pem` | 0600 | this node's key, its certificate, and the authority's |
 //! | `admin.password`, `client.properties` | 0600 | the first administrator; only where `corelog security init` has run |
 //! | `node.address` | 0644 | where this node listened last, for the commands |
+//! | `tokens.json` | 0600 | the uses and revocations of join tokens that this node knows of |
+//! | `join.secret` | 0600 | only while the node joins: by it, all its attempts count as one use of the token |
 //! | `LOCK` | 0600 | nothing: the node that uses the directory holds it by `flock` |
 //!
 //! Each file is replaced by one rename. `authority.key` decides whether the directory is set up: the administrator's
 //! files are written before it, and a start makes the others from it. So a kill at any point leaves either a directory
 //! that the same command sets up, or one that a start completes.
+//!
+//! If the directory has a link `state`, all files are in the folder that it leads to. So root can own `/etc/corelog`.
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use corelog_base::fill_with_entropy;
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
 use super::anchor::Anchor;
-use super::issuer::{Authority, NodeKey};
+use super::issuer::NodeKey;
+use super::key_ring::KeyRing;
 use crate::Identity;
 
 /// The name of the first administrator.
@@ -34,6 +39,9 @@ const PUBLIC: u32 = 0o644;
 /// refuses to start instead of starting without them.
 const DIRECTORY_MODE: u32 = 0o755;
 const PASSWORD_BYTES: usize = 16;
+const STATE_LINK: &str = "state";
+const TOKENS: &str = "tokens.json";
+const JOIN_SECRET: &str = "join.secret";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Directory(PathBuf);
@@ -87,28 +95,114 @@ impl Directory {
         &self.0
     }
 
+    /// The folder in which the files are written.
+    pub fn files(&self) -> PathBuf {
+        let linked = self.0.join(STATE_LINK).read_link();
+        linked.map_or_else(|_| self.0.clone(), |to| self.0.join(to))
+    }
+
+    /// Moves the files into the folder `to`, and leaves a link in the place of each. They count there from when the link
+    /// `state` exists. It may be repeated after a kill.
+    ///
+    /// # Errors
+    /// A node uses the directory, `to` has another authority, or what could not be read or written.
+    pub fn move_files(&self, to: &Path) -> Result<(), String> {
+        let (_lock, target) = (self.lock()?, Self::at(to));
+        let files = |dir: &Self| {
+            [
+                (dir.authority_key(), PRIVATE),
+                (dir.authority_certificate(), PUBLIC),
+                (dir.node_key_store(), PRIVATE),
+                (dir.admin_password(), PRIVATE),
+                (dir.client_properties(), PRIVATE),
+                (dir.node_address(), PUBLIC),
+                (dir.files().join(TOKENS), PRIVATE),
+            ]
+        };
+        if self.files() == self.0 {
+            let theirs = target
+                .authority()?
+                .map(|keys| keys.signer().anchor().fingerprint());
+            let ours = self.authority()?;
+            if theirs.is_some_and(|theirs| !ours.is_some_and(|ours| ours.knows(theirs))) {
+                return Err(format!(
+                    "{} has another authority: move it away first",
+                    to.display()
+                ));
+            }
+            // All is read first, so a file that can't be read leaves no second copy of a key.
+            let (mut links, mut copies) = (Vec::new(), Vec::new());
+            for ((old, mode), (new, _)) in files(self).into_iter().zip(files(&target)) {
+                // An operator's link stays one, because its file may be renewed by another program.
+                if let Ok(linked) = old.read_link() {
+                    links.push((new, self.0.join(linked)));
+                } else if self.is_operators(&old) {
+                    links.push((new, old));
+                } else if let Some(bytes) = self.read(&old)? {
+                    copies.push((new, bytes, mode));
+                }
+            }
+            for (new, file) in links {
+                let linked = std::path::absolute(&file);
+                target.link(&new, &linked.map_err(|e| self.failed("find", &file, &e))?)?;
+            }
+            for (new, bytes, mode) in copies {
+                target.write(&new, bytes.expose_secret(), mode)?;
+            }
+            self.link(&self.0.join(STATE_LINK), to)?;
+        }
+        for name in files(self).iter().filter_map(|(path, _)| path.file_name()) {
+            let old = self.0.join(name);
+            let stays = self.files().join(name).is_symlink() && !old.is_symlink();
+            if !stays {
+                self.link(&old, &Path::new(STATE_LINK).join(name))?;
+            }
+        }
+        self.delete(&self.0.join("LOCK"))
+    }
+
+    /// Whether this is a login that [`Directory::create_admin`] has not left so. It keeps its place, owner and mode.
+    fn is_operators(&self, path: &Path) -> bool {
+        let (Ok(file), Ok(folder)) = (path.metadata(), self.0.metadata()) else {
+            return false;
+        };
+        let password = self.admin_password();
+        let is_ours =
+            password.exists() && file.uid() == folder.uid() && file.mode() & 0o777 == PRIVATE;
+        !is_ours && (path == password || path == self.client_properties())
+    }
+
+    /// Durable when it returns.
+    fn link(&self, path: &Path, to: &Path) -> Result<(), String> {
+        let new = path.with_added_extension("new");
+        self.delete(&new)?;
+        let linked = symlink(to, &new).and_then(|()| fs::rename(&new, path));
+        let synced = linked.and_then(|()| File::open(&self.0)?.sync_all());
+        synced.map_err(|e| self.failed("link", path, &e))
+    }
+
     pub fn authority_certificate(&self) -> PathBuf {
-        self.0.join("authority.pem")
+        self.files().join("authority.pem")
     }
 
     pub fn authority_key(&self) -> PathBuf {
-        self.0.join("authority.key")
+        self.files().join("authority.key")
     }
 
     pub fn node_key_store(&self) -> PathBuf {
-        self.0.join("node.pem")
+        self.files().join("node.pem")
     }
 
     pub fn admin_password(&self) -> PathBuf {
-        self.0.join("admin.password")
+        self.files().join("admin.password")
     }
 
     pub fn client_properties(&self) -> PathBuf {
-        self.0.join("client.properties")
+        self.files().join("client.properties")
     }
 
     pub fn node_address(&self) -> PathBuf {
-        self.0.join("node.address")
+        self.files().join("node.address")
     }
 
     /// Also true for a node that was removed: it has only the certificate.
@@ -124,7 +218,7 @@ impl Directory {
         let mut builder = DirBuilder::new();
         let made = builder.recursive(true).mode(DIRECTORY_MODE).create(&self.0);
         made.map_err(|e| self.failed("create", &self.0, &e))?;
-        let path = self.0.join("LOCK");
+        let path = self.files().join("LOCK");
         let mut options = File::options();
         let file = options.create(true).write(true).mode(PRIVATE).open(&path);
         let file = file.map_err(|e| self.failed("open", &path, &e))?;
@@ -142,7 +236,7 @@ impl Directory {
     ///
     /// # Errors
     /// The file can't be read, or is corrupt.
-    pub fn authority(&self) -> Result<Option<Authority>, String> {
+    pub fn authority(&self) -> Result<Option<KeyRing>, String> {
         let path = self.authority_key();
         let corrupt = |why| {
             format!(
@@ -150,7 +244,7 @@ impl Directory {
                 path.display()
             )
         };
-        let parse = |pem: SecretSlice<u8>| Authority::from_pem(pem.expose_secret());
+        let parse = |pem: SecretSlice<u8>| KeyRing::from_pem(pem.expose_secret());
         self.read(&path)?.map(parse).transpose().map_err(corrupt)
     }
 
@@ -158,13 +252,41 @@ impl Directory {
     ///
     /// # Errors
     /// What could not be written.
-    pub fn store_authority(&self, authority: &Authority) -> Result<(), String> {
-        if !self.authority_key().exists() {
-            let pem = authority.pem();
+    pub fn store_authority(&self, keys: &KeyRing) -> Result<(), String> {
+        // The file may be a read-only mount, and spell the same keys in another way.
+        let (pem, stored) = (keys.pem(), self.authority()?.map(|stored| stored.pem()));
+        if stored.is_none_or(|stored| stored.expose_secret() != pem.expose_secret()) {
             self.write(&self.authority_key(), pem.expose_secret(), PRIVATE)?;
         }
-        let pem = authority.anchor().pem();
-        self.write(&self.authority_certificate(), &pem, PUBLIC)
+        let pem: String = keys.anchors().iter().map(Anchor::pem).collect();
+        self.write(&self.authority_certificate(), &pem, PUBLIC)?;
+        self.delete(&self.files().join(JOIN_SECRET))
+    }
+
+    /// It is drawn at the first call, and deleted once the authority's key is stored.
+    ///
+    /// # Errors
+    /// What could not be read or written.
+    pub fn join_secret(&self) -> Result<SecretString, String> {
+        let path = self.files().join(JOIN_SECRET);
+        let secret = stored_or_drawn(self.read(&path)?.as_ref());
+        self.write(&path, secret.expose_secret(), PRIVATE)?;
+        Ok(secret)
+    }
+
+    /// What [`Directory::store_tokens`] has written, if anything.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn tokens(&self) -> Result<Option<Vec<u8>>, String> {
+        let stored = self.read(&self.files().join(TOKENS))?;
+        Ok(stored.map(|json| json.expose_secret().to_vec()))
+    }
+
+    /// # Errors
+    /// What could not be written.
+    pub fn store_tokens(&self, json: &str) -> Result<(), String> {
+        self.write(&self.files().join(TOKENS), json, PRIVATE)
     }
 
     /// None if there is none that can be used; then the node issues another one.
@@ -184,14 +306,8 @@ impl Directory {
     /// # Errors
     /// What could not be deleted.
     pub fn delete_keys(&self) -> Result<(), String> {
-        for path in [self.authority_key(), self.node_key_store()] {
-            match fs::remove_file(&path) {
-                Err(e) if e.kind() != ErrorKind::NotFound => {
-                    return Err(self.failed("delete", &path, &e));
-                }
-                _ => {}
-            }
-        }
+        self.delete(&self.authority_key())?;
+        self.delete(&self.node_key_store())?;
         self.sync().map_err(|e| self.failed("flush", &self.0, &e))
     }
 
@@ -202,14 +318,7 @@ impl Directory {
     /// What could not be written, or another `client.properties` is in the way.
     pub fn create_admin(&self) -> Result<(), String> {
         let stored = self.read(&self.admin_password())?;
-        let password: SecretString = match &stored {
-            Some(text) => String::from_utf8_lossy(text.expose_secret()).trim().into(),
-            None => {
-                let mut bytes = [0; PASSWORD_BYTES];
-                fill_with_entropy(&mut bytes);
-                bytes.map(|byte| format!("{byte:02x}")).concat().into()
-            }
-        };
+        let password = stored_or_drawn(stored.as_ref());
         let properties = self.admin_properties(&password)?;
         let (path, properties) = (self.client_properties(), properties.expose_secret());
         let found = self.read(&path)?;
@@ -282,9 +391,9 @@ impl Directory {
     }
 
     /// Writes nothing if the file has this text already, so a start needs no free space.
-    fn write(&self, path: &Path, text: &str, mode: u32) -> Result<(), String> {
+    fn write(&self, path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result<(), String> {
         let found = self.read(path).ok().flatten();
-        if found.is_some_and(|found| found.expose_secret() == text.as_bytes()) {
+        if found.is_some_and(|found| found.expose_secret() == text.as_ref()) {
             return Ok(());
         }
         let new = path.with_added_extension("new");
@@ -295,7 +404,7 @@ impl Directory {
             let mut file = options.create_new(true).write(true).mode(mode).open(&new)?;
             // The umask of a service would hide the public files from clients.
             file.set_permissions(Permissions::from_mode(mode))?;
-            file.write_all(text.as_bytes())?;
+            file.write_all(text.as_ref())?;
             file.sync_all()?;
             fs::rename(&new, path)?;
             self.sync()
@@ -303,12 +412,19 @@ impl Directory {
         replace().map_err(|e| self.failed("write", path, &e))
     }
 
+    fn delete(&self, path: &Path) -> Result<(), String> {
+        match fs::remove_file(path) {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(self.failed("delete", path, &e)),
+            _ => Ok(()),
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
+        File::open(self.files())?.sync_all()
     }
 
     fn failed(&self, verb: &str, path: &Path, error: &io::Error) -> String {
-        let dir = self.0.display();
+        let dir = self.files().display().to_string();
         let remedy = match error.kind() {
             ErrorKind::PermissionDenied => format!(
                 ". {dir} must belong to the user that runs the node and its commands, as after `chown -R USER {dir}`"
@@ -323,14 +439,13 @@ impl Directory {
     }
 }
 
-impl Anchor {
-    /// # Errors
-    /// The directory's `authority.pem` can't be read.
-    pub fn read(dir: &Directory) -> Result<Self, String> {
-        let path = dir.authority_certificate();
-        let pem = fs::read(&path).map_err(|e| dir.failed("read", &path, &e))?;
-        Self::from_pem(&pem).map_err(|why| format!("{} {why}", path.display()))
+fn stored_or_drawn(stored: Option<&SecretSlice<u8>>) -> SecretString {
+    if let Some(text) = stored {
+        return String::from_utf8_lossy(text.expose_secret()).trim().into();
     }
+    let mut bytes = [0; PASSWORD_BYTES];
+    fill_with_entropy(&mut bytes);
+    bytes.map(|byte| format!("{byte:02x}")).concat().into()
 }
 
 /// As a value of Java's properties, which are read as Latin-1.

@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `urn:corelog:node` | a node that is no member yet |
 //! | `urn:corelog:node:NODE:REPLICA:INCARNATION` | a member; the incarnation has 16 hex digits |
+//! | `urn:corelog:node:applicant` | a machine that has shown a token, and lacks the authority's key |
+//! | `urn:corelog:node:operator` | a command that has the authority's key. `urn:corelog:node` follows, for earlier versions |
 
 use corelog_base::NodeId;
 
@@ -22,6 +24,10 @@ pub enum Holder {
     /// A node that is no member yet. It may ask for its cluster, and gets no records.
     Blank,
     Member(Membership),
+    /// As `Blank`, but it lacks the authority's key. So it may not send what `corelog security` sends.
+    Applicant,
+    /// `corelog security`. Its key is never stored, so it proves that its holder has read the authority's key.
+    Operator,
 }
 
 /// A node's place in its cluster.
@@ -47,6 +53,8 @@ impl Holder {
         let rest = uri.strip_prefix(URN)?;
         match rest.split(':').collect::<Vec<_>>()[..] {
             [""] => Some(Self::Blank),
+            ["", "applicant"] => Some(Self::Applicant),
+            ["", "operator"] => Some(Self::Operator),
             ["", node, replica, incarnation] => Some(Self::Member(Membership {
                 node: NodeId(node.parse().ok()?),
                 replica: replica.parse().ok()?,
@@ -56,15 +64,17 @@ impl Holder {
         }
     }
 
-    pub(super) fn uri(self) -> Option<String> {
+    pub(super) fn uris(self) -> Vec<String> {
         match self {
-            Self::Other => None,
-            Self::Blank => Some(URN.to_owned()),
+            Self::Other => Vec::new(),
+            Self::Blank => vec![URN.to_owned()],
+            Self::Applicant => vec![format!("{URN}:applicant")],
+            Self::Operator => vec![format!("{URN}:operator"), URN.to_owned()],
             Self::Member(Membership {
                 node,
                 replica,
                 incarnation,
-            }) => Some(format!("{URN}:{}:{replica}:{incarnation:016x}", node.0)),
+            }) => vec![format!("{URN}:{}:{replica}:{incarnation:016x}", node.0)],
         }
     }
 
@@ -72,6 +82,8 @@ impl Holder {
         match self {
             Self::Other => "corelog-client".to_owned(),
             Self::Blank => "corelog-node".to_owned(),
+            Self::Applicant => "corelog-applicant".to_owned(),
+            Self::Operator => "corelog-operator".to_owned(),
             Self::Member(member) => format!("corelog-node-{}", member.node.0),
         }
     }

@@ -1,6 +1,7 @@
 //! The authority's key, and what it signs: certificates of nodes, and join tokens.
 
 use std::net::IpAddr;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -17,13 +18,23 @@ use secrecy::SecretString;
 use super::anchor::{Anchor, since_epoch};
 use super::holder::Holder;
 use super::token::{Token, TokenRefusal};
-use crate::Identity;
+use crate::{Certificate, Identity};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Nothing renews the authority, because every client would need the new one.
+/// Only an operator replaces the authority, because every client needs the new one.
 const AUTHORITY_LIFETIME: Duration = DAY.saturating_mul(20 * 365);
 /// A certificate is valid from so long ago, because the clocks of other machines may be late.
 const BACKDATED: Duration = DAY;
+
+/// In an authority's name, between the name of the cluster's first authority and a random number.
+const RENEWAL: &str = " renewal ";
+
+/// The part of a subject that an authority shares with those that replace it.
+pub fn lineage(subject: &str) -> &str {
+    subject
+        .split_once(RENEWAL)
+        .map_or(subject, |(first, _)| first)
+}
 
 pub struct Authority {
     anchor: Anchor,
@@ -52,7 +63,18 @@ impl Authority {
     /// # Errors
     /// The library for cryptography has failed.
     pub fn generate(now: TimestampMs) -> Result<Self, String> {
-        Self::generate_with(&PKCS_ECDSA_P256_SHA256, now)
+        Self::generate_with(&PKCS_ECDSA_P256_SHA256, new_name(), now)
+    }
+
+    /// A new authority to replace this one.
+    ///
+    /// # Errors
+    /// The library for cryptography has failed.
+    pub fn successor(&self, now: TimestampMs) -> Result<Self, String> {
+        let own = Certificate::parse(self.anchor.certificate()).map_err(|e| e.to_string())?;
+        let first = lineage(&own.subject).trim_start_matches("CN=");
+        let name = format!("{first}{RENEWAL}{:016x}", entropy());
+        Self::generate_with(&PKCS_ECDSA_P256_SHA256, name, now)
     }
 
     /// As [`Authority::generate`], with Ed25519 keys. Their signatures have a constant length, so a seed replays.
@@ -60,13 +82,15 @@ impl Authority {
     /// # Errors
     /// The library for cryptography has failed.
     pub fn for_simulation(now: TimestampMs) -> Result<Self, String> {
-        Self::generate_with(&PKCS_ED25519, now)
+        Self::generate_with(&PKCS_ED25519, new_name(), now)
     }
 
-    fn generate_with(kind: &'static SignatureAlgorithm, now: TimestampMs) -> Result<Self, String> {
+    fn generate_with(
+        kind: &'static SignatureAlgorithm,
+        name: String,
+        now: TimestampMs,
+    ) -> Result<Self, String> {
         let failed = |error| format!("make the authority: {error}");
-        // A trust store may hold the authorities of several clusters, and some clients look them up by name only.
-        let name = format!("corelog authority {:016x}", entropy());
         let mut params = params(name, now, AUTHORITY_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -114,7 +138,7 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         params.subject_alt_names = order.names().collect();
-        if let Some(uri) = order.holder.uri() {
+        for uri in order.holder.uris() {
             let uri = SanType::URI(uri.try_into().map_err(failed)?);
             params.subject_alt_names.push(uri);
         }
@@ -126,9 +150,14 @@ impl Authority {
         Ok(NodeKey { identity, pem })
     }
 
-    /// A token that lets machines join until `expires`. No node stores it, so it works before any of them runs.
-    pub fn token(&self, expires: TimestampMs) -> Token {
-        Token::sign(&self.token_key(), self.anchor.fingerprint(), expires)
+    /// A token that lets machines join until `expires`. It is signed, so it works before any node runs.
+    pub fn token(&self, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Token {
+        Token::sign(
+            &self.token_key(),
+            self.anchor.fingerprint(),
+            expires,
+            uses_max,
+        )
     }
 
     /// # Errors
@@ -175,6 +204,11 @@ impl Order {
             name.try_into().ok().map(SanType::DnsName)
         })
     }
+}
+
+/// A trust store may hold several authorities, and some clients look them up by name only.
+fn new_name() -> String {
+    format!("corelog authority {:016x}", entropy())
 }
 
 fn params(common_name: String, now: TimestampMs, lifetime: Duration) -> CertificateParams {

@@ -8,15 +8,19 @@ mod anchor;
 mod directory;
 mod holder;
 mod issuer;
+mod key_ring;
 mod node_configs;
 mod token;
+mod trust_list;
 
 pub use anchor::{Anchor, Fingerprint};
 pub use directory::{ADMIN, Directory, NodeAddress};
 pub use holder::{Holder, Membership};
-pub use issuer::{Authority, NodeKey, Order};
-pub use node_configs::{client_config, server_config};
+pub use issuer::{Authority, NodeKey, Order, lineage};
+pub use key_ring::KeyRing;
+pub use node_configs::{client_config, peer_config, server_config};
 pub use token::{Token, TokenRefusal};
+pub use trust_list::TrustList;
 
 #[cfg(test)]
 mod authority_test;

@@ -19,28 +19,39 @@ use rustls::{
 };
 
 use super::anchor::{Anchor, Fingerprint};
+use super::holder::Holder;
+use super::trust_list::TrustList;
 use crate::{Identity, provider};
 
 /// For a port for peers. A machine that comes with a token has no certificate yet, so the handshake needs none. The
 /// caller must look at [`super::Holder::of`] before it answers anything else.
-pub fn server_config(anchor: &Anchor, identity: &Identity) -> ServerConfig {
+pub fn server_config(trusted: &TrustList, identity: &Identity) -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let mut config = builder
         .expect("the provider has TLS 1.3")
-        .with_client_cert_verifier(Arc::new(Callers(anchor.clone())))
+        .with_client_cert_verifier(Arc::new(Callers(trusted.clone())))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config
 }
 
-/// To dial a node of the authority with this fingerprint. Nodes send that certificate behind their own.
-pub fn client_config(authority: Fingerprint, identity: Option<&Identity>) -> ClientConfig {
+/// For a node that dials another one.
+pub fn peer_config(trusted: &TrustList, identity: &Identity) -> ClientConfig {
+    dialing(Callees::Peers(trusted.clone()), Some(identity))
+}
+
+/// To send a request to a node that has the key of one of these authorities. Nodes send its certificate behind their own.
+pub fn client_config(authorities: Vec<Fingerprint>, identity: Option<&Identity>) -> ClientConfig {
+    dialing(Callees::KeyHolders(authorities), identity)
+}
+
+fn dialing(callees: Callees, identity: Option<&Identity>) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder
         .expect("the provider has TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Callees(authority)));
+        .with_custom_certificate_verifier(Arc::new(callees));
     let mut config = match identity.map(Identity::certified_key) {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
@@ -52,11 +63,15 @@ pub fn client_config(authority: Fingerprint, identity: Option<&Identity>) -> Cli
 
 /// Verifies who connects to this node.
 #[derive(Debug)]
-struct Callers(Anchor);
+struct Callers(TrustList);
 
 /// Verifies the nodes that this one dials.
 #[derive(Debug)]
-struct Callees(Fingerprint);
+enum Callees {
+    Peers(TrustList),
+    /// Requests carry tokens and keys, which no applicant may see.
+    KeyHolders(Vec<Fingerprint>),
+}
 
 /// The methods that both kinds of verifier have.
 macro_rules! signatures {
@@ -118,11 +133,21 @@ impl ServerCertVerifier for Callees {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let authority = others.iter().find(|der| Fingerprint::of(der) == self.0);
-        let anchor = authority.and_then(|der| Anchor::from_der(der.clone().into_owned()));
-        anchor
-            .ok_or(CertificateError::UnknownIssuer)?
-            .node(leaf, now)?;
+        match self {
+            Self::Peers(trusted) => {
+                trusted.node(leaf, now)?;
+            }
+            Self::KeyHolders(named) => {
+                let authority = others
+                    .iter()
+                    .find(|der| named.contains(&Fingerprint::of(der)));
+                let anchor = authority.and_then(|der| Anchor::from_der(der.clone().into_owned()));
+                let anchor = anchor.ok_or(CertificateError::UnknownIssuer)?;
+                if anchor.node(leaf, now)? == Holder::Applicant {
+                    return Err(Error::General("it waits for its admission".into()));
+                }
+            }
+        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -6,10 +6,12 @@
 //! |---|---|
 //! | 32 | the fingerprint of the authority's certificate |
 //! | 8 | when it expires, in milliseconds since 1970, little-endian |
-//! | 32 | HMAC-SHA256 of the 40 bytes before, with a key that is derived from the authority's |
+//! | 0 or 2 | how many machines may use it, little-endian; none for any number. Versions that can't count refuse it |
+//! | 32 | HMAC-SHA256 of the bytes before, with a key that is derived from the authority's |
 //! | 3 | the low bytes of the CRC32C of all before, so that a slip in copying is found at once |
 
 use std::fmt;
+use std::num::NonZeroU16;
 use std::str::FromStr;
 
 use aws_lc_rs::hmac;
@@ -24,12 +26,14 @@ use crate::date;
 const PREFIX: &str = "corelog1.";
 const PROOF_BYTES: usize = 32;
 const SUM_BYTES: usize = 3;
+const ID_BYTES: usize = 6;
 
 /// It never prints, but by [`Token::text`].
 #[derive(Clone, Debug)]
 pub struct Token {
     authority: Fingerprint,
     expires: TimestampMs,
+    uses_max: Option<NonZeroU16>,
     proof: SecretSlice<u8>,
 }
 
@@ -40,14 +44,22 @@ pub enum TokenRefusal {
     /// Another authority has made it.
     Foreign,
     Expired(TimestampMs),
+    Revoked,
+    UsedUp,
 }
 
 impl Token {
-    pub(super) fn sign(key: &hmac::Key, authority: Fingerprint, expires: TimestampMs) -> Self {
-        let proof = hmac::sign(key, &signed(authority, expires));
+    pub(super) fn sign(
+        key: &hmac::Key,
+        authority: Fingerprint,
+        expires: TimestampMs,
+        uses_max: Option<NonZeroU16>,
+    ) -> Self {
+        let proof = hmac::sign(key, &signed(authority, expires, uses_max));
         Self {
             authority,
             expires,
+            uses_max,
             proof: proof.as_ref().to_vec().into(),
         }
     }
@@ -61,7 +73,7 @@ impl Token {
         if self.authority != authority {
             return Err(TokenRefusal::Foreign);
         }
-        let signed = signed(self.authority, self.expires);
+        let signed = signed(self.authority, self.expires, self.uses_max);
         hmac::verify(key, &signed, self.proof.expose_secret())
             .map_err(|_| TokenRefusal::Altered)?;
         match now < self.expires {
@@ -79,8 +91,19 @@ impl Token {
         self.expires
     }
 
+    /// None for any number of machines.
+    pub fn uses_max(&self) -> Option<NonZeroU16> {
+        self.uses_max
+    }
+
+    /// Its name in lists and logs. It is no secret.
+    pub fn id(&self) -> String {
+        let sum = Fingerprint::of(self.proof.expose_secret()).0;
+        sum.map(|byte| format!("{byte:02x}"))[..ID_BYTES].concat()
+    }
+
     pub fn text(&self) -> SecretString {
-        let mut bytes = signed(self.authority, self.expires);
+        let mut bytes = signed(self.authority, self.expires, self.uses_max);
         bytes.extend(self.proof.expose_secret());
         bytes.extend(&crc32c(&bytes).to_le_bytes()[..SUM_BYTES]);
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)).into()
@@ -90,18 +113,26 @@ impl Token {
         let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
         let (body, sum) = bytes.split_last_chunk::<SUM_BYTES>()?;
         let (authority, rest) = body.split_first_chunk()?;
-        let (expires, proof) = rest.split_first_chunk()?;
-        let is_intact = proof.len() == PROOF_BYTES && crc32c(body).to_le_bytes().starts_with(sum);
+        let (expires, rest) = rest.split_first_chunk()?;
+        let (uses, proof) = rest.split_last_chunk::<PROOF_BYTES>()?;
+        let uses_max = match uses {
+            [] => None,
+            bytes => Some(NonZeroU16::new(u16::from_le_bytes(bytes.try_into().ok()?))?),
+        };
+        let is_intact = crc32c(body).to_le_bytes().starts_with(sum);
         is_intact.then(|| Self {
             authority: Fingerprint(*authority),
             expires: TimestampMs(i64::from_le_bytes(*expires)),
+            uses_max,
             proof: proof.to_vec().into(),
         })
     }
 }
 
-fn signed(authority: Fingerprint, expires: TimestampMs) -> Vec<u8> {
-    [&authority.0[..], &expires.0.to_le_bytes()].concat()
+fn signed(authority: Fingerprint, expires: TimestampMs, uses_max: Option<NonZeroU16>) -> Vec<u8> {
+    let mut bytes = [&authority.0[..], &expires.0.to_le_bytes()].concat();
+    bytes.extend(uses_max.iter().flat_map(|uses| uses.get().to_le_bytes()));
+    bytes
 }
 
 impl FromStr for Token {
@@ -116,8 +147,12 @@ impl fmt::Display for TokenRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Altered => f.write_str("the token was altered or cut short")?,
-            Self::Foreign => f.write_str("the token is for another cluster's authority")?,
+            Self::Foreign => f.write_str(
+                "the token is for another cluster's authority, or for one that was replaced",
+            )?,
             Self::Expired(at) => write!(f, "the token expired at {}", date(*at))?,
+            Self::Revoked => f.write_str("the token was revoked")?,
+            Self::UsedUp => f.write_str("the token is used up")?,
         }
         f.write_str(": get a new one with `corelog security token` on a node of the cluster")
     }

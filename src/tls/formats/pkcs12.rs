@@ -18,7 +18,13 @@ pub(super) fn read(bytes: &[u8], request: Request<'_>) -> Result<Contents, Error
         )),
     })?;
     let keys = archive.keys.iter().filter(|_| request.wants_keys());
-    let certificates = archive.certs.iter();
+    // Java trusts the certificate of a key, and not its authorities. openssl marks nothing as trusted, so all
+    // certificates count in a store without keys.
+    let takes_all = request.wants_keys() || archive.keys.is_empty();
+    let certificates = archive
+        .certs
+        .iter()
+        .filter(|bag| takes_all || bag.trusted || bag.local_key_id.is_some());
     Ok(Contents {
         keys: keys
             .map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))

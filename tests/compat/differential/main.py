@@ -13,6 +13,7 @@ import traceback
 
 import answers
 import of_admin
+import of_denials
 import of_groups
 import of_outages
 import of_partitions
@@ -23,14 +24,17 @@ import of_transactions
 import schema
 from probe import NODES, Probe, Tools, until
 
-from cluster import Cluster, corelog_nodes, kafka_nodes
+from broker import Corelog, Kafka
+from cluster import PORTS_OF_A_NODE, Cluster, corelog_nodes, kafka_nodes
 
 HERE = pathlib.Path(__file__).parent
 # The ACL APIs answer otherwise after of_policy. The outages come last, because they leave one node running.
-MODULES = [of_partitions, of_admin, of_groups, of_transactions, of_schemas, of_tools, of_policy, of_outages]
+MODULES = [of_partitions, of_admin, of_groups, of_transactions, of_schemas, of_tools, of_policy, of_outages, of_denials]
 SCENARIOS = {scenario.__name__: scenario for module in MODULES for scenario in module.ALL}
 # An authorizer changes other answers too, so only these are recorded with one.
 AUTHORIZED = {scenario.__name__ for scenario in of_policy.ALL}
+# These have a single node, whose clients log in.
+WITH_LOGINS = {scenario.__name__ for scenario in of_denials.ALL}
 # On a busy machine a node may lose its partitions. A scenario that this happens to asks nodes in the wrong roles.
 ATTEMPTS_MAX = 3
 SETTINGS = {
@@ -61,6 +65,25 @@ def corelog(options):
     return nodes
 
 
+def node_with_logins(options):
+    settings, port = SETTINGS | of_denials.SETTINGS, options.port + PORTS_OF_A_NODE * len(NODES)
+    if not options.record:
+        settings["sasl.jaas.config"] = of_denials.JAAS
+        flags = [word for pair in settings.items() for word in ("-s", "broker.{}={}".format(*pair))]
+        flags += ["--node-id", "1", "--protocol", "SASL_PLAINTEXT", "--insecure", "-s", "log.journal_file_bytes=32MiB"]
+        return Corelog(options.build, port, options.binary, flags)
+    for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]:
+        settings |= {f"{topic}.{key}": "1" for key in ["replication.factor", "min.isr", "num.partitions"]}
+    settings |= {
+        "listeners": f"SASL_PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}",
+        "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": of_denials.JAAS,
+        "inter.broker.listener.name": "SASL_PLAINTEXT",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    }
+    return Kafka(options.build, port, f"{options.jars}/*", settings)
+
+
 def prepare(probe):
     """Waits until all nodes know each other, and the coordinators serve on their preferred nodes."""
     for node in NODES:
@@ -78,7 +101,8 @@ def play(scenario, cluster, apis, tools, folder):
         cluster.start()
         probe = Probe(cluster, apis, tools, folder)
         try:
-            prepare(probe)
+            if scenario.__name__ not in WITH_LOGINS:
+                prepare(probe)
             scenario(probe)
         except Exception:
             probe.allow_elections()
@@ -119,13 +143,15 @@ def main():
     if options.record and all(groups):
         sys.exit(max(subprocess.call([sys.executable, *sys.argv, "--only", *names]) for names in groups))
     apis, known = schema.load(options.jars), answers.known_in((HERE / "differences.toml").read_text())
-    cluster = Cluster((kafka if options.record else corelog)(options), options.binary)
+    three = (kafka if options.record else corelog)(options) if set(options.only) - WITH_LOGINS else []
+    single = [node_with_logins(options)] if set(options.only) & WITH_LOGINS else []
     tools = Tools(f"{options.build}/classes:{options.jars}/*")
     folder = HERE / "recorded" if options.record else pathlib.Path(options.build)
     failed, seen = [], set()
     try:
         for name in (name for name in SCENARIOS if name in options.only):
             started = time.monotonic()
+            cluster = Cluster(single if name in WITH_LOGINS else three, options.binary)
             try:
                 found = play(SCENARIOS[name], cluster, apis, tools, options.build)
             except Exception:  # noqa: BLE001 The other scenarios still tell something.
@@ -139,7 +165,7 @@ def main():
             print(f"{'FAIL' if name in failed else 'pass'} {name}: {count} answers ({time.monotonic() - started:.1f} s)", flush=True)
     finally:
         tools.close()
-        for node in cluster.nodes:
+        for node in three + single:
             if node.process:
                 node.kill()
     if not options.record and len(options.only) == len(SCENARIOS):

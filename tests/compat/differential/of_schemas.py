@@ -11,18 +11,20 @@ UNSTEADY = {"Metadata": "Topics", "DescribeTopicPartitions": "Topics", "ApiVersi
 FEATURES = ["SupportedFeatures", "FinalizedFeatures"]
 
 
-def filled(fields, name):
-    """One element in each array of names or structs, and names and ids that nothing has."""
+def filled(fields, name, topic=None):
+    """One element in each array of names or structs, and names and ids that nothing has, or those of `topic`."""
     body = {}
     for field in fields:
         if field.name in GIVEN:
             value = GIVEN[field.name]
         elif field.fields and field.is_array:
-            value = filled(field.fields, name)
+            value = filled(field.fields, name, topic)
+        elif topic and field.entity == "topicName":
+            value = topic[0]
         elif field.entity in ("topicName", "groupId", "transactionalId"):
             value = name
         elif field.type == "uuid":
-            value = NO_TOPIC[1]
+            value = (topic or NO_TOPIC)[1]
         elif field.type == "int32" and field.is_array:
             value = 0
         else:

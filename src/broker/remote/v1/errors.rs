@@ -3,7 +3,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use corelog_base::{LeaderEpoch, NodeId, Offset};
-use corelog_cluster::Kind;
+use corelog_cluster::{Kind, ResourceType};
 
 use crate::Error;
 use crate::remote::frame::FrameError;
@@ -19,7 +19,7 @@ pub(in crate::remote) struct ErrorV1 {
 }
 
 /// The kinds of refused changes by their number: frozen, new ones follow at the end.
-const KINDS: [Kind; 17] = [
+const KINDS: [Kind; 20] = [
     Kind::InvalidTopic,
     Kind::TopicExists,
     Kind::UnknownTopic,
@@ -37,6 +37,9 @@ const KINDS: [Kind; 17] = [
     Kind::UnacceptableCredential,
     Kind::UnknownCredential,
     Kind::Conflict,
+    Kind::Forbidden(ResourceType::Topic),
+    Kind::Forbidden(ResourceType::Group),
+    Kind::Forbidden(ResourceType::Cluster),
 ];
 
 /// Errors without content, by their number: frozen, new ones follow at the end. Those with content

@@ -3,7 +3,6 @@
 //! The files are the same for every viewer and hold no data. The script puts all data into text nodes, and the
 //! Content-Security-Policy forbids every other way.
 
-mod origin;
 mod query;
 mod routes;
 

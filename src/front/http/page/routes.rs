@@ -7,11 +7,11 @@ use corelog_base::Principal;
 use corelog_status::Detail;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
-use hyper::{HeaderMap, Response, StatusCode, Uri};
+use hyper::{Response, StatusCode, Uri};
 use serde_json::json;
 
 use super::super::board::Board;
-use super::origin::Origin;
+use super::super::origin::Origin;
 use super::query::Query;
 use crate::access::Viewer;
 use crate::status::Refusal;
@@ -57,7 +57,7 @@ const HEADERS: [(&str, &str); 5] = [
 /// One GET or HEAD.
 pub(in super::super) struct Visit<'a> {
     pub(in super::super) uri: &'a Uri,
-    pub(in super::super) headers: &'a HeaderMap,
+    pub(in super::super) origin: Origin,
     pub(in super::super) peer: SocketAddr,
     /// Of its login or its certificate.
     pub(in super::super) principal: Option<&'a Principal>,
@@ -93,9 +93,8 @@ pub(in super::super) async fn answer(
 }
 
 async fn data(board: &Board, name: &str, visit: &Visit<'_>) -> Result<String, Refusal> {
-    let origin = Origin::of(visit.peer.ip(), visit.headers);
     // A browser sends no password and no certificate to another site's name, so a login needs no check of the name.
-    let origin = Some(origin).filter(|_| visit.principal.is_none());
+    let origin = Some(visit.origin).filter(|_| visit.principal.is_none());
     let viewer = Viewer {
         principal: visit
             .principal

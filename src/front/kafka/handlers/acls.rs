@@ -36,7 +36,11 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
             }));
         }
     };
-    let credit = call.context.take_work(acls.bytes() as u64 * 3).await;
+    let credit = call
+        .session
+        .pools()
+        .take_work(acls.bytes() as u64 * 3)
+        .await;
     let filter = filter(&DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_broker::AdminRequest;
-use corelog_cluster::{
-    AclOperation, ConfigChange, ConfigOperation, ConfigResource, DEAD_LETTER_TOPIC, repeated,
-};
+use corelog_cluster::{AclOperation, ConfigChange, ConfigOperation, ConfigResource, repeated};
 use corelog_wire::kafka::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, Array, ErrorCode,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -169,11 +167,7 @@ fn change_level(call: &Call, asked: &Asked<'_>, validate_only: bool) -> Result<(
 
 /// The broker writes to a group's dead-letter topic, and may create it. So the client that names it must be allowed both.
 fn check_dead_letters(call: &Call, changes: &[ConfigChange]) -> Checked {
-    let set = changes.iter().filter(|change| {
-        change.name == DEAD_LETTER_TOPIC && change.operation != ConfigOperation::Delete
-    });
-    let names = set.filter_map(|change| change.value.as_deref().map(str::trim));
-    for name in names.filter(|name| !name.is_empty()) {
+    for name in changes.iter().filter_map(ConfigChange::dead_letter_topic) {
         let rights = call.rights().needing(Needs::on_topic(AclOperation::Write));
         rights.topic(name)?;
         if rights

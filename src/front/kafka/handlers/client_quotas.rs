@@ -1,4 +1,4 @@
-//! DescribeClientQuotas and AlterClientQuotas (KIP-546). There are no quotas for addresses.
+//! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,6 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Fault, Malformed};
 use super::policy::{change, check_count, each_told, invalid, refusal};
 use crate::connection::Reply;
-
-const IP: &str = "ip";
 
 /// By entity type, the name that an entity must have. None is any name, or the default.
 type Filter<'a> = BTreeMap<&'a str, Option<QuotaName>>;
@@ -33,7 +31,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     };
     let broker = &call.context.broker;
     let bytes = broker.image(|image| image.quotas().bytes());
-    let credit = call.context.take_work(bytes as u64 * 4).await;
+    let credit = call.session.pools().take_work(bytes as u64 * 4).await;
     let is_asked = |entity: &QuotaEntity| {
         let matching = entity.parts().filter(|(kind, name)| {
             let asked = filter.get(kind);
@@ -65,7 +63,9 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let (count, validate_only) = (request.entries.len(), request.validate_only);
     let outcomes = match check_count(count) {
         Ok(()) => {
-            let parts = refuse_repeated(request.entries.iter().map(|e| quota_change(&e)).collect());
+            let mut parts =
+                refuse_repeated(request.entries.iter().map(|e| quota_change(&e)).collect());
+            refuse_too_new(call, &mut parts).await;
             let request = |changes| PolicyRequest::AlterQuotas {
                 changes,
                 validate_only,
@@ -94,7 +94,7 @@ fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, F
         let kind = component.entity_type;
         let name = match (component.match_type, component._match) {
             _ if kind.is_empty() => return Err(invalid("an entity type is empty")),
-            (0, name @ Some(_)) | (1, name @ None) => Some(QuotaName::from(name)),
+            (0, name @ Some(_)) | (1, name @ None) => Some(entity_name(kind, name)),
             (2, None) => None,
             _ => {
                 return Err(invalid(
@@ -102,7 +102,7 @@ fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, F
                 ));
             }
         };
-        if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, IP].contains(&kind) {
+        if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind) {
             let why = "the entity types are user, client-id and ip";
             return Err(Fault::new(ErrorCode::UNSUPPORTED_VERSION, why));
         }
@@ -110,9 +110,33 @@ fn filter<'a>(request: &DescribeClientQuotasRequest<'a>) -> Result<Filter<'a>, F
             return Err(invalid(format!("the entity type {kind} is named twice")));
         }
     }
-    match filter.contains_key(IP) && filter.len() > 1 {
+    match filter.contains_key(QuotaEntity::IP) && filter.len() > 1 {
         true => Err(invalid("the entity type ip can't be combined with others")),
         false => Ok(filter),
+    }
+}
+
+/// An address is stored in one spelling.
+fn entity_name(kind: &str, name: Option<&str>) -> QuotaName {
+    let address = name
+        .filter(|_| kind == QuotaEntity::IP)
+        .and_then(|name| name.parse().ok());
+    let address = address.and_then(|address| QuotaEntity::of_address(Some(address)).ip);
+    address.unwrap_or_else(|| name.into())
+}
+
+/// The controller may run a version that can't read a change, so this node refuses it.
+async fn refuse_too_new(call: &Call, parts: &mut [Result<QuotaChange, Fault>]) {
+    let broker = &call.context.broker;
+    let check = |change: &QuotaChange| change.check_level(broker.image(|image| image.level()));
+    if parts.iter().flatten().any(|change| check(change).is_err()) {
+        // The upgrade may just have been finalized through another node.
+        broker.catch_up_metadata().await;
+    }
+    for part in parts {
+        if let Ok(Err(error)) = part.as_ref().map(check) {
+            *part = Err(refusal(error));
+        }
     }
 }
 
@@ -137,13 +161,17 @@ fn quota_change(asked: &AlterClientQuotasEntry<'_>) -> Result<QuotaChange, Fault
         let name = match part.entity_type {
             QuotaEntity::USER => &mut entity.user,
             QuotaEntity::CLIENT_ID => &mut entity.client_id,
+            QuotaEntity::IP => &mut entity.ip,
             _ => {
                 return Err(invalid(
-                    "quotas are set for the entity types user and client-id only",
+                    "quotas are set for the entity types user, client-id and ip only",
                 ));
             }
         };
-        if name.replace(part.entity_name.into()).is_some() {
+        if name
+            .replace(entity_name(part.entity_type, part.entity_name))
+            .is_some()
+        {
             return Err(invalid(format!(
                 "the entity type {} is named twice",
                 part.entity_type

@@ -43,7 +43,8 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .map(|resource| seen.insert((resource.resource_type, resource.resource_name)))
         .collect();
     let credit = call
-        .context
+        .session
+        .pools()
         .take_work(TABLE_BYTES * seen.len() as u64)
         .await;
     let resources = request.resources.iter().zip(&is_new);

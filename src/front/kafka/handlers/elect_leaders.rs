@@ -242,7 +242,10 @@ async fn force(
     let changes = Changes::new(&rights, vec![sentence]);
     let patience = broker.runtime().now() + ELECTION_MIN;
     // The controller looks once a second which nodes are there.
-    while let Err(error) = broker.survive(key, copy, ELECTION_MIN).await {
+    while let Err(error) = broker
+        .survive(key, copy, rights.caller(), ELECTION_MIN)
+        .await
+    {
         let kind = match &error {
             Error::Cluster(refusal) => Some(refusal.kind),
             _ => None,

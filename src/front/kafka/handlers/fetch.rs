@@ -49,7 +49,7 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
         .is_enforced()
         .then(|| call.session.principal());
     let asked = asked(&request, call.version, owner);
-    let plan = match context.sessions.with(|s| s.plan(asked, now, random)) {
+    let mut plan = match context.sessions.with(|s| s.plan(asked, now, random)) {
         Ok(plan) => plan,
         Err(error) => {
             return Ok(call.reply(&FetchResponse {
@@ -61,7 +61,7 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
     let mut read = Read {
         source: source(&request, call.version),
         isolation: isolation(request.isolation_level),
-        parts: parts(call, &request, &plan),
+        parts: parts(call, &request, &mut plan),
         wait_max: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
@@ -79,7 +79,7 @@ async fn handle(call: &Call, work: Credit) -> Result<Reply, Malformed> {
     let patience = Patience::of(call.body().len() as u64, work);
     let memory = Memory {
         broker: &context.broker,
-        records: &context.records,
+        records: &call.session.pools().records,
     };
     let until = now + read.wait_max.min(patience.wait_max);
     let (mut outcomes, credit) = poll(call, &mut read, &memory, patience.wait_max).await;
@@ -226,13 +226,10 @@ fn want(partition: &kafka::FetchPartition) -> Wanted {
 fn parts(
     call: &Call,
     request: &kafka::FetchRequest<'_>,
-    plan: &Plan,
+    plan: &mut Plan,
 ) -> Vec<Result<FetchPart, Error>> {
     let rights = call.rights();
     let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
-    if is_replica && rights.cluster().is_err() {
-        return vec![Err(Error::TopicForbidden); plan.parts.len()];
-    }
     let parts = plan.parts.iter().map(|(key, wanted)| {
         let allowed = match &key.topic {
             TopicRef::Id(id) => rights.topic_id(*id),
@@ -241,7 +238,18 @@ fn parts(
         allowed.map_err(Denied::of_topic)?;
         part(&call.context, key, wanted)
     });
-    parts.collect()
+    let parts = match is_replica && rights.cluster().is_err() {
+        true => vec![Err(Error::TopicForbidden); plan.parts.len()],
+        false => parts.collect(),
+    };
+    let is_any_refused = || {
+        let mut errors = parts.iter().filter_map(|part| part.as_ref().err());
+        errors.any(|error| matches!(error, Error::TopicForbidden | Error::UnknownTopicId))
+    };
+    call.context
+        .sessions
+        .with(|sessions| sessions.forget_refused(plan, is_any_refused));
+    parts
 }
 
 /// A partition as the broker knows it.

@@ -138,8 +138,8 @@ impl Plan {
             let mut answers = SmallVec::new();
             for partition in topic.partition_data.iter() {
                 let checked = rules.as_ref().map_err(Refusal::clone);
-                let checked =
-                    checked.and_then(|rules| self.check(rules, &partition, &call.context.records));
+                let checked = checked
+                    .and_then(|rules| self.check(rules, &partition, &call.session.pools().records));
                 turn.next(rt).await;
                 let refused = |refusal| Outcome::Refused(Box::new(self.shorten(refusal)));
                 answers.push(Answer {

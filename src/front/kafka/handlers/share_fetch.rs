@@ -148,7 +148,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .flat_map(|(_, row)| &row.records)
         .map(|r| r.len() as u64);
-    let credit = call.context.take_work(bytes.sum()).await;
+    let credit = call.session.pools().take_work(bytes.sum()).await;
     Ok(answer(call, rows, settings.lock).holding(credit))
 }
 

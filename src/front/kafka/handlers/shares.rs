@@ -13,7 +13,7 @@ use corelog_wire::kafka::{AcknowledgementBatch, Array, ErrorCode};
 use super::super::call::Call;
 use super::super::context::Context;
 use super::super::error::{code, coordinator_code};
-use super::super::share_sessions::{Entry, Member, Place};
+use super::super::share_sessions::{Entry, Member, OPEN, Place};
 
 /// Longer than any commit takes on a disk that still works.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
@@ -93,7 +93,12 @@ pub(super) async fn enter(
         return Err(denied.code());
     }
     let random = call.context.broker.runtime().random();
-    shares.with(|shares| shares.enter(member, call.peer, random, entry))
+    shares.with(
+        |shares| match entry.epoch == OPEN && call.context.access.is_enforced() {
+            true => shares.open_as(call.session.principal(), member, call.peer, random, entry),
+            false => shares.enter(member, call.peer, random, entry),
+        },
+    )
 }
 
 /// Whether the ACLs allow the topic, and the partition is there.

@@ -27,6 +27,7 @@ use super::operations;
 use super::shares::millis;
 use crate::access::Needs;
 use crate::connection::Reply;
+use crate::operation::{Excess, Mutations};
 
 /// How long a heartbeat waits for topics to be made. If it takes longer, the next one sees them.
 const CREATE_MAX: Duration = Duration::from_secs(5);
@@ -206,21 +207,37 @@ async fn create(call: &Call, missing: &[InternalTopic]) -> Option<String> {
             .map(|(name, value)| (name.clone(), Some(value.clone())))
             .collect(),
     });
+    // A later heartbeat creates the topics that the quota doesn't permit yet. A pause would end the membership.
+    let mut parts: Vec<_> = topics.map(Ok).collect();
+    let (broker, account) = (&call.context.broker, call.session.account());
+    let mutations = Mutations::admit(broker, account, &mut parts, Excess::Refused);
+    if parts.iter().any(Result::is_err) {
+        forbidden.push("the quota controller_mutation_rate is used up".into());
+    }
+    let admitted = parts
+        .into_iter()
+        .enumerate()
+        .filter_map(|(index, part)| Some((index, part.ok()?)));
+    let (indexes, topics): (Vec<usize>, Vec<TopicSpec>) = admitted.unzip();
     let request = AdminRequest::CreateTopics {
-        topics: topics.collect(),
+        topics,
         validate_only: false,
     };
     let outcomes = admin(
         call,
         request,
         CREATE_MAX,
-        missing.len(),
+        indexes.len(),
         |reply| match reply {
             AdminReply::Created(outcomes) => outcomes,
             _ => unreachable!("created topics answer their creation"),
         },
     )
     .await;
+    let ended = indexes.into_iter().zip(&outcomes);
+    mutations.charge_quietly(
+        ended.filter_map(|(index, outcome)| Some((index, code(outcome.as_ref().err()?)))),
+    );
     // Another member's heartbeat may have been faster.
     let refused = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     let refused = refused.filter(|error| code(error) != ErrorCode::TOPIC_ALREADY_EXISTS);

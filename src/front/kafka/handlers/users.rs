@@ -34,7 +34,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
         }));
     }
     let bytes = count as u64 * USER_BYTES + call.body().len() as u64;
-    let credit = call.context.take_work(bytes).await;
+    let credit = call.session.pools().take_work(bytes).await;
     let users = broker.image(|image| {
         let (users, mut seen) = (image.users(), BTreeSet::new());
         let own =
@@ -60,7 +60,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
             [] => refused(ErrorCode::RESOURCE_NOT_FOUND, "there is no such user"),
             all => DescribeUserScramCredentialsResult {
                 user: name,
-                credential_infos: all.iter().map(info).collect(),
+                credential_infos: infos(all).into(),
                 ..Default::default()
             },
         }
@@ -74,31 +74,11 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 
 pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     let request = AlterUserScramCredentialsRequest::decode(call.version, call.body())?;
-    let named = || {
-        let deleted = request.deletions.iter().map(|asked| asked.name);
-        deleted.chain(request.upsertions.iter().map(|asked| asked.name))
-    };
     // A user that is named twice gets one result.
     let mut seen = BTreeSet::new();
-    let names: Vec<&str> = named().filter(|name| seen.insert(*name)).collect();
+    let names: Vec<&str> = named(&request).filter(|name| seen.insert(*name)).collect();
     let outcomes = match check_count(request.deletions.len() + request.upsertions.len()) {
-        Ok(()) => {
-            let (repeated, mut seen) = (repeated(named()), BTreeSet::new());
-            let deletions = request.deletions.iter().map(|asked| deletion(&asked));
-            let changes = deletions.chain(request.upsertions.iter().map(|asked| upsertion(&asked)));
-            let parts = named().zip(changes).filter(|(name, _)| seen.insert(*name));
-            let parts = parts.map(|(name, change)| {
-                let change = change?;
-                change.check().map_err(refusal)?;
-                let why =
-                    "a request changes one credential per user: send one request per mechanism";
-                match repeated.contains(name) {
-                    true => Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why)),
-                    false => Ok(change),
-                }
-            });
-            Ok(change(call, parts.collect(), PolicyRequest::AlterUsers).await)
-        }
+        Ok(()) => Ok(change(call, parts(&request), PolicyRequest::AlterUsers).await),
         Err(fault) => Err(fault),
     };
     let results = names.iter().zip(each_told(&outcomes, names.len()));
@@ -116,11 +96,54 @@ pub(in super::super) async fn alter(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
-fn info(credential: &Credential) -> ScramCredential {
-    ScramCredential {
+fn named<'a>(request: &AlterUserScramCredentialsRequest<'a>) -> impl Iterator<Item = &'a str> {
+    let deleted = request.deletions.iter().map(|asked| asked.name);
+    deleted.chain(request.upsertions.iter().map(|asked| asked.name))
+}
+
+/// One per user.
+fn parts(request: &AlterUserScramCredentialsRequest<'_>) -> Vec<Result<UserChange, Fault>> {
+    if let Some(both) = twins(request) {
+        return vec![Ok(both)];
+    }
+    let (repeated, mut seen) = (repeated(named(request)), BTreeSet::new());
+    let deletions = request.deletions.iter().map(|asked| deletion(&asked));
+    let changes = deletions.chain(request.upsertions.iter().map(|asked| upsertion(&asked)));
+    let parts = named(request)
+        .zip(changes)
+        .filter(|(name, _)| seen.insert(*name));
+    let parts = parts.map(|(name, change)| {
+        let change = change?;
+        change.check().map_err(refusal)?;
+        let why = "a request changes one credential per user: send one request per mechanism";
+        match repeated.contains(name) {
+            true => Err(Fault::new(ErrorCode::DUPLICATE_RESOURCE, why)),
+            false => Ok(change),
+        }
+    });
+    parts.collect()
+}
+
+/// corelog's own client sets both credentials in one request, so the user never lacks one of them.
+fn twins(request: &AlterUserScramCredentialsRequest<'_>) -> Option<UserChange> {
+    if (request.deletions.len(), request.upsertions.len()) != (0, 2) {
+        return None;
+    }
+    let mut changes = request.upsertions.iter().map(|asked| upsertion(&asked));
+    let (mut first, second) = (changes.next()?.ok()?, changes.next()?.ok()?);
+    let are_twins = first.name == second.name && first.set.first()?.is_twin_of(second.set.first()?);
+    first.set.extend(second.set);
+    are_twins.then_some(first)
+}
+
+fn infos(credentials: &[Credential]) -> Vec<ScramCredential> {
+    let infos = credentials.iter().map(|credential| ScramCredential {
         mechanism: credential.mechanism().number(),
         iterations: i32::try_from(credential.iterations()).unwrap_or(i32::MAX),
-    }
+    });
+    let mut infos: Vec<_> = infos.collect();
+    infos.sort_by_key(|info| info.mechanism);
+    infos
 }
 
 fn deletion(asked: &ScramCredentialDeletion<'_>) -> Result<UserChange, Fault> {

@@ -64,7 +64,7 @@ pub(in super::super) async fn handle_v2(call: &Call) -> Result<Reply, Malformed>
 
 async fn run(call: &Call, mut read: Read, work: Credit) -> (Outcomes<Fetched>, Option<Credit>) {
     let patience = Patience::of(call.frame_bytes(), work);
-    let memory = call.context.memory();
+    let memory = call.context.memory(&call.session);
     let account = call.session.account();
     read.bytes_max = read.bytes_max.min(account.fetch_bytes_max());
     let (found, credit) = read

@@ -161,7 +161,7 @@ impl Plan {
     }
 
     fn check(&mut self, call: &Call, rules: &Result<Rules, Refusal>, part: &ArchivedProducePart) {
-        let (payload, records) = (call.payload(), &call.context.budget.records);
+        let (payload, records) = (call.payload(), &call.session.pools().records);
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
         let place = Place {

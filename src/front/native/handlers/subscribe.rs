@@ -247,7 +247,7 @@ impl Subscription {
             // Nothing at all would not be waited for; the first batch comes whatever its size.
             bytes_max: bytes_max.min(self.place.control.credit()).max(1),
         };
-        let memory = self.context.memory();
+        let memory = self.context.memory(&self.session);
         let (mut found, credit) = match self.is_behind {
             true => read.run(&memory, self.context.silence_max).await,
             false => read.follow(&memory, self.context.silence_max).await,

@@ -142,8 +142,7 @@ impl Watch {
             rt.sleep(until.since(rt.now())).await;
         }
         self.pushes.room().await;
-        let work = &self.context.budget.work;
-        work.take(WORK_BYTES.min(work.total())).await
+        self.session.pools().take_work(WORK_BYTES).await
     }
 
     /// What the client doesn't know, as far as it fits a frame.

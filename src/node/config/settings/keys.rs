@@ -238,13 +238,7 @@ pub const KEYS: &[Key] = &[
     key!(
         "native.listen",
         "address of core 0, others at the ports after it, or off (127.0.0.1, Kafka's port + 100)",
-        |s, v| {
-            s.native = match v.eq_ignore_ascii_case("off") {
-                true => Native::Off,
-                false => Native::At(HostPort::one(v)?),
-            };
-            Ok(())
-        }
+        |s, v| s.set_native_listen(v)
     ),
     key!(
         "native.advertise",

@@ -105,6 +105,7 @@ fn only_the_certificate_of_this_very_member_gets_frames_through() {
         (Some(member(2)), true, (true, false)),
         (Some(earlier), true, (true, false)),
         (Some(Holder::Blank), true, (true, false)),
+        (Some(Holder::Applicant), true, (true, false)),
         (Some(Holder::Other), true, (false, false)),
         (Some(member(1)), false, (false, false)),
         (None, true, (false, false)),
@@ -135,12 +136,15 @@ fn without_a_certificate_only_a_request_is_answered() {
     let world = World::new(1, 2);
     let ours = Certificates::new(&world);
     let tls = ours.tls(&world, member(0), Stage::Require);
-    tls.attend(|_, from, content| format!("{:?} {}", from.holder, content.len()).into_bytes());
+    tls.attend(|from, content| {
+        Box::pin(async move { format!("{:?} {}", from.holder, content.len()).into_bytes() })
+    });
     let first = start(&world, 0, Some(&tls));
     first.peers.introduce(about(&[0, 1]));
     assert_eq!(question(&world, None), Some(Err(Refusal::TlsRequired)));
     let rt = world.hosts[1].runtime(CoreId(0));
-    let connector = Connector::from_config(client_config(ours.0.anchor().fingerprint(), None));
+    let connector =
+        Connector::from_config(client_config(vec![ours.0.anchor().fingerprint()], None));
     world.sim.block_on(&world.hosts[1], async move {
         let plain = async || rt.connect(place(NodeId(0)).address).await.unwrap();
         let secure = async || dial_tls(&rt, &connector, plain().await).await.unwrap();

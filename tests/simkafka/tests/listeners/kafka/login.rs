@@ -18,7 +18,11 @@ use crate::fixtures::node::Node;
 const FAILED: ErrorCode = ErrorCode::SASL_AUTHENTICATION_FAILED;
 const ILLEGAL: ErrorCode = ErrorCode::ILLEGAL_SASL_STATE;
 
-async fn handshake(client: &mut Client, version: i16, mechanism: &str) -> (ErrorCode, Vec<String>) {
+pub(super) async fn handshake(
+    client: &mut Client,
+    version: i16,
+    mechanism: &str,
+) -> (ErrorCode, Vec<String>) {
     let body = client
         .ask(version, &SaslHandshakeRequest { mechanism })
         .await;
@@ -30,7 +34,10 @@ async fn handshake(client: &mut Client, version: i16, mechanism: &str) -> (Error
 }
 
 /// The session's lifetime, or the refusal.
-async fn login(client: &mut Client, credentials: &Credentials) -> Result<i64, (ErrorCode, String)> {
+pub(super) async fn login(
+    client: &mut Client,
+    credentials: &Credentials,
+) -> Result<i64, (ErrorCode, String)> {
     let (code, _) = handshake(client, 1, credentials.mechanism().name()).await;
     if code != ErrorCode::NONE {
         return Err((code, String::new()));
@@ -57,7 +64,7 @@ async fn logged_in(node: &Node, credentials: &Credentials) -> Client {
 }
 
 /// False if the connection is closed instead.
-async fn is_served(client: &mut Client) -> bool {
+pub(super) async fn is_served(client: &mut Client) -> bool {
     client.send(12, &MetadataRequest::default()).await;
     client.frame().await.is_some()
 }

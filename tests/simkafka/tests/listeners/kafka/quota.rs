@@ -231,13 +231,13 @@ fn neither_reconnecting_nor_waiting_outlasts_a_quota_that_is_changed() {
         let request = produce_request("t", TopicId::ZERO, 0, &batch);
         let mut again = node.client(1).await;
         again.send(9, &request).await;
-        assert_eq!(again.frame().await, None);
+        assert!(timeout(rt, 20 * SECOND, again.frame()).await.is_err());
         client.send(9, &request).await;
         assert!(timeout(rt, 20 * SECOND, client.frame()).await.is_err());
         set_quota(&node, Some("test"), QuotaKind::Produce, None).await;
         rt.sleep(2 * SECOND).await;
-        // The first two batches and the one that has waited are there, and the refused one is not.
-        assert_eq!(node.client(1).await.produce("t", 0, &batch).await.1, 3);
+        // The first two batches and the two that have waited are there.
+        assert_eq!(node.client(1).await.produce("t", 0, &batch).await.1, 4);
     });
 }
 
@@ -250,5 +250,67 @@ fn a_throttled_connection_does_not_hold_up_a_stop() {
         assert!(produce(&mut client, &large_batch()).await > 0);
         let drained = timeout(node.runtime(), SECOND / 2, node.door(0).drain()).await;
         assert!(drained.is_ok());
+    });
+}
+
+#[test]
+fn a_producer_that_connects_for_each_batch_is_slowed_and_loses_nothing() {
+    check_with(
+        "-s broker.connections.max.idle.ms=5000",
+        |node| async move {
+            node.topic("t", &[]).await;
+            set_quota(&node, None, QuotaKind::Produce, Some(200.0)).await;
+            let batch = large_batch();
+            let request = ProduceRequest {
+                acks: 0,
+                ..produce_request("t", TopicId::ZERO, 0, &batch)
+            };
+            // Each batch takes 50 seconds of the quota.
+            for (seconds, stored) in [(1, 1), (30, 1), (15, 3)] {
+                let mut client = node.client(0).await;
+                client.send(9, &request).await;
+                client.close();
+                node.runtime().sleep(seconds * SECOND).await;
+                assert_eq!(node.client(1).await.fetch_all("t", 0).await.len(), stored);
+            }
+        },
+    );
+}
+
+#[test]
+fn a_new_consumer_is_answered_beside_a_long_debt_and_pipelining_gains_nothing() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        let (rt, mut old) = (node.runtime(), node.client(0).await);
+        produce(&mut old, &large_batch()).await;
+        set_quota(&node, None, QuotaKind::Fetch, Some(100.0)).await;
+        old.fetch_bytes("t", 0, 1).await;
+        old.flood(11, &super::tenants::fetch("t", 1), 10);
+        assert!(old.frame().await.is_some());
+        assert!(timeout(rt, 5 * SECOND, old.frame()).await.is_err());
+        let mut new = node.client(1).await;
+        let found = timeout(rt, SECOND, new.fetch_bytes("t", 0, 0)).await;
+        assert!(found.is_ok_and(|bytes| !bytes.is_empty()));
+    });
+}
+
+#[test]
+fn a_paused_request_that_wants_an_answer_ends_with_its_client() {
+    check(|node| async move {
+        node.topic("t", &[]).await;
+        set_quota(&node, None, QuotaKind::Produce, Some(200.0)).await;
+        produce(&mut node.client(0).await, &large_batch()).await;
+        // The larger one is read only after its pause.
+        for bytes in [100, 40_000] {
+            let batch = crate::fixtures::node::batch(&[&"v".repeat(bytes)]);
+            let mut client = node.client(0).await;
+            client
+                .send(9, &produce_request("t", TopicId::ZERO, 0, &batch))
+                .await;
+            node.runtime().sleep(SECOND).await;
+            client.close();
+        }
+        node.runtime().sleep(60 * SECOND).await;
+        assert_eq!(node.client(1).await.fetch_all("t", 0).await.len(), 1);
     });
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corelog_cluster::QuotaKind;
 use corelog_wire::kafka::{
     ErrorCode, KeyValue, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsSubtopology,
@@ -9,6 +10,7 @@ use corelog_wire::kafka::{
 };
 
 use crate::fixtures::node::{Client, check};
+use crate::fixtures::quotas::{SECOND, set_quota};
 
 /// Counts what is in `t`.
 fn topology() -> StreamsTopology<'static> {
@@ -142,5 +144,25 @@ fn an_application_whose_topics_are_missing_can_be_described() {
         assert_eq!(group.group_state, "NotReady");
         let parts = group.topology.unwrap().subtopologies;
         assert_eq!(parts.map(|parts| parts.len()), Some(0));
+    });
+}
+
+#[test]
+fn internal_topics_wait_for_the_mutation_quota() {
+    check(|node| async move {
+        set_quota(&node, None, QuotaKind::Mutation, Some(0.1)).await;
+        // Its four partitions overdraw the quota by 30 seconds.
+        node.topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        for is_created in [false, true] {
+            while beat(&mut client, 0).await.0 != ErrorCode::NONE {
+                node.runtime().sleep(SECOND / 10).await;
+            }
+            let found = node
+                .broker(0)
+                .image(|image| image.topic_named("counts").is_some());
+            assert_eq!(found, is_created);
+            node.runtime().sleep(31 * SECOND).await;
+        }
     });
 }

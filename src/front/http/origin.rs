@@ -6,7 +6,14 @@ use hyper::HeaderMap;
 use hyper::header::HOST;
 
 /// A proxy on this machine adds one of these to what it has got from elsewhere.
-const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+const FORWARDED: [&str; 6] = [
+    "forwarded",
+    "via",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Origin {
@@ -17,8 +24,15 @@ pub(super) enum Origin {
     ForeignName,
 }
 
+/// The two addresses of a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Ends {
+    pub(super) peer: IpAddr,
+    pub(super) local: IpAddr,
+}
+
 impl Origin {
-    pub(super) fn of(peer: IpAddr, headers: &HeaderMap) -> Self {
+    pub(super) fn of(Ends { peer, local }: Ends, headers: &HeaderMap) -> Self {
         if !peer.to_canonical().is_loopback() {
             return Self::Network;
         }
@@ -27,7 +41,9 @@ impl Origin {
         if !host.is_some_and(is_beyond_dns) {
             return Self::ForeignName;
         }
-        match FORWARDED.iter().any(|name| headers.contains_key(*name)) {
+        // The sidecar of a service mesh connects from loopback to the machine's own address.
+        let is_passed_on = !local.to_canonical().is_loopback();
+        match is_passed_on || FORWARDED.iter().any(|name| headers.contains_key(*name)) {
             true => Self::Network,
             false => Self::Loopback,
         }
@@ -54,7 +70,10 @@ mod tests {
         for (name, value) in headers {
             map.insert(*name, value.parse().unwrap());
         }
-        assert_eq!(Origin::of(peer.parse().unwrap(), &map), expected);
+        let (peer, local) = (peer.parse().unwrap(), [127, 0, 0, 1].into());
+        assert_eq!(Origin::of(Ends { peer, local }, &map), expected);
+        let local = [192, 0, 2, 1].into();
+        assert_ne!(Origin::of(Ends { peer, local }, &map), Origin::Loopback);
     }
 
     #[test]

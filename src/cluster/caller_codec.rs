@@ -1,0 +1,51 @@
+//! A [`Caller`] between nodes, from level 6 on. Frozen: a change is a new version beside it.
+
+use bytes::Bytes;
+use corelog_base::Principal;
+use rkyv::{Archive, Deserialize, Serialize, rancor};
+
+use crate::codec::aligned;
+use crate::v5::CredentialV1;
+use crate::{Caller, StoredLogin};
+
+#[derive(Archive, Serialize, Deserialize)]
+struct CallerV1 {
+    /// Without `User:`.
+    name: String,
+    address: String,
+    needs_no_acl: bool,
+    /// With whether the password came in the clear.
+    login: Option<(CredentialV1, bool)>,
+}
+
+pub fn encode_caller(caller: &Caller) -> Bytes {
+    let login = caller.login.as_ref();
+    let archive = rkyv::to_bytes::<rancor::Error>(&CallerV1 {
+        name: caller.principal.name().to_owned(),
+        address: caller.address.to_string(),
+        needs_no_acl: caller.needs_no_acl,
+        login: login.map(|login| (CredentialV1::from(&login.credential), login.is_cleartext)),
+    });
+    archive
+        .expect("a bounded value is archived")
+        .into_vec()
+        .into()
+}
+
+/// None if the bytes are no caller.
+pub fn decode_caller(archive: &[u8]) -> Option<Caller> {
+    let caller = rkyv::from_bytes::<CallerV1, rancor::Error>(&aligned(archive)).ok()?;
+    let login = match caller.login {
+        Some((credential, is_cleartext)) => Some(StoredLogin {
+            credential: credential.try_into().ok()?,
+            is_cleartext,
+        }),
+        None => None,
+    };
+    Some(Caller {
+        principal: Principal::user(&caller.name),
+        address: caller.address.parse().ok()?,
+        needs_no_acl: caller.needs_no_acl,
+        login,
+    })
+}

@@ -1,0 +1,35 @@
+//! How many connections one address or one user may have to a node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::types::elements;
+
+/// Per node, over all its listeners for clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConnectionLimits {
+    pub(crate) per_address: u32,
+    pub(crate) overrides: BTreeMap<IpAddr, u32>,
+    pub per_user: u32,
+}
+
+impl ConnectionLimits {
+    pub const PER_ADDRESS: &str = "max.connections.per.ip";
+    pub const OVERRIDES: &str = "max.connections.per.ip.overrides";
+    pub const PER_USER: &str = "corelog.max.connections.per.user";
+
+    pub fn of_address(&self, address: IpAddr) -> u32 {
+        let own = self.overrides.get(&address.to_canonical());
+        own.copied().unwrap_or(self.per_address)
+    }
+
+    /// Of a list such as `10.0.0.7:200,[::1]:50`. The brackets are optional.
+    pub(crate) fn parse_overrides(list: &str) -> Option<BTreeMap<IpAddr, u32>> {
+        let pair = |element: &str| {
+            let (address, count) = element.rsplit_once(':')?;
+            let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().ok()?;
+            Some((address.to_canonical(), count.trim().parse().ok()?))
+        };
+        elements(list).map(pair).collect()
+    }
+}

@@ -1,0 +1,112 @@
+//! `corelog security token`: makes, lists and revokes join tokens.
+
+use std::io::{self, Write};
+use std::num::NonZeroU16;
+
+use clap::{Args, Subcommand, value_parser};
+use corelog_base::{TimestampMs, Unit};
+use corelog_cli::{Failure, Format, print, print_json, table};
+use corelog_node::{Operator, USES_MAX};
+use corelog_tls::authority::{Directory, KeyRing};
+use corelog_tls::{ExposeSecret, date, now};
+use serde_json::json;
+
+use crate::security::Node;
+
+/// A token opens the cluster to whoever has it, so it can't be made to last.
+const TOKEN_SECONDS_MAX: i64 = 7 * 24 * 3600;
+
+#[derive(Args)]
+pub(crate) struct Tokens {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// How long machines may join by it, such as 10m; at most 7d.
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
+    valid_for: i64,
+    /// How many machines may join by it. Default: any number.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=i64::from(USES_MAX)))]
+    uses: Option<u16>,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// List the tokens that have not expired, and how many machines have used each.
+    List {
+        /// How results are printed.
+        #[arg(long, value_enum, default_value = "text")]
+        format: Format,
+    },
+    /// Let no more machines join by a token. Nodes that have joined stay.
+    Revoke {
+        /// Its id in the list, or the token itself.
+        #[arg(value_name = "ID|TOKEN")]
+        token: String,
+    },
+}
+
+fn seconds(text: &str) -> Result<i64, String> {
+    let seconds = Unit::Seconds.convert(text).or_else(|| text.parse().ok());
+    let seconds = seconds.filter(|seconds| (1..=TOKEN_SECONDS_MAX).contains(seconds));
+    seconds.ok_or_else(|| "give a time from 1s to 7d, such as 10m".to_owned())
+}
+
+impl Tokens {
+    pub(crate) async fn run(self, dir: &Directory, keys: &KeyRing) -> Result<(), Failure> {
+        match self.command {
+            None => self.create(dir, keys).await,
+            Some(Command::List { format }) => list(&self.node.needed(dir, keys)?, format).await,
+            Some(Command::Revoke { token }) => {
+                let revoked = self.node.needed(dir, keys)?.revoke_token(token).await;
+                revoked.map_err(Failure::refused)?;
+                print("Revoked the token.\n")
+            }
+        }
+    }
+
+    /// It succeeds without a node too, because the token may be needed to bring the cluster back.
+    async fn create(&self, dir: &Directory, keys: &KeyRing) -> Result<(), Failure> {
+        let expires = TimestampMs(now().0 + self.valid_for * 1000);
+        let token = keys
+            .signer()
+            .token(expires, self.uses.and_then(NonZeroU16::new));
+        print(&format!("{}\n", token.text().expose_secret()))?;
+        if let Some(operator) = self.node.operator(dir, keys)?
+            && let Err(why) = operator.record_token(&token).await
+        {
+            let _ = writeln!(
+                io::stderr(),
+                "corelog: the token works, but is not listed yet: {why}"
+            );
+        }
+        Ok(())
+    }
+}
+
+async fn list(operator: &Operator, format: Format) -> Result<(), Failure> {
+    let mut all = Vec::from_iter(operator.tokens().await.map_err(Failure::refused)?);
+    all.sort_by_key(|(_, token)| token.expires_ms);
+    if format == Format::Json {
+        let rows = all.iter().map(|(id, token)| {
+            let mut row = json!(token);
+            row["id"] = json!(id);
+            row
+        });
+        return print_json(&json!(rows.collect::<Vec<_>>()));
+    }
+    let rows = all.into_iter().map(|(id, token)| {
+        let most = token.uses_max.map_or("-".to_owned(), |max| max.to_string());
+        vec![
+            id,
+            token.state,
+            token.uses.to_string(),
+            most,
+            date(TimestampMs(token.expires_ms)),
+        ]
+    });
+    print(&table(
+        &["ID", "STATE", "USES", "MAX-USES", "EXPIRES"],
+        &rows.collect::<Vec<_>>(),
+    ))
+}

@@ -1,0 +1,119 @@
+//! The authority is replaced while the cluster runs.
+
+use corelog_faults::Secured;
+
+use super::failover::Writer;
+use super::founding::{Node, nodes};
+use super::join_tokens::{audits, lists, token};
+use super::secured::{
+    CREATE, is_refused, of_each, run_at, security, start, start_secured, until_done,
+};
+use super::*;
+
+#[track_caller]
+fn step(keys: &Path, name: &str) {
+    until_done(|| security(keys, &["authority", name]));
+}
+
+#[track_caller]
+fn fails(keys: &Path, name: &str, words: &str) {
+    let (code, _, error) = security(keys, &["authority", name]);
+    assert!(code == 1 && error.contains(words), "{error}");
+}
+
+/// Lets a step fail at the write of this file, and kills the node there. Then it starts with the token that it had.
+fn interrupt(secured: &Secured, name: &str, node: &mut Node, join: &str, file: &str) {
+    let obstacle = node.data().join(format!("security/{file}.new"));
+    fs::create_dir(&obstacle).unwrap();
+    fails(secured.dir(), name, "run this command again");
+    node.kill();
+    fs::remove_dir(obstacle).unwrap();
+    fails(secured.dir(), name, "each node must run");
+    start_secured(node, join, secured.setting(1));
+    node.is_ready();
+}
+
+fn certificate_count(keys: &Path) -> usize {
+    let pem = fs::read_to_string(keys.join("authority.pem")).unwrap();
+    pem.matches("BEGIN CERTIFICATE").count()
+}
+
+#[test]
+fn it_is_replaced_under_a_producer_with_a_kill_in_each_step() {
+    let (keys, old, (mut nodes, join)) = (scratch(), scratch(), nodes(3));
+    let (keys, brokers) = (keys.path(), nodes[0].kafka());
+    let secured = Secured::init(BINARY, keys);
+    fs::copy(keys.join("authority.key"), old.path().join("authority.key")).unwrap();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        start_secured(node, &join, secured.setting(index));
+    }
+    nodes.iter().for_each(Node::is_ready);
+    until_done(|| run_at(keys, &brokers, &CREATE));
+    lists(keys, &[("valid", 2)]);
+
+    interrupt(&secured, "add", &mut nodes[2], &join, "authority.key");
+    fails(keys, "reissue", "authority add` first");
+    step(keys, "add");
+    assert_eq!(certificate_count(keys), 2);
+    let properties = keys.join("client.properties");
+    let mut writer = Writer::start_with(&brokers, &["-F", properties.to_str().unwrap()]);
+    writer.write();
+    fails(keys, "drop", "authority reissue` first");
+    interrupt(&secured, "reissue", &mut nodes[1], &join, "node.pem");
+    writer.write();
+    // A certificate of the new authority logs in at a node that has not restarted.
+    let joined = nodes[1].data().join("security");
+    until_done(|| run_at(&joined, &brokers, &["acl", "list"]));
+    step(keys, "reissue");
+    fails(keys, "add", "authority drop` first");
+
+    let mut fourth = Node::new();
+    start_secured(&mut fourth, &join, secured.setting(3));
+    is_refused(&mut fourth, "one that was replaced", 1);
+    start(&mut fourth, &join, &["--token", &token(keys, &[])]);
+    fourth.is_ready();
+    writer.write();
+    interrupt(&secured, "drop", &mut nodes[2], &join, "authority.pem");
+    step(keys, "drop");
+    writer.write();
+
+    let written = writer.end();
+    let read = until_done(|| {
+        run_at(
+            &joined,
+            &brokers,
+            &["consume", "orders", "-e", "-f", "%v\\n"],
+        )
+    });
+    assert_eq!(read.lines().count(), written);
+    let all = of_each(keys, "authorities");
+    assert!(
+        all.len() == 4 && all.iter().all(|one| *one == all[0]),
+        "{all:?}"
+    );
+    assert_eq!(certificate_count(keys), 1);
+    audits(&nodes[0], "dropped the authority");
+    let (_, _, error) = security(old.path(), &["status", "--node", &nodes[0].name()]);
+    assert!(error.contains("different authorities"), "{error}");
+}
+
+#[test]
+fn a_directory_takes_the_steps_without_a_node() {
+    let keys = scratch();
+    Secured::init(BINARY, keys.path());
+    for (name, code, count) in [
+        ("reissue", 1, 1),
+        ("add", 0, 2),
+        ("add", 0, 2),
+        ("drop", 1, 2),
+        ("reissue", 0, 2),
+        ("drop", 0, 1),
+    ] {
+        let ended = security(keys.path(), &["authority", name, "--offline"]);
+        assert_eq!(
+            (ended.0, certificate_count(keys.path())),
+            (code, count),
+            "{ended:?}"
+        );
+    }
+}

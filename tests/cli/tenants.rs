@@ -1,0 +1,57 @@
+//! What a real process tells its operator about refused connections and lost lines of the audit log.
+
+use std::io::Read;
+use std::net::TcpStream;
+
+use super::metrics::{scrape_until, value};
+use super::until::WAIT_MAX;
+use super::*;
+
+#[test]
+fn health_warns_of_an_audit_log_that_cannot_be_written() {
+    let (dir, address) = (scratch(), free_address());
+    let folder = dir.path().join("logs");
+    fs::create_dir(&folder).unwrap();
+    let setting = format!("audit.file={}/audit.log", folder.display());
+    let serve = Serve::new(BINARY).kafka(&address).args(["-s", &setting]);
+    let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE"));
+    let _process = serve.data(dir.path().join("data")).start();
+    fs::remove_dir_all(folder).unwrap();
+    assert_eq!(run(&address, &["topic", "create", "orders"], "").0, 0);
+    let began = Instant::now();
+    while !run(&address, &["cluster", "health"], "")
+        .1
+        .contains("the audit log can't be written")
+    {
+        assert!(began.elapsed() < WAIT_MAX);
+        poll_pause();
+    }
+}
+
+#[test]
+fn each_refused_connection_is_counted_and_few_are_logged() {
+    let (dir, address, http) = (scratch(), free_address(), free_address());
+    let path = dir.path().join("stderr");
+    let log = fs::File::create(&path).unwrap();
+    let setting = "broker.max.connections.per.ip.overrides=localhost:0";
+    let serve = Serve::new(BINARY).kafka(&address).args([
+        "-s",
+        setting,
+        "-s",
+        &format!("metrics.listen={http}"),
+    ]);
+    let serve = serve.with(|command| command.env_remove("CORELOG_REWRITE").stderr(log));
+    let mut process = serve.data(dir.path().join("data")).start();
+    for _ in 0..30 {
+        let mut socket = TcpStream::connect(&address).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        assert_eq!(socket.read(&mut [0]).unwrap(), 0);
+    }
+    scrape_until(&http, |text| {
+        value(text, "connections_limited_total", "max.connections.per.ip") == Some(30.0)
+    });
+    assert!(process.stop());
+    let log = fs::read_to_string(path).unwrap();
+    let told = log.matches("raise max.connections.per.ip").count();
+    assert!((1..5).contains(&told), "{log}");
+}

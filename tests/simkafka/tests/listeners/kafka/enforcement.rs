@@ -1,0 +1,96 @@
+//! Nodes whose own settings differ in whether they enforce ACLs.
+
+use corelog_cluster::{LEVEL, LEVEL_FEATURE};
+use corelog_node::planted;
+use corelog_wire::kafka::{DescribeClientQuotasResponse, ErrorCode, UpdateFeaturesResponse};
+
+use super::rights_cases::{of, one};
+use crate::fixtures::logins::SECOND;
+use crate::fixtures::trio::{self, Trio};
+
+const OPEN: &str = "";
+const CLOSED: &str = "-s acl.enforce=true";
+/// The clients of such a node are administrators.
+const ADMIN: &str = "-s acl.enforce=true -s acl.super_users=User:ANONYMOUS";
+const SCOPE: &str = "corelog.acl.enforcement";
+
+async fn is_open(trio: &Trio, node: i32) -> bool {
+    let body = trio
+        .client(node)
+        .await
+        .ask(1, &of! { DescribeClientQuotasRequest })
+        .await;
+    DescribeClientQuotasResponse::decode(1, &body)
+        .unwrap()
+        .error_code
+        == ErrorCode::NONE
+}
+
+async fn set(trio: &Trio, node: i32, feature: &str, level: u16) -> ErrorCode {
+    trio.rt.sleep(3 * SECOND).await;
+    let request = of! { UpdateFeaturesRequest
+    feature_updates: one! { FeatureUpdateKey feature: feature, max_version_level: level.cast_signed() } };
+    let body = trio.client(node).await.ask(1, &request).await;
+    UpdateFeaturesResponse::decode(1, &body).unwrap().error_code
+}
+
+/// Empty if there is none.
+async fn warning(trio: &Trio) -> String {
+    trio.rt.sleep(3 * SECOND).await;
+    trio.finding(0, "acl_enforcement").await.unwrap_or_default()
+}
+
+#[test]
+fn acls_hold_on_every_node_until_an_administrator_says_otherwise() {
+    trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
+        assert_eq!(warning(&trio).await, "");
+        trio.restart(2, OPEN).await;
+        assert!(!is_open(&trio, 2).await);
+        assert!(warning(&trio).await.contains("User:ANONYMOUS: 2."));
+        assert_eq!(
+            set(&trio, 2, SCOPE, 0).await,
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+        );
+
+        assert_eq!(set(&trio, 0, SCOPE, 0).await, ErrorCode::NONE);
+        assert!(warning(&trio).await.starts_with("only some nodes"));
+        assert!(is_open(&trio, 2).await && !is_open(&trio, 1).await);
+        assert_eq!(
+            set(&trio, 2, SCOPE, 1).await,
+            ErrorCode::INVALID_UPDATE_VERSION
+        );
+
+        // Once all enforce again, the cluster does.
+        trio.restart(2, CLOSED).await;
+        trio.restart(1, OPEN).await;
+        assert!(!is_open(&trio, 1).await);
+    });
+}
+
+#[test]
+fn the_command_can_be_taken_back() {
+    trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
+        assert_eq!(set(&trio, 0, SCOPE, 0).await, ErrorCode::NONE);
+        assert!(warning(&trio).await.contains("would open"));
+        assert_eq!(set(&trio, 0, SCOPE, 1).await, ErrorCode::NONE);
+        trio.restart(2, OPEN).await;
+        assert!(!is_open(&trio, 2).await);
+    });
+}
+
+#[test]
+fn a_mix_is_a_warning_until_the_upgrade_is_finalized() {
+    planted::register_level(5);
+    trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
+        planted::register_level(LEVEL);
+        for (node, flags) in [(0, ADMIN), (1, CLOSED), (2, CLOSED), (2, OPEN)] {
+            trio.restart(node, flags).await;
+        }
+        assert!(is_open(&trio, 2).await);
+        assert!(warning(&trio).await.contains("of the others: 2."));
+        trio.restart(2, CLOSED).await;
+        assert_eq!(set(&trio, 0, LEVEL_FEATURE, LEVEL).await, ErrorCode::NONE);
+        trio.restart(2, OPEN).await;
+        assert!(!is_open(&trio, 2).await);
+    });
+}

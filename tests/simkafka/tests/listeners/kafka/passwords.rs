@@ -1,0 +1,174 @@
+//! Which password opens what after a change, and in a cluster that has no user yet.
+
+use corelog_auth::{ClientLogin, ExposeSecret, Hash, SALT_BYTES, salted_password};
+use corelog_cluster::{PolicyRequest, UserChange};
+use corelog_front::login::stored_credentials;
+use corelog_simkafka::Stage;
+use corelog_wire::kafka::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ErrorCode,
+    SaslAuthenticateRequest,
+};
+
+use super::login::{handshake, is_served, login};
+use super::rights_cases::{of, one};
+use crate::fixtures::kafka::Client;
+use crate::fixtures::logins::{SECOND, check, plain, scram};
+use crate::fixtures::node::Node;
+use crate::fixtures::trio::{self, Trio};
+
+/// As corelog stores a password.
+async fn set_twins(node: &Node, password: &str) {
+    let set = stored_credentials(&password.into(), &[7; SALT_BYTES]);
+    let change = UserChange {
+        name: "alice".into(),
+        set,
+        delete: Vec::new(),
+    };
+    let outcomes = node
+        .broker(0)
+        .change_policy(PolicyRequest::AlterUsers(vec![change]), 10 * SECOND)
+        .await;
+    assert_eq!(outcomes, [Ok(())]);
+}
+
+async fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest<'_>) {
+    let body = client.ask(0, request).await;
+    let response = AlterUserScramCredentialsResponse::decode(0, &body).unwrap();
+    assert_eq!(
+        response.results.first().unwrap().error_code,
+        ErrorCode::NONE
+    );
+}
+
+/// As Kafka's tools do.
+async fn set(client: &mut Client, hash: Hash, password: &str) {
+    let salt = format!("{password} {hash:?}");
+    let salted = salted_password(hash, &password.into(), salt.as_bytes(), 4096);
+    let request = of! { AlterUserScramCredentialsRequest upsertions: one! { ScramCredentialUpsertion name: "alice",
+    mechanism: hash.number(), iterations: 4096, salt: salt.as_bytes(), salted_password: salted.expose_secret() } };
+    alter(client, &request).await;
+}
+
+async fn connect(node: &Node, user: &str, password: &str) -> Client {
+    let mut client = node.client(0).await;
+    login(&mut client, &plain(user, password)).await.unwrap();
+    client
+}
+
+/// The mechanisms that take this password.
+async fn opens(node: &Node, password: &str) -> String {
+    let [short, long] = Hash::ALL.map(|hash| scram(hash, "alice", password));
+    let mut found = Vec::new();
+    for (name, credentials) in [
+        ("256", short),
+        ("512", long),
+        ("PLAIN", plain("alice", password)),
+    ] {
+        if login(&mut node.client(0).await, &credentials).await.is_ok() {
+            found.push(name);
+        }
+    }
+    found.join(" ")
+}
+
+#[test]
+fn a_twin_ends_only_when_the_other_one_is_replaced() {
+    check(|node| async move {
+        let mut admin = connect(&node, "bob", "secret").await;
+        for (hash, left) in [(Hash::Sha512, "512 PLAIN"), (Hash::Sha256, "256 PLAIN")] {
+            set_twins(&node, "leaked").await;
+            assert_eq!(opens(&node, "leaked").await, "256 512 PLAIN");
+            set(&mut admin, hash, "fresh").await;
+            assert_eq!(opens(&node, "leaked").await, "");
+            assert_eq!(opens(&node, "fresh").await, left);
+        }
+        for (hash, left) in [(Hash::Sha512, "256 PLAIN"), (Hash::Sha256, "512 PLAIN")] {
+            set_twins(&node, "leaked").await;
+            let request = of! { AlterUserScramCredentialsRequest
+            deletions: one! { ScramCredentialDeletion name: "alice", mechanism: hash.number() } };
+            alter(&mut admin, &request).await;
+            assert_eq!(opens(&node, "leaked").await, left);
+        }
+    });
+}
+
+#[test]
+fn other_credentials_stay_and_cleartext_goes_by_the_newest() {
+    check(|node| async move {
+        let mut admin = connect(&node, "bob", "secret").await;
+        set(&mut admin, Hash::Sha256, "old").await;
+        let mut earlier = connect(&node, "alice", "old").await;
+        set(&mut admin, Hash::Sha512, "new").await;
+        assert_eq!(opens(&node, "old").await, "256");
+        assert_eq!(opens(&node, "new").await, "512 PLAIN");
+        node.runtime().sleep(SECOND).await;
+        assert!(!is_served(&mut earlier).await);
+    });
+}
+
+#[test]
+fn a_user_changes_its_own_password_by_one_request_per_mechanism() {
+    check(|node| async move {
+        set_twins(&node, "old").await;
+        let mut own = connect(&node, "alice", "old").await;
+        for hash in Hash::ALL {
+            set(&mut own, hash, "new").await;
+            node.runtime().sleep(SECOND * 99 / 100).await;
+        }
+        assert_eq!(opens(&node, "new").await, "256 512 PLAIN");
+        assert_eq!(own.frame().await, None);
+    });
+}
+
+/// Node 0 has the first administrator's password.
+fn check_new_cluster(name: &str, test: impl AsyncFnOnce(Trio) + 'static) {
+    let path = std::env::temp_dir().join(format!("corelog-{name}-{}", std::process::id()));
+    std::fs::write(&path, "secret").unwrap();
+    let logins = "--protocol SASL_PLAINTEXT -s sasl.mechanisms=PLAIN,SCRAM-SHA-512";
+    let first = format!("{logins} -s sasl.admin_password_file={}", path.display());
+    trio::check_from_start([&first, logins, logins], test);
+    std::fs::remove_file(path).unwrap();
+}
+
+/// Holds a node up between the cluster's formation and its own registration.
+async fn delay(trio: &Trio, node: i32, seconds: u32) {
+    trio.until(|| !trio.node(node).brokers().is_empty()).await;
+    trio.node(node).host.pause(seconds * SECOND);
+}
+
+#[test]
+fn the_first_administrator_logs_in_as_soon_as_a_node_is_ready() {
+    check_new_cluster("ready", async |trio| {
+        delay(&trio, 2, 8).await;
+        let ready = || (0..3).find(|node| trio.node(*node).stage() == Stage::Serving);
+        trio.until(|| ready().is_some()).await;
+        let mut client = trio.client(ready().unwrap()).await;
+        assert_eq!(login(&mut client, &plain("admin", "secret")).await, Ok(0));
+    });
+}
+
+#[test]
+fn no_password_is_called_wrong_before_the_users_are_known() {
+    check_new_cluster("unknown", async |trio| {
+        delay(&trio, 0, 28).await;
+        trio.until(|| trio.node(1).stage() == Stage::Serving).await;
+        for credentials in [
+            plain("admin", "secret"),
+            scram(Hash::Sha512, "admin", "secret"),
+        ] {
+            let mut client = trio.client(1).await;
+            handshake(&mut client, 1, credentials.mechanism().name()).await;
+            let (_, token) = ClientLogin::start(&credentials);
+            let auth_bytes = token.expose_secret();
+            client
+                .send(2, &SaslAuthenticateRequest { auth_bytes })
+                .await;
+            assert_eq!(client.frame().await, None);
+        }
+        trio.until(|| trio.node(0).stage() == Stage::Serving).await;
+        for (password, passes) in [("wrong", false), ("secret", true)] {
+            let verdict = login(&mut trio.client(1).await, &plain("admin", password)).await;
+            assert_eq!(verdict.is_ok(), passes);
+        }
+    });
+}
