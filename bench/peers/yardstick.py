@@ -184,7 +184,7 @@ PARTS = {"one": one, "three": three, "retention": retention, "repair": repair, "
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, 30, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one node in a few minutes, for tuning")
+    parser.add_argument("--short", action="store_true", help="one node in two minutes, for tuning; Apache Kafka is not warm by then")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
