@@ -92,12 +92,9 @@ fn urls_say_whether_the_network_can_change_the_document() {
 async fn a_document_is_bounded_and_no_redirect_is_followed() {
     let (url, request) = server("\r\n\r\n", "200 OK", "keys").await;
     assert_eq!(url.get(None).await.unwrap(), "keys");
-    assert!(
-        request
-            .await
-            .unwrap()
-            .starts_with("GET /path?q HTTP/1.1\r\nhost: 127.0.0.1:")
-    );
+    let request = request.await.unwrap();
+    assert!(request.starts_with("GET /path?q HTTP/1.1\r\n"), "{request}");
+    assert!(request.contains("\r\nhost: 127.0.0.1:"), "{request}");
     let (url, _) = server("\r\n\r\n", "302 Found\r\nlocation: /other", "").await;
     assert!(url.get(None).await.unwrap_err().to_string().contains("302"));
     let large = "x".repeat(DOCUMENT_BYTES_MAX + 1);

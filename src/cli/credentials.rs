@@ -341,6 +341,13 @@ impl Route {
         let hint = match (mismatch, failure.hint) {
             (Some(mismatch), _) => format!("{} {}", mismatch.remedy(), self.origin),
             (None, Some(hint)) => hint,
+            (None, None)
+                if failure.message.contains("closed the connection")
+                    || failure.message.contains("reset by peer") =>
+            {
+                "The broker may be stopping, or at a limit on connections. Its log says which."
+                    .into()
+            }
             (None, None) => format!(
                 "Is a broker listening on {}? Name another with -b HOST:PORT, or start one with \
                  'corelog serve'.",

@@ -240,8 +240,12 @@ impl BrokerSettings {
             connection_idle_max: bounded(long("connections.max.idle.ms")),
             connections: ConnectionLimits {
                 per_address: u32::try_from(long(ConnectionLimits::PER_ADDRESS)).unwrap_or(u32::MAX),
-                overrides: ConnectionLimits::parse_overrides(&text(ConnectionLimits::OVERRIDES))
-                    .unwrap_or_default(),
+                overrides: ConnectionLimits::overrides(
+                    &text(ConnectionLimits::OVERRIDES),
+                    layers
+                        .local
+                        .and_then(|local| local.get(ConnectionLimits::OVERRIDES)),
+                ),
                 per_user: u32::try_from(long(ConnectionLimits::PER_USER)).unwrap_or(u32::MAX),
             },
             producer_id_expiration: millis(long("producer.id.expiration.ms")),

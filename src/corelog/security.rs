@@ -164,7 +164,7 @@ async fn rotate(
         ),
         Step::Drop => (
             Rotation::Drop,
-            "Only one authority is trusted. Give authority.pem to all clients again.",
+            "Only one authority is trusted. Give authority.pem to all clients that still trust an earlier one.",
         ),
     };
     let (rotated, first) = match node {

@@ -60,6 +60,8 @@ fn it_is_replaced_under_a_producer_with_a_kill_in_each_step() {
     writer.write();
     fails(keys, "drop", "authority reissue` first");
     interrupt(&secured, "reissue", &mut nodes[1], &join, "node.pem");
+    // A node that has not reissued would still take it.
+    lists(keys, &[("valid", 2)]);
     writer.write();
     // A certificate of the new authority logs in at a node that has not restarted.
     let joined = nodes[1].data().join("security");

@@ -95,7 +95,7 @@ fn a_node_without_a_port_for_peers_stores_its_level() {
         "--protocol",
         "SASL_PLAINTEXT",
         "-s",
-        "sasl.mechanisms=PLAIN",
+        "sasl.mechanisms=SCRAM-SHA-256",
     ]);
     node.is_ready();
     let deadline = Instant::now() + super::until::WAIT_MAX;

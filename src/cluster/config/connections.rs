@@ -23,6 +23,14 @@ impl ConnectionLimits {
         own.copied().unwrap_or(self.per_address)
     }
 
+    /// For loopback the node's `own` list wins, so that an administrator can undo a limit that shuts everybody out.
+    pub(crate) fn overrides(effective: &str, own: Option<&str>) -> BTreeMap<IpAddr, u32> {
+        let mut all = Self::parse_overrides(effective).unwrap_or_default();
+        let own = own.and_then(Self::parse_overrides).into_iter().flatten();
+        all.extend(own.filter(|(address, _)| address.is_loopback()));
+        all
+    }
+
     /// Of a list such as `10.0.0.7:200,[::1]:50`. The brackets are optional.
     pub(crate) fn parse_overrides(list: &str) -> Option<BTreeMap<IpAddr, u32>> {
         let pair = |element: &str| {
@@ -31,5 +39,22 @@ impl ConnectionLimits {
             Some((address.to_canonical(), count.trim().parse().ok()?))
         };
         elements(list).map(pair).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_own_list_wins_only_for_loopback() {
+        let found = ConnectionLimits::overrides(
+            "127.0.0.1:0,10.0.0.1:0",
+            Some("127.0.0.1:9,10.0.0.1:9,10.0.0.2:9"),
+        );
+        assert_eq!(
+            Some(found),
+            ConnectionLimits::parse_overrides("127.0.0.1:9,10.0.0.1:0")
+        );
     }
 }

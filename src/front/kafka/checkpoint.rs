@@ -53,8 +53,6 @@ macro_rules! at_the_top {
 at_the_top! {
     describe_acls: DescribeAclsRequest => DescribeAclsResponse error_message;
     describe_log_dirs: DescribeLogDirsRequest => DescribeLogDirsResponse;
-    alter_reassignments: AlterPartitionReassignmentsRequest
-        => AlterPartitionReassignmentsResponse error_message;
     list_reassignments: ListPartitionReassignmentsRequest
         => ListPartitionReassignmentsResponse error_message;
     describe_quotas: DescribeClientQuotasRequest => DescribeClientQuotasResponse error_message;
@@ -140,6 +138,32 @@ pub(super) fn alter_quotas(call: &Call, why: &str) -> Result<Reply, Malformed> {
     });
     Ok(call.reply(&wire::AlterClientQuotasResponse {
         entries: entries.collect(),
+        ..Default::default()
+    }))
+}
+
+pub(super) fn alter_reassignments(call: &Call, why: &str) -> Result<Reply, Malformed> {
+    let request = wire::AlterPartitionReassignmentsRequest::decode(call.version, call.body())?;
+    let mut reasons = reasons(why);
+    let responses = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut reasons);
+        let partitions =
+            partitions.map(
+                |(asked, error_message)| wire::ReassignablePartitionResponse {
+                    partition_index: asked.partition_index,
+                    error_code: CODE,
+                    error_message,
+                },
+            );
+        wire::ReassignableTopicResponse {
+            name: topic.name,
+            partitions: partitions.collect(),
+        }
+    });
+    Ok(call.reply(&wire::AlterPartitionReassignmentsResponse {
+        error_code: CODE,
+        error_message: Some(why),
+        responses: responses.collect(),
         ..Default::default()
     }))
 }

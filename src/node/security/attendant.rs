@@ -257,11 +257,12 @@ impl Attendant {
         let change = match request {
             Manage::Rotate(step) => return Ok(self.rotate(&step, address).await),
             Manage::ListTokens => {
-                let (mut all, signer) = (
-                    self.ledger.list().await?,
-                    Authorities::of(&self.keys()).signer,
-                );
-                all.retain(|_, one| one.expires_ms > now().0 && one.authority == signer);
+                let (mut all, has) = (self.ledger.list().await?, Authorities::of(&self.keys()));
+                // After an interrupted `reissue`, another node may sign with either authority.
+                let trusted = [Some(has.signer), has.previous, has.next];
+                let is_trusted =
+                    |one: &TokenRecord| trusted.iter().flatten().any(|name| *name == one.authority);
+                all.retain(|_, one| one.expires_ms > now().0 && is_trusted(one));
                 return Ok(Reply::Tokens(
                     all.into_iter()
                         .map(|(id, one)| (id, one.summary()))
@@ -276,7 +277,10 @@ impl Attendant {
                 format!("created the join token {}", token.id())
             }
             Manage::RevokeToken { token } => {
-                let (id, record) = match self.ledger.list().await?.remove_entry(&token) {
+                let id = token
+                    .parse::<Token>()
+                    .map_or(token.clone(), |parsed| parsed.id());
+                let (id, record) = match self.ledger.list().await?.remove_entry(&id) {
                     Some(listed) => listed,
                     None => match self.checked(&token) {
                         Ok(token) => (token.id(), TokenRecord::of(&token)),

@@ -34,7 +34,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
         .iter()
         .map(|(group_id, found)| DescribedConsumerGroup {
             group_id,
-            authorized_operations: operations::of_group(call, asked, group_id),
+            authorized_operations: operations::of_described(call, asked, group_id, found),
             ..row(found)
         });
     Ok(call.reply(&ConsumerGroupDescribeResponse {

@@ -5,6 +5,7 @@ use corelog_cluster::AclOperation::{
     IdempotentWrite, Read, Write,
 };
 use corelog_cluster::{CLUSTER_RESOURCE, Image, ResourceType};
+use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::Call;
 use crate::access::Want;
@@ -45,6 +46,17 @@ pub(super) fn of_group(call: &Call, asked: bool, name: &str) -> i32 {
     let look = |image: &Image| allowed(call, image, ResourceType::Group, name, GROUP);
     let found = asked.then(|| call.context.broker.image(look));
     found.flatten().unwrap_or(NOT_ASKED)
+}
+
+/// Kafka tells nothing of a group whose members have a topic that the client may not describe.
+pub(super) fn of_described<T>(
+    call: &Call,
+    asked: bool,
+    name: &str,
+    found: &Result<T, ErrorCode>,
+) -> i32 {
+    let is_hidden = found.as_ref().err() == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    of_group(call, asked && !is_hidden, name)
 }
 
 pub(super) fn of_cluster(call: &Call, asked: bool) -> i32 {

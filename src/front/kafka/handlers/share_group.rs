@@ -91,7 +91,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let asked = request.include_authorized_operations;
     let groups = found.iter().map(|(group_id, found)| DescribedShareGroup {
         group_id,
-        authorized_operations: operations::of_group(call, asked, group_id),
+        authorized_operations: operations::of_described(call, asked, group_id, found),
         ..row(found)
     });
     Ok(call.reply(&ShareGroupDescribeResponse {

@@ -323,7 +323,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
     let asked = request.include_authorized_operations;
     let groups = found.iter().map(|(group_id, found)| DescribedStreamsGroup {
         group_id,
-        authorized_operations: operations::of_group(call, asked, group_id),
+        authorized_operations: operations::of_described(call, asked, group_id, found),
         // Nobody is asked for one.
         topology_description_status: i8::from(request.include_topology_description),
         ..match found {
