@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::policy::ResourceType;
+use crate::acl_terms::ResourceType;
 
 /// What callers branch on. The Kafka listener maps each to one of Kafka's codes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

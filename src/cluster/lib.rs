@@ -10,6 +10,7 @@
 //!
 //! It never finds out by itself who can be reached or how full a disk is: the controller says so ([`Observed`]).
 
+mod acl_terms;
 mod caller_codec;
 mod codec;
 mod config;

@@ -22,7 +22,7 @@ mod sasl;
 mod status;
 mod tls;
 
-pub use access::{Access, Needs, Viewer, Want};
+pub use access::{Access, Needs, Viewer, Want, report_audit_losses};
 pub use connection::{ApiId, ClientCost, ClientName, Meter, RequestTime, RequestsSample};
 pub use connection::{Budget, Census, Counters, Door, Options};
 pub use housekeeping::Housekeeping;

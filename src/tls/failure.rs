@@ -57,7 +57,11 @@ fn of_certificate(why: &CertificateError) -> String {
     // rustls passes these on from its verifier, and has no names of its own for them.
     let is = |name: &str| matches!(why, CertificateError::Other(other) if format!("{other:?}").contains(name));
     match why {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+        _ if matches!(
+            why,
+            CertificateError::UnknownIssuer | CertificateError::BadSignature
+        ) || is("EndEntityUsedAsCa") =>
+        {
             "is not signed by a trusted authority: add its authority to ssl.truststore.location"
                 .into()
         }

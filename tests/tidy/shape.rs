@@ -41,7 +41,8 @@ fn functions(source: &Source) -> Vec<(usize, usize)> {
     let lines: Vec<(usize, &str)> = source.lines().collect();
     let mut found = Vec::new();
     for (at, (number, line)) in lines.iter().enumerate() {
-        if !has_word(line, "fn") || line.trim_end().ends_with('}') {
+        // `fn(` is the type of a pointer.
+        if !has_word(&line.replace("fn(", "("), "fn") || line.trim_end().ends_with('}') {
             continue;
         }
         // A trait's method without a body is closed by no brace: the next one is another's.

@@ -1,7 +1,7 @@
 //! How many connections one address or one user may have to a node.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use super::types::elements;
 

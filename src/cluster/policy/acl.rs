@@ -5,7 +5,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use super::vocabulary::{AclOperation, PatternType, Permission, ResourceType};
+use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
 use crate::{Error, Kind};
 
 /// The name of the only resource of the type [`ResourceType::Cluster`].

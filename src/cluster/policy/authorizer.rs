@@ -10,7 +10,7 @@ use std::sync::Arc;
 use corelog_base::Principal;
 
 use super::acl::{Acl, AclFilter, Hosts, WILDCARD};
-use super::vocabulary::{AclOperation, PatternType, Permission, ResourceType};
+use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
 use crate::{Error, Kind};
 
 /// A snapshot of the metadata is one entry of its log, so the number of ACLs and the sum of their texts are bounded.

@@ -7,7 +7,7 @@ use corelog_base::Principal;
 use super::acl::CLUSTER_RESOURCE;
 use super::authorizer::{Acls, Requester};
 use super::users::{Credential, Users};
-use super::vocabulary::{AclOperation, ResourceType};
+use crate::acl_terms::{AclOperation, ResourceType};
 use crate::{Error, Kind};
 
 /// What a node vouches for.

@@ -14,8 +14,8 @@ mod quotas;
 mod request;
 mod state;
 mod users;
-mod vocabulary;
 
+pub use crate::acl_terms::{AclOperation, PatternType, Permission, ResourceType};
 pub use acl::{Acl, AclFilter, CLUSTER_RESOURCE, PatternFilter};
 pub use authorizer::{Acls, Decision, Requester};
 pub use caller::{Action, Caller, StoredLogin};
@@ -24,4 +24,3 @@ pub use quotas::{Quota, QuotaChange, QuotaEntity, QuotaKind, QuotaLimits, QuotaN
 pub use request::{POLICY_PARTS_MAX, PolicyRequest};
 pub use state::{Policy, PolicyChange};
 pub use users::{Credential, SCRAM_ITERATIONS, ScramMechanism, TWIN_SALT_BYTES, UserChange, Users};
-pub use vocabulary::{AclOperation, PatternType, Permission, ResourceType};

@@ -1,8 +1,8 @@
 //! The quotas that are set for users, client ids and addresses, and which of them applies to a client (KIP-546).
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 
 use crate::{Error, Kind};
 

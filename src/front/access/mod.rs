@@ -2,11 +2,13 @@
 //!
 //! The ACLs themselves are metadata. This folder adds super users to them, and knows no socket and no broker.
 
+mod audit_health;
 mod grants;
 mod needs;
 mod password;
 mod settings;
 
+pub use audit_health::report_audit_losses;
 pub(crate) use grants::Grants;
 pub use needs::{Needs, Want};
 pub(crate) use password::Password;

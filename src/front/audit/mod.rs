@@ -5,7 +5,6 @@
 
 mod backlog;
 mod file;
-mod health;
 mod line;
 mod nodes;
 mod queue;
@@ -15,7 +14,6 @@ mod sums;
 mod audit_test;
 
 pub(crate) use backlog::Fate;
-pub use health::report_losses;
 pub use line::Login;
 pub(crate) use line::{Event, Line, Outcome, Verdict, cut, text};
 pub use queue::{Audit, Reader};

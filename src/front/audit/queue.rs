@@ -102,7 +102,7 @@ impl Audit {
     }
 
     /// Why the file can't be written at present.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         lock(&self.0.as_ref()?.1).failure.clone()
     }
 

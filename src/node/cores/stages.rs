@@ -303,7 +303,7 @@ async fn await_metadata(
         plan.enforcement.follow(broker)?;
         if let Some(desk) = &plan.door.desk {
             desk.attach(broker, &plan.door.access);
-            corelog_front::audit::report_losses(broker, &plan.door.access);
+            corelog_front::report_audit_losses(broker, &plan.door.access);
         }
         let registered = register(broker, plan).await;
         if registered.is_err() && is_delisted(broker, plan) {

@@ -78,7 +78,7 @@ numbered! {
 
 impl AclOperation {
     /// Whether an ACL that allows this operation also allows `other`. An ACL that denies implies nothing.
-    pub(super) fn implies(self, other: Self) -> bool {
+    pub(crate) fn implies(self, other: Self) -> bool {
         match other {
             Self::Describe => matches!(self, Self::Read | Self::Write | Self::Delete | Self::Alter),
             Self::DescribeConfigs => self == Self::AlterConfigs,

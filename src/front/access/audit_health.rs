@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_broker::{Broker, Finding, FindingKind, Subject};
 
-use crate::access::Access;
+use super::Access;
 
 const LINES_DROPPED: FindingKind = FindingKind::warning("audit_lines_dropped");
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -13,7 +13,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const WARN_FOR: Duration = Duration::from_secs(600);
 
 /// Warns of lost lines until the broker's core ends. One core of a node calls it.
-pub fn report_losses(broker: &Broker, access: &Access) {
+pub fn report_audit_losses(broker: &Broker, access: &Access) {
     let (rt, broker, access) = (broker.runtime(), broker.clone(), access.clone());
     rt.spawn(async move {
         let (rt, mut seen, mut until) = (broker.runtime(), 0, Monotonic::default());
