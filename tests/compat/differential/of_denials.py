@@ -6,7 +6,19 @@ authorized operations. A case notes that for a user without a deny, and for each
 
 import bodies
 from batches import TRANSACTIONAL, batch
-from of_policy import ALL_OPERATIONS, ALLOW, ANY, CLUSTER, DENY, GROUP, LITERAL, READ, TOPIC, TRANSACTIONAL_ID, deletion
+from of_policy import (
+    ALL_OPERATIONS,
+    ALLOW,
+    ANY,
+    CLUSTER,
+    DENY,
+    GROUP,
+    LITERAL,
+    READ,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    deletion,
+)
 from of_schemas import filled
 from probe import Probe, Unanswered, is_fine, until
 
