@@ -1,6 +1,6 @@
 //! Who may do what on this node: its settings, what each API needs, and what a connection was granted.
 //!
-//! The ACLs themselves are metadata. This folder adds super users to them, and knows no socket and no broker.
+//! The ACLs themselves are metadata. This folder adds super users to them, and knows no socket.
 
 mod audit_health;
 mod grants;

@@ -367,7 +367,7 @@ impl Scan {
             segments: found.list,
             newest: Some(Arc::new(map)),
             lost: found.lost,
-
+            // Files that compaction has replaced stay, because the log is corrupt.
             clean: found.clean,
             ..ScannedGroup::default()
         });
