@@ -22,10 +22,17 @@ pub enum Api {
     ListOffsets = 11,
     /// A topic's settings.
     DescribeTopic = 12,
+    FindCoordinator = 13,
+    GroupHeartbeat = 14,
+    OffsetCommit = 15,
+    OffsetFetch = 16,
+    InitTransactions = 17,
+    TxnOffsetCommit = 18,
+    EndTransaction = 19,
 }
 
 impl Api {
-    pub const ALL: [Api; 12] = [
+    pub const ALL: [Api; 19] = [
         Api::Hello,
         Api::Metadata,
         Api::CreateTopic,
@@ -38,6 +45,13 @@ impl Api {
         Api::Unsubscribe,
         Api::ListOffsets,
         Api::DescribeTopic,
+        Api::FindCoordinator,
+        Api::GroupHeartbeat,
+        Api::OffsetCommit,
+        Api::OffsetFetch,
+        Api::InitTransactions,
+        Api::TxnOffsetCommit,
+        Api::EndTransaction,
     ];
 
     pub const fn number(self) -> u16 {
@@ -51,12 +65,8 @@ impl Api {
     /// What this build speaks.
     pub const fn range(self) -> ApiRange {
         let max = match self {
-            Api::Hello
-            | Api::Metadata
-            | Api::Produce
-            | Api::Fetch
-            | Api::Subscribe
-            | Api::ListOffsets => 2,
+            Api::Hello | Api::Metadata | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
+            Api::Produce => 3,
             _ => 1,
         };
         ApiRange {
@@ -109,6 +119,6 @@ mod tests {
             assert_eq!(Api::from_number(at), Some(api));
         }
         assert_eq!(Api::from_number(0), None);
-        assert_eq!(Api::from_number(13), None);
+        assert_eq!(Api::from_number(20), None);
     }
 }

@@ -27,6 +27,22 @@ pub trait Message: Archive {
     }
 }
 
+/// Makes types the [`Message`]s of one version. A response may list its errors.
+macro_rules! messages {
+    ($version:literal; $($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
+        impl super::Message for $type {
+            const API: super::Api = super::Api::$api;
+            const VERSION: u16 = $version;
+            const FLAGS: u8 = $flags;
+            $(fn first_error(&self) -> i16 {
+                let $message = self;
+                $errors.into_iter().find(|error| *error != 0).unwrap_or(0)
+            })?
+        }
+    )*};
+}
+pub(super) use messages;
+
 /// A message that can be sent. Every [`Message`] is one.
 pub trait Outbound {
     /// [`encode`]d.

@@ -7,8 +7,10 @@
 
 mod api;
 mod frame;
+pub mod groups;
 mod header;
 mod ranges;
+pub mod transactions;
 pub mod v1;
 pub mod v2;
 mod view;

@@ -5,25 +5,11 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::api::Api;
-use super::frame::Message;
+use super::frame::messages;
 use super::header::FLAG_RESPONSE;
 
-macro_rules! messages {
-    ($($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
-        impl Message for $type {
-            const API: Api = Api::$api;
-            const VERSION: u16 = 1;
-            const FLAGS: u8 = $flags;
-            $(fn first_error(&self) -> i16 {
-                let $message = self;
-                $errors.into_iter().find(|error| *error != 0).unwrap_or(0)
-            })?
-        }
-    )*};
-}
-
 messages! {
+    1;
     HelloRequest: Hello 0;
     HelloResponse: Hello FLAG_RESPONSE, |m| [m.error];
     MetadataRequest: Metadata 0;

@@ -2,26 +2,12 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::api::Api;
-use super::frame::Message;
+use super::frame::messages;
 use super::header::FLAG_RESPONSE;
 use super::v1;
 
-macro_rules! messages {
-    ($($type:ident: $api:ident $flags:expr $(, |$message:ident| $errors:expr)?;)*) => {$(
-        impl Message for $type {
-            const API: Api = Api::$api;
-            const VERSION: u16 = 2;
-            const FLAGS: u8 = $flags;
-            $(fn first_error(&self) -> i16 {
-                let $message = self;
-                $errors.into_iter().find(|error| *error != 0).unwrap_or(0)
-            })?
-        }
-    )*};
-}
-
 messages! {
+    2;
     LoginRequest: Hello 0;
     LoginResponse: Hello FLAG_RESPONSE;
     MetadataRequest: Metadata 0;
