@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use corelog_connect::Mismatch;
+use corelog_connect::{ConnectError, Mismatch};
 
 /// What callers branch on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -110,6 +110,15 @@ impl From<corelog_native::Error> for Error {
             Client::Broker(_) | Client::Sequence | Client::Closed => Kind::Refused,
         };
         Self::of_client(kind, error.mismatch(), error.to_string())
+    }
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Self {
+        match error.source {
+            Some(source) => Self::with(Kind::Refused, error.context, source),
+            None => Self::new(Kind::Refused, error.context),
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! Logins on the benchmark's own sockets, in both protocols.
 
-use corelog_auth::{ClientStep, ExposeSecret};
 use corelog_base::Monotonic;
-use corelog_connect::{Login, Security, renewal_after};
+use corelog_connect::{Exchange, Login, Security};
 use corelog_wire::kafka::{
     ApiKey, Encoder, ErrorCode, Message, ResponseHeader, SaslAuthenticateRequest,
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Header, Meta, encode};
+use tokio::time::Instant;
 
 use crate::socket::{Framing, NATIVE_LIMITS, Socket};
 use crate::{Error, Kind, clock};
@@ -22,6 +22,7 @@ const KAFKA_VERSION: i16 = 1;
 /// Keeps one connection logged in.
 #[derive(Debug)]
 pub(crate) struct Session {
+    address: String,
     security: Security,
     /// When the next login is due.
     due: Option<Monotonic>,
@@ -39,6 +40,7 @@ impl Session {
     ) -> Result<(Socket, Self), Error> {
         let mut socket = Socket::connect(address, framing, security.tls())?;
         let mut session = Self {
+            address: address.to_owned(),
             security: security.clone(),
             due: None,
         };
@@ -53,23 +55,22 @@ impl Session {
     /// Logs in, and waits for the outcome. Answers to earlier requests stay in the socket.
     pub(crate) fn renew(&mut self, socket: &mut Socket) -> Result<(), Error> {
         if let Some(login) = self.security.login() {
-            let began = clock::now();
-            self.due = renewal_after(log_in(socket, login)?).map(|after| began + after);
+            let due = log_in(socket, login, &self.address)?;
+            self.due = due.map(|due| clock::now() + due.saturating_duration_since(Instant::now()));
         }
         Ok(())
     }
 }
 
-fn log_in(socket: &mut Socket, login: &Login) -> Result<u64, Error> {
-    let failed = |error| Error::with(Kind::Refused, "log in", error);
+/// Gives the time at which the next login is due.
+fn log_in(socket: &mut Socket, login: &Login, address: &str) -> Result<Option<Instant>, Error> {
     // Fetching a token needs tokio.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let started = runtime
+    let mut exchange = runtime
         .map_err(Error::io("start a runtime"))?
-        .block_on(login.start());
-    let (mut steps, mut message) = started.map_err(failed)?;
+        .block_on(Exchange::start(login, address))?;
     let mechanism = login.mechanism();
     if socket.framing() == Framing::Kafka {
         let body = ask_kafka(
@@ -82,16 +83,14 @@ fn log_in(socket: &mut Socket, login: &Login) -> Result<u64, Error> {
             "",
         )?;
     }
-    loop {
+    while let Some(message) = exchange.message() {
         let (answer, lifetime_ms) = match socket.framing() {
-            Framing::Kafka => kafka_step(socket, message.expose_secret())?,
-            Framing::Native => native_step(socket, mechanism, message.expose_secret())?,
+            Framing::Kafka => kafka_step(socket, message)?,
+            Framing::Native => native_step(socket, mechanism, message)?,
         };
-        match steps.step(&answer).map_err(failed)? {
-            ClientStep::Send(next) => message = next,
-            ClientStep::Done => return Ok(lifetime_ms),
-        }
+        exchange.hear(&answer, lifetime_ms)?;
     }
+    Ok(exchange.renewal())
 }
 
 fn kafka_step(socket: &mut Socket, auth_bytes: &[u8]) -> Result<Step, Error> {

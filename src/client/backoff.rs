@@ -1,17 +1,15 @@
-//! Pauses between tries.
+//! The shared back-off, with the times of a client.
 
 use std::time::Duration;
 
 use corelog_base::{Pauses, entropy};
-use tokio::time::{Instant, sleep};
 
 use crate::{Client, Error, Trouble};
 
 /// Counts tries of one call until its time is up.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    pauses: Pauses,
-    until: Instant,
+    tries: corelog_connect::Backoff,
     trouble: Trouble,
 }
 
@@ -22,24 +20,22 @@ impl Backoff {
 
     pub(crate) fn lasting(client: &Client, time: Duration) -> Self {
         let options = client.options();
+        let pauses = Pauses::new(options.backoff_min, options.backoff_max, entropy());
         Self {
-            pauses: Pauses::new(options.backoff_min, options.backoff_max, entropy()),
-            until: Instant::now() + time,
+            tries: corelog_connect::Backoff::new(pauses, time),
             trouble: client.trouble().clone(),
         }
     }
 
-    /// Waits before the next try, between half a pause and a whole one.
-    ///
-    /// # Errors
-    /// The error given, if it will not pass or the time is up.
+    /// See [`corelog_connect::Backoff::unknown_topic_tries`].
+    pub(crate) fn unknown_topic_tries(mut self, tries: u32) -> Self {
+        self.tries = self.tries.unknown_topic_tries(tries);
+        self
+    }
+
+    /// See [`corelog_connect::Backoff::again`].
     pub(crate) async fn again(&mut self, error: Error) -> Result<(), Error> {
-        let pause = self.pauses.draw();
-        if !error.is_retriable() || Instant::now() + pause >= self.until {
-            return Err(error);
-        }
-        self.trouble.note(&error);
-        sleep(pause).await;
-        Ok(())
+        let note = |error: Error, _: Duration| self.trouble.note(&error);
+        self.tries.again(error, note).await
     }
 }

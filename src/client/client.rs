@@ -199,8 +199,8 @@ impl Client {
         filter: TopicFilter<'_>,
         leaders_until: Option<Instant>,
     ) -> Result<BTreeMap<String, TopicMetadata>, Error> {
-        let mut backoff = Backoff::new(self);
-        let mut unknown_tries = 0;
+        let mut backoff =
+            Backoff::new(self).unknown_topic_tries(self.options().unknown_topic_tries);
         loop {
             let error = match self.refresh_once(filter).await {
                 Err(error) => error,
@@ -209,12 +209,6 @@ impl Client {
                     Some((name, code)) => Error::broker(code, None, &format!("topic '{name}'")),
                 },
             };
-            if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
-                unknown_tries += 1;
-                if unknown_tries >= self.options().unknown_topic_tries {
-                    return Err(error);
-                }
-            }
             backoff.again(error).await?;
         }
     }

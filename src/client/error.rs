@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use corelog_connect::Mismatch;
+use corelog_connect::{ConnectError, Failure, Mismatch};
 use corelog_wire::kafka::ErrorCode;
 
 /// What callers branch on.
@@ -80,24 +80,17 @@ impl Error {
 
     /// The client's security settings don't fit the listener.
     pub(crate) fn mismatched(mismatch: Mismatch, context: impl Into<String>) -> Self {
-        Self {
-            mismatch: Some(mismatch),
-            ..Self::new(Kind::Connect, context)
-        }
+        ConnectError::mismatched(mismatch, context.into()).into()
     }
 
-    /// A login has failed on this side: there is no token, or the broker has not proven that it knows the password.
-    pub(crate) fn of_login(context: &str, error: corelog_auth::Error) -> Self {
-        let is_passing = error.kind == corelog_auth::ErrorKind::Unavailable;
-        Self {
-            mismatch: (!is_passing).then_some(Mismatch::Credentials),
-            ..Self::with(Kind::Connect, context, error)
-        }
-    }
-
-    /// The error of the socket behind this one.
-    pub(crate) fn io(&self) -> Option<&std::io::Error> {
-        self.source.as_deref()?.downcast_ref()
+    /// The refusal of TLS behind this error of a connection's first request, or else the error itself.
+    pub(crate) fn or_refusal_by_tls(self, address: &str) -> Self {
+        let io = self
+            .source
+            .as_deref()
+            .and_then(|source| source.downcast_ref::<std::io::Error>());
+        let refusal = io.and_then(|io| ConnectError::of_tls(address, io));
+        refusal.map_or(self, Self::from)
     }
 
     /// How the client's security settings don't fit the listener, if that is the cause. [`Mismatch::remedy`] says what
@@ -165,6 +158,27 @@ impl std::error::Error for Error {
         self.source
             .as_ref()
             .map(|source| source.as_ref() as &(dyn std::error::Error + 'static))
+    }
+}
+
+impl Failure for Error {
+    fn may_pass(&self) -> bool {
+        self.is_retriable()
+    }
+
+    fn names_unknown_topic(&self) -> bool {
+        self.kind == Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Self {
+        Self {
+            kind: Kind::Connect,
+            context: error.context,
+            mismatch: error.mismatch,
+            source: error.source,
+        }
     }
 }
 

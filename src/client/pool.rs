@@ -1,28 +1,13 @@
 //! Connections to the brokers of a cluster, one a broker, made when first needed.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-
 use corelog_base::NodeId;
-use tokio::sync::Mutex as AsyncMutex;
-use tokio::time::Instant;
 
 use crate::session::Dialer;
 use crate::{Broker, Connection, Error};
 
-/// One a broker. Its lock is held while connecting, so that callers share one try.
-#[derive(Debug, Default)]
-struct Slot {
-    open: Option<Connection>,
-    /// The last try that has failed, and when.
-    failed: Option<(Instant, Error)>,
-}
-
 /// A set of connections. Those who poll long have their own, so that nobody waits behind them.
 #[derive(Debug, Default)]
-pub(crate) struct Pool {
-    slots: Mutex<BTreeMap<NodeId, Arc<AsyncMutex<Slot>>>>,
-}
+pub(crate) struct Pool(corelog_connect::Pool<NodeId, Connection, Error>);
 
 impl Pool {
     /// The connection to a broker. One that has ended, or leads to an address that the broker has
@@ -32,37 +17,15 @@ impl Pool {
         dialer: Dialer<'_>,
         broker: &Broker,
     ) -> Result<Connection, Error> {
-        let slot = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(slots.entry(broker.node).or_default())
-        };
-        let asked = Instant::now();
-        let mut slot = slot.lock().await;
-        let address = broker.address();
-        if let Some(open) = &slot.open
-            && !open.is_ended()
-            && open.address() == address
-        {
-            return Ok(open.clone());
-        }
-        // Against a broker that hangs, each of many callers would wait for its own try behind all others.
-        if let Some((at, error)) = &slot.failed
-            && *at >= asked
-        {
-            return Err(error.clone());
-        }
-        match dialer.open(&address).await {
-            Ok(opened) => Ok(slot.open.insert(opened).clone()),
-            Err(error) => {
-                slot.failed = Some((Instant::now(), error.clone()));
-                Err(error)
-            }
-        }
+        let (slot, address) = (self.0.slot(broker.node), broker.address());
+        let is_usable = |open: &Connection| !open.is_ended() && open.address() == address;
+        slot.get(is_usable, || dialer.open(&address)).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use tokio::net::TcpListener;

@@ -4,8 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_auth::{ClientStep, ExposeSecret};
-use corelog_connect::{Login, Mismatch, Security, renewal_after};
+use corelog_connect::{ConnectError, Exchange, Login, Mismatch, Security};
 use corelog_wire::kafka::{
     ApiKey, ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -48,20 +47,11 @@ impl Dialer<'_> {
     }
 
     async fn open_once(self, address: &str) -> Result<Connection, Error> {
-        let socket = match timeout(self.options.connect_timeout, self.socket(address)).await {
-            Ok(socket) => socket?,
-            Err(_) => return Err(not_connected(address, io::ErrorKind::TimedOut.into())),
-        };
+        let socket = timeout(self.options.connect_timeout, self.socket(address)).await;
+        let socket = socket
+            .map_err(|_| ConnectError::of_socket(address, io::ErrorKind::TimedOut.into()))??;
         let connection = Connection::over(address, socket, self.options).await;
-        let connection = connection.map_err(|error| {
-            match error
-                .io()
-                .and_then(|source| refused_by_tls(address, source))
-            {
-                Some(refused) => refused,
-                None => error,
-            }
-        })?;
+        let connection = connection.map_err(|error| error.or_refusal_by_tls(address))?;
         let Some(login) = self.security.login() else {
             return Ok(connection);
         };
@@ -75,7 +65,7 @@ impl Dialer<'_> {
 
     async fn plain_socket(self, address: &str) -> Result<Socket, Error> {
         let socket = self.network.connect(address).await;
-        socket.map_err(|error| not_connected(address, error))
+        socket.map_err(|error| ConnectError::of_socket(address, error).into())
     }
 
     async fn socket(self, address: &str) -> Result<Socket, Error> {
@@ -94,15 +84,12 @@ impl Dialer<'_> {
                     write: Box::new(write),
                 })
             }
-            Err(error) => match refused_by_tls(address, &error) {
-                Some(refused) => Err(refused),
+            Err(error) => Err(Error::from(match ConnectError::of_tls(address, &error) {
+                Some(refused) => refused,
                 // A plain listener closes the connection, and so does a broker that stops.
-                None if self.answers_plain(address).await => Err(Error::mismatched(
-                    Mismatch::HasNoTls,
-                    format!("connect to {address}: the listener doesn't speak TLS"),
-                )),
-                None => Err(not_connected(address, error)),
-            },
+                None if self.answers_plain(address).await => ConnectError::has_no_tls(address),
+                None => ConnectError::of_socket(address, error),
+            })),
         }
     }
 
@@ -186,54 +173,26 @@ async fn shake_hands(connection: &Connection, mechanism: &str) -> Result<Offer, 
 
 /// Gives the time at which the next login is due.
 async fn log_in(connection: &Connection, login: &Login) -> Result<Option<Instant>, Error> {
-    let context = format!(
-        "log in to {} by {}",
-        connection.address(),
-        login.mechanism()
-    );
-    let failed = |error| Error::of_login(&context, error);
-    let (mut steps, mut message) = login.start().await.map_err(failed)?;
-    let began = Instant::now();
-    let refusal = match shake_hands(connection, login.mechanism()).await? {
-        Offer::Accepted => None,
-        Offer::Others(all) => Some((Mismatch::Mechanism, format!("the listener has only {all}"))),
-        Offer::NoSasl => Some((Mismatch::HasNoLogin, "the listener has no SASL".to_owned())),
-    };
-    if let Some((mismatch, why)) = refusal {
-        return Err(Error::mismatched(mismatch, format!("{context}: {why}")));
+    let mut exchange = Exchange::start(login, connection.address()).await?;
+    match shake_hands(connection, login.mechanism()).await? {
+        Offer::Accepted => {}
+        Offer::Others(all) => return Err(exchange.only(&all).into()),
+        Offer::NoSasl => return Err(exchange.no_sasl().into()),
     }
     let version = connection
         .versions()
         .pick(ApiKey::SaslAuthenticate, 0..=i16::MAX)?;
-    loop {
-        let request = SaslAuthenticateRequest {
-            auth_bytes: message.expose_secret(),
-        };
+    while let Some(auth_bytes) = exchange.message() {
+        let request = SaslAuthenticateRequest { auth_bytes };
         let reply = connection
             .call_at(version, &request, Duration::ZERO, None)
             .await?;
         let response: SaslAuthenticateResponse<'_> = reply.read()?;
         check(response.error_code, response.error_message, || {
-            context.clone()
+            exchange.context()
         })?;
-        match steps.step(response.auth_bytes).map_err(failed)? {
-            ClientStep::Send(next) => message = next,
-            ClientStep::Done => {
-                let after = renewal_after(u64::try_from(response.session_lifetime_ms).unwrap_or(0));
-                return Ok(after.and_then(|after| began.checked_add(after)));
-            }
-        }
+        let lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
+        exchange.hear(response.auth_bytes, lifetime_ms)?;
     }
-}
-
-fn not_connected(address: &str, error: io::Error) -> Error {
-    Error::with(Kind::Connect, format!("connect to {address}"), error)
-}
-
-fn refused_by_tls(address: &str, error: &io::Error) -> Option<Error> {
-    let mismatch = Mismatch::of_handshake(error)?;
-    Some(Error::mismatched(
-        mismatch,
-        format!("connect to {address}: {}", mismatch.cause(error)),
-    ))
+    Ok(exchange.renewal())
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use corelog_auth::{
     ClientLogin, Credentials, ExposeSecret, Hash, Jaas, LoginModule, Mechanism, read_as_latin1,
@@ -11,12 +10,6 @@ use corelog_auth::{
 use crate::properties::secret_of;
 use crate::tokens::Tokens;
 use crate::{Properties, SecurityError};
-
-/// Brokers refuse a login that comes sooner after the last one (KIP-368).
-const RENEWAL_MIN: Duration = Duration::from_millis(1100);
-
-/// What is left of a session at its renewal, unless that is under 15 % or over half: the login may wait behind requests.
-const MARGIN_MS: u64 = 10_000;
 
 /// The credentials of a client, or where it gets them.
 #[derive(Debug)]
@@ -32,13 +25,6 @@ enum Source {
         is_of_java: AtomicBool,
     },
     Tokens(Box<Tokens>),
-}
-
-/// How long after a login the next one is due, in a session of so many milliseconds. None for 0, which never ends.
-pub fn renewal_after(lifetime_ms: u64) -> Option<Duration> {
-    let margin_ms = (lifetime_ms / 100 * 15).max(MARGIN_MS.min(lifetime_ms / 2));
-    let most = Duration::from_millis(lifetime_ms - margin_ms);
-    (lifetime_ms > 0).then_some(most.max(RENEWAL_MIN))
 }
 
 impl Login {

@@ -7,7 +7,8 @@ use corelog_auth::ExposeSecret;
 use corelog_base::TimestampMs;
 use corelog_tls::testing::TestAuthority;
 
-use crate::{Properties, Security, renewal_after};
+use crate::exchange::renewal_after;
+use crate::{Properties, Security};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use corelog_connect::Mismatch;
+use corelog_connect::{ConnectError, Mismatch};
 use corelog_wire::native::v1::{CreditRequest, UnsubscribeRequest};
 use corelog_wire::native::{Api, encode};
 use tokio::runtime::Handle;
@@ -16,7 +16,7 @@ use crate::link::{Link, Many, Once};
 use crate::login::{self, Renewal};
 use crate::options::Options;
 use crate::reply::Reply;
-use crate::socket::{Failure, Socket, not_connected, refused_by_tls};
+use crate::socket::{Failure, Socket};
 
 /// Clones share it; it ends with the last of them.
 #[derive(Clone)]
@@ -46,15 +46,11 @@ impl Connection {
 
     async fn open_once(address: &str, options: &Options, runtime: &Handle) -> Result<Self, Error> {
         let socket = timeout(options.connect_timeout, connect(address, options, runtime)).await;
-        let socket =
-            socket.map_err(|_| not_connected(address, io::ErrorKind::TimedOut.into()))??;
+        let socket = socket
+            .map_err(|_| ConnectError::of_socket(address, io::ErrorKind::TimedOut.into()))??;
         let link = Arc::new(Link::start(address, socket, options, runtime));
-        Self::begin(link, options, runtime).await.map_err(|error| {
-            let refused = error
-                .io()
-                .and_then(|source| refused_by_tls(address, source));
-            refused.unwrap_or(error)
-        })
+        let begun = Self::begin(link, options, runtime).await;
+        begun.map_err(|error| error.or_refusal_by_tls(address))
     }
 
     async fn begin(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
@@ -153,13 +149,17 @@ impl Connection {
     }
 }
 
-async fn connect(address: &str, options: &Options, runtime: &Handle) -> Result<Socket, Error> {
+async fn connect(
+    address: &str,
+    options: &Options,
+    runtime: &Handle,
+) -> Result<Socket, ConnectError> {
     let error = match Socket::connect(address, options.security.tls()).await {
         Ok(socket) => return Ok(socket),
-        Err(Failure::Tcp(error)) => return Err(not_connected(address, error)),
+        Err(Failure::Tcp(error)) => return Err(ConnectError::of_socket(address, error)),
         Err(Failure::Handshake(error)) => error,
     };
-    if let Some(refused) = refused_by_tls(address, &error) {
+    if let Some(refused) = ConnectError::of_tls(address, &error) {
         return Err(refused);
     }
     // A plain listener closes the connection, and so does a broker that stops. A Hello tells them apart, and holds no
@@ -169,10 +169,9 @@ async fn connect(address: &str, options: &Options, runtime: &Handle) -> Result<S
             .await
             .is_ok()
     {
-        let why = format!("connect to {address}: the listener doesn't speak TLS");
-        return Err(Error::mismatched(Mismatch::HasNoTls, why));
+        return Err(ConnectError::has_no_tls(address));
     }
-    Err(not_connected(address, error))
+    Err(ConnectError::of_socket(address, error))
 }
 
 async fn greet(link: &Link, options: &Options) -> Result<Reply, Error> {

@@ -3,8 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corelog_auth::{ClientStep, ExposeSecret};
-use corelog_connect::{Login, Mismatch, Security, renewal_after};
+use corelog_connect::{Exchange, Login, Security};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{LoginRequest, LoginResponse};
 use corelog_wire::native::{Api, encode};
@@ -58,7 +57,10 @@ async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Durat
         };
         next = match log_in(&link, login, time).await {
             Ok(due) => due,
-            Err(error) if error.is_retriable() => Some(Instant::now() + AGAIN_AFTER),
+            Err(error) if error.is_retriable() => {
+                tracing::warn!(address = link.address(), %error, "could not log in again");
+                Some(Instant::now() + AGAIN_AFTER)
+            }
             Err(error) => return link.end(error),
         };
     }
@@ -66,49 +68,36 @@ async fn renew(link: Weak<Link>, security: Security, first: Instant, time: Durat
 
 /// Gives the time at which the next login is due.
 async fn log_in(link: &Link, login: &Login, time: Duration) -> Result<Option<Instant>, Error> {
-    let context = format!("log in to {} by {}", link.address(), login.mechanism());
-    let failed = |error| Error::of_login(&context, error);
-    let no_sasl = || {
-        Error::mismatched(
-            Mismatch::HasNoLogin,
-            format!("{context}: the listener has no SASL"),
-        )
-    };
-    let (mut steps, mut message) = login.start().await.map_err(failed)?;
-    let began = Instant::now();
-    loop {
+    let (address, mechanism) = (link.address(), login.mechanism());
+    let mut exchange = Exchange::start(login, address).await?;
+    while let Some(token) = exchange.message() {
         let request = LoginRequest {
-            mechanism: login.mechanism().to_owned(),
-            token: message.expose_secret().to_vec(),
+            mechanism: mechanism.to_owned(),
+            token: token.to_vec(),
         };
         let asked = |correlation| encode(correlation, 0, &request, Vec::new());
         let reply = match link.call(time, LOGIN, asked).await {
             // A broker from before logins.
             Err(error) if error.kind == Kind::Broker(ErrorCode::UNSUPPORTED_VERSION) => {
-                return Err(no_sasl());
+                return Err(exchange.no_sasl().into());
             }
             reply => reply?,
         };
         let response = reply.meta.read::<LoginResponse>()?;
         match ErrorCode(response.error.to_native()) {
-            ErrorCode::ILLEGAL_SASL_STATE => return Err(no_sasl()),
+            ErrorCode::ILLEGAL_SASL_STATE => return Err(exchange.no_sasl().into()),
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let all: Vec<&str> = response
                     .mechanisms
                     .iter()
                     .map(|name| name.as_str())
                     .collect();
-                let why = format!("{context}: the listener has only {}", all.join(", "));
-                return Err(Error::mismatched(Mismatch::Mechanism, why));
+                return Err(exchange.only(&all.join(", ")).into());
             }
-            code => check(code.0, &response.message, || context.clone())?,
+            code => check(code.0, &response.message, || exchange.context())?,
         }
-        match steps.step(&response.token).map_err(failed)? {
-            ClientStep::Send(next) => message = next,
-            ClientStep::Done => {
-                let after = renewal_after(response.lifetime_ms.to_native());
-                return Ok(after.and_then(|after| began.checked_add(after)));
-            }
-        }
+        exchange.hear(&response.token, response.lifetime_ms.to_native())?;
     }
+    tracing::debug!(address, mechanism, user = login.user(), "logged in");
+    Ok(exchange.renewal())
 }

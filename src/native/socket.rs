@@ -2,13 +2,11 @@
 
 use std::io;
 
-use corelog_connect::{Mismatch, Tls};
+use corelog_connect::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Mutex;
-
-use crate::{Error, Kind};
 
 /// Small frames that wait together share a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
@@ -50,16 +48,4 @@ impl Socket {
             write: WriteHalf::Tls(Mutex::new(BufWriter::with_capacity(RECORD_BYTES, write))),
         })
     }
-}
-
-pub(crate) fn not_connected(address: &str, error: io::Error) -> Error {
-    Error::with(Kind::Connect, format!("connect to {address}"), error)
-}
-
-pub(crate) fn refused_by_tls(address: &str, error: &io::Error) -> Option<Error> {
-    let mismatch = Mismatch::of_handshake(error)?;
-    Some(Error::mismatched(
-        mismatch,
-        format!("connect to {address}: {}", mismatch.cause(error)),
-    ))
 }

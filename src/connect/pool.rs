@@ -1,0 +1,104 @@
+//! Connections that callers share, each made when it is first needed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::Mutex as AsyncMutex;
+use tokio::time::Instant;
+
+/// One [`Slot`] per key.
+#[derive(Debug)]
+pub struct Pool<K, C, E>(Mutex<BTreeMap<K, Slot<C, E>>>);
+
+/// The place of one connection `C`, which may fail to open with `E`. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Slot<C, E>(Arc<AsyncMutex<State<C, E>>>);
+
+#[derive(Debug)]
+enum State<C, E> {
+    Empty,
+    Open(C),
+    Failed(Instant, E),
+}
+
+impl<K, C, E> Default for Pool<K, C, E> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Ord, C: Clone, E: Clone> Pool<K, C, E> {
+    pub fn slot(&self, key: K) -> Slot<C, E> {
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        slots.entry(key).or_default().clone()
+    }
+}
+
+impl<C, E> Default for Slot<C, E> {
+    fn default() -> Self {
+        Self(Arc::new(AsyncMutex::new(State::Empty)))
+    }
+}
+
+impl<C: Clone, E: Clone> Slot<C, E> {
+    /// The connection if it is usable, or else a new one. Callers that come meanwhile share the outcome of `open`.
+    /// If this call is cancelled, the next caller tries.
+    ///
+    /// # Errors
+    /// Those of `open`.
+    pub async fn get<F: Future<Output = Result<C, E>>>(
+        &self,
+        is_usable: impl Fn(&C) -> bool,
+        open: impl FnOnce() -> F,
+    ) -> Result<C, E> {
+        let asked = Instant::now();
+        let mut state = self.0.lock().await;
+        match &*state {
+            State::Open(connection) if is_usable(connection) => return Ok(connection.clone()),
+            // Against a broker that hangs, each of many callers would wait for its own try behind all others.
+            State::Failed(at, error) if *at >= asked => return Err(error.clone()),
+            _ => {}
+        }
+        *state = State::Empty;
+        let opened = open().await;
+        *state = match opened.clone() {
+            Ok(connection) => State::Open(connection),
+            Err(error) => State::Failed(Instant::now(), error),
+        };
+        opened
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Opening takes a second. Connection 0 is not usable.
+    async fn get(slot: Slot<u8, u8>, outcome: Result<u8, u8>) -> Result<u8, u8> {
+        let open = || async move {
+            sleep(SECOND).await;
+            outcome
+        };
+        slot.get(|connection| *connection != 0, open).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_share_a_try_and_a_usable_connection() {
+        let pool = Pool::default();
+        let both = tokio::join!(get(pool.slot('a'), Err(1)), get(pool.slot('a'), Err(2)));
+        assert_eq!(both, (Err(1), Err(1)));
+        sleep(SECOND).await;
+        assert_eq!(get(pool.slot('a'), Ok(0)).await, Ok(0));
+        let cancelled = timeout(SECOND / 2, get(pool.slot('a'), Ok(3)));
+        assert!(cancelled.await.is_err());
+        assert_eq!(get(pool.slot('a'), Ok(4)).await, Ok(4));
+        assert_eq!(get(pool.slot('a'), Ok(5)).await, Ok(4));
+        assert_eq!(get(pool.slot('b'), Ok(6)).await, Ok(6));
+    }
+}
