@@ -1,5 +1,6 @@
 //! One login on one connection.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +32,9 @@ impl Exchange {
     /// If there is no token to be had.
     pub async fn start(login: &Login, address: &str) -> Result<Self, ConnectError> {
         let context = format!("log in to {address} by {}", login.mechanism());
-        let started = login.start().await;
+        // Boxed, or the future of every call that may connect would hold an HTTP client.
+        let started: Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(login.start());
+        let started: Result<_, corelog_auth::Error> = started.await;
         let (steps, message) = started.map_err(|error| failed(&context, error))?;
         Ok(Self {
             context,

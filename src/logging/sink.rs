@@ -93,7 +93,9 @@ fn reader() -> Reader {
 
 impl<S: Subscriber> Layer<S> for Events {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        metadata.is_event() && Level::of(*metadata.level()) <= level()
+        // The benchmark reports the errors of its client itself.
+        let is_of_client = metadata.target().starts_with("corelog_native");
+        metadata.is_event() && !is_of_client && Level::of(*metadata.level()) <= level()
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

@@ -51,6 +51,9 @@ impl Client {
     /// # Errors
     /// `Broker`: `TOPIC_ALREADY_EXISTS`, also where an earlier try of this call created it without
     /// its answer coming through; or what is wrong with its name, counts or settings.
+    ///
+    /// # Cancel safety
+    /// A cancelled call may still create the topic. The client stays usable.
     pub async fn create_topic(&self, name: &str, topic: NewTopic) -> Result<(), Error> {
         let configs = topic.configs.iter().map(|(name, value)| Config {
             name: name.clone(),
@@ -76,6 +79,9 @@ impl Client {
     ///
     /// # Errors
     /// `Broker`: `UNKNOWN_TOPIC_OR_PARTITION`, or the broker's other refusal.
+    ///
+    /// # Cancel safety
+    /// A cancelled call may still delete the topic. The client stays usable.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         let request = DeleteTopicRequest {
             name: name.to_owned(),

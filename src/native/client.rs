@@ -7,10 +7,10 @@ use corelog_wire::native::{Api, Outbound, encode, v2};
 use tokio::runtime::Handle;
 
 use crate::backoff::Backoff;
-use crate::cluster::{Answer, Cluster, Followed, Front, Told, Watchers};
+use crate::cluster::{Answer, Cluster, Followed, Front, Pool, Told, Watchers};
 use crate::connection::Connection;
+use crate::counters::{Count, Counters};
 use crate::options::{Builder, Options};
-use crate::pool::Pool;
 use crate::reply::Reply;
 use crate::topics::{Leader, Partition, Topic};
 use crate::{Error, Kind};
@@ -31,6 +31,8 @@ struct Shared {
 /// Which topics to ask for.
 #[derive(Clone, Copy)]
 pub(crate) enum Wanted<'a> {
+    /// The answer still lists the nodes.
+    Nothing,
     All,
     Named(&'a str),
     /// Created if it is missing and the broker does so for Kafka's clients, too.
@@ -44,6 +46,9 @@ impl Builder {
     /// # Errors
     /// `Invalid` without an address; else the last address's error once [`Builder::retry_for`] has
     /// passed.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: dropping the call closes its connections.
     pub async fn connect(self) -> Result<Client, Error> {
         Client::connect(self.options).await
     }
@@ -55,7 +60,9 @@ impl Client {
         Builder::new()
     }
 
-    async fn connect(options: Options) -> Result<Self, Error> {
+    async fn connect(mut options: Options) -> Result<Self, Error> {
+        // Clones of one builder make clients that count apart.
+        options.totals = Arc::default();
         let mut backoff = Backoff::new(&options);
         let cluster = Arc::new(Cluster::new(options));
         let front = Front::new(Arc::clone(&cluster));
@@ -79,6 +86,15 @@ impl Client {
         &self.shared.cluster.runtime
     }
 
+    /// What this client and its producers and consumers have done so far. It takes no lock and asks no broker.
+    pub fn counters(&self) -> Counters {
+        self.options().totals.read()
+    }
+
+    pub(crate) fn count(&self, count: Count, n: u64) {
+        self.options().totals.add(count, n);
+    }
+
     /// The host and port of each core of the node that answers this client's requests for metadata, in the order of
     /// cores. In a cluster, a partition may be elsewhere: see [`Client::leader_address`].
     pub fn addresses(&self) -> Vec<String> {
@@ -97,6 +113,9 @@ impl Client {
     ///
     /// # Errors
     /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if there is none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the call only reads.
     pub async fn topic(&self, name: &str) -> Result<Topic, Error> {
         let told = self.retrying(|| self.find(Wanted::Named(name))).await?;
         Ok(told.topic)
@@ -106,6 +125,9 @@ impl Client {
     ///
     /// # Errors
     /// If the broker does not answer within [`Builder::retry_for`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the call only reads.
     pub async fn topics(&self) -> Result<Vec<Topic>, Error> {
         let all = self.retrying(|| self.ask_topics(Wanted::All)).await?;
         let mut all: Vec<Topic> = all.into_iter().map(|told| told.topic).collect();
@@ -153,6 +175,7 @@ impl Client {
     async fn ask_topics(&self, wanted: Wanted<'_>) -> Result<Vec<Told>, Error> {
         let front = self.front().await?;
         let named = match wanted {
+            Wanted::Nothing => Some(Vec::new()),
             Wanted::All => None,
             Wanted::Named(name) | Wanted::OrCreate(name) => Some(vec![name.to_owned()]),
         };
@@ -193,6 +216,18 @@ impl Client {
     /// The connection for all that any core answers.
     pub(crate) async fn front(&self) -> Result<Connection, Error> {
         self.shared.front.get().await
+    }
+
+    /// As [`Client::front`], but to another node if that one lacks the API, as it may during an upgrade.
+    pub(crate) async fn front_with(&self, api: Api) -> Result<Connection, Error> {
+        let front = self.front().await?;
+        let Err(lack) = front.hello().version(api) else {
+            return Ok(front);
+        };
+        // A new client may not have been told of the other nodes yet.
+        self.ask_topics(Wanted::Nothing).await?;
+        let other = self.shared.pool.any_with(&self.shared.cluster, api).await;
+        other.ok_or(lack)
     }
 
     /// A connection of the caller's own.

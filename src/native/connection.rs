@@ -1,7 +1,9 @@
 //! A connection to one core, greeted.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_connect::{ConnectError, Mismatch};
@@ -11,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::Error;
+use crate::counters::Count;
 use crate::hello::{self, Hello};
 use crate::link::{Link, Many, Once};
 use crate::login::{self, Renewal};
@@ -18,12 +21,15 @@ use crate::options::Options;
 use crate::reply::Reply;
 use crate::socket::{Failure, Socket};
 
+/// Boxed, because connecting is rare, and its future would be most of every call's.
+type Opening<'a> = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>>;
+
 /// Clones share it; it ends with the last of them.
 #[derive(Clone)]
 pub(crate) struct Connection {
     link: Arc<Link>,
     hello: Arc<Hello>,
-    request_timeout: std::time::Duration,
+    request_timeout: Duration,
     _renewal: Option<Arc<Renewal>>,
 }
 
@@ -41,7 +47,19 @@ impl Connection {
             };
             Self::open_once(address, &options, runtime).await
         };
-        options.security.open(open, Error::mismatch).await
+        let opening: Opening<'_> = Box::pin(options.security.open(open, Error::mismatch));
+        let opened = opening.await;
+        match &opened {
+            Ok(open) => {
+                options.totals.add(Count::ConnectionsOpened, 1);
+                tracing::debug!(address, node = open.hello.node.0, "connected");
+            }
+            Err(error) => {
+                options.totals.add(Count::ConnectionsFailed, 1);
+                tracing::warn!(address, %error, "could not connect");
+            }
+        }
+        opened
     }
 
     async fn open_once(address: &str, options: &Options, runtime: &Handle) -> Result<Self, Error> {
@@ -55,7 +73,8 @@ impl Connection {
 
     async fn begin(link: Arc<Link>, options: &Options, runtime: &Handle) -> Result<Self, Error> {
         let renewal = login::start(&link, options, runtime).await?;
-        let hello = Hello::of(&greet(&link, options).await?, options).map_err(|error| {
+        let reply = greet(&link, options).await?;
+        let hello = Hello::of(&reply, link.address(), options).map_err(|error| {
             match error.mismatch().is_some() && options.security.login().is_none() {
                 true => {
                     let why = format!("connect to {}: the listener needs a login", link.address());
@@ -90,16 +109,30 @@ impl Connection {
         self.link.ended().is_some()
     }
 
+    /// Tells every waiting call. The socket closes with the last clone.
+    pub(crate) fn end(&self, error: Error) {
+        self.link.end(error);
+    }
+
     /// Asks, and waits for the answer. `encoded` gets the correlation id.
     pub(crate) async fn call(
         &self,
         api: Api,
         encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
     ) -> Result<Reply, Error> {
+        self.call_held(api, Duration::ZERO, encoded).await
+    }
+
+    /// The same for a request that lets the broker hold its answer for so long.
+    pub(crate) async fn call_held(
+        &self,
+        api: Api,
+        held: Duration,
+        encoded: impl FnOnce(u64) -> Result<Vec<Bytes>, corelog_wire::Error>,
+    ) -> Result<Reply, Error> {
         let version = self.hello.version(api)?;
-        self.link
-            .call(self.request_timeout, (api, version), encoded)
-            .await
+        let time = self.request_timeout.saturating_add(held);
+        self.link.call(time, (api, version), encoded).await
     }
 
     /// Asks; the answer, or why there is none, is handed over where it comes.

@@ -40,6 +40,9 @@ impl Client {
     /// # Errors
     /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if there is none; `Unsupported` by a broker that is too
     /// old to be asked.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the call only reads.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, Error> {
         let request = DescribeTopicRequest {
             name: name.to_owned(),

@@ -21,12 +21,15 @@ pub(crate) struct Hello {
     pub ports: Vec<u16>,
     pub payload_bytes_max: u32,
     versions: BTreeMap<u16, u16>,
+    /// Where the connection goes.
+    address: String,
 }
 
 /// What this client speaks: of all that this build has types of, what it makes use of.
 pub(crate) fn spoken(api: Api) -> ApiRange {
     let max = match api {
-        Api::Metadata | Api::Produce | Api::Subscribe | Api::ListOffsets => 2,
+        Api::Produce => 3,
+        Api::Metadata | Api::Subscribe | Api::ListOffsets => 2,
         _ => 1,
     };
     ApiRange { max, ..api.range() }
@@ -46,7 +49,7 @@ pub(crate) fn request(options: &Options) -> HelloRequest {
 }
 
 impl Hello {
-    pub(crate) fn of(reply: &Reply, options: &Options) -> Result<Self, Error> {
+    pub(crate) fn of(reply: &Reply, address: &str, options: &Options) -> Result<Self, Error> {
         let response = reply.meta.read::<HelloResponse>()?;
         check(response.error.to_native(), &response.message, || {
             "greet the broker".to_owned()
@@ -68,6 +71,7 @@ impl Hello {
             ports: response.ports.iter().map(|port| port.to_native()).collect(),
             payload_bytes_max: response.payload_bytes_max.to_native(),
             versions: versions.collect(),
+            address: address.to_owned(),
         })
     }
 
@@ -77,9 +81,24 @@ impl Hello {
         let ours = spoken(api);
         version
             .filter(|version| (ours.min..=ours.max).contains(version))
-            .ok_or_else(|| {
-                let context = format!("the broker has no version of {api:?} that is known here");
-                Error::new(Kind::Unsupported, context)
+            .ok_or_else(|| match api {
+                Api::FindCoordinator => self.lacks("consumer groups and transactions"),
+                Api::GroupHeartbeat | Api::OffsetCommit | Api::OffsetFetch => {
+                    self.lacks("consumer groups")
+                }
+                Api::InitTransactions | Api::TxnOffsetCommit | Api::EndTransaction => {
+                    self.lacks("transactions")
+                }
+                _ => self.lacks(&format!("this client's version of {api:?}")),
             })
+    }
+
+    /// The error for a node that is too old for something.
+    pub(crate) fn lacks(&self, what: &str) -> Error {
+        let (node, address) = (self.node, &self.address);
+        let context = format!(
+            "node {node} at {address} lacks {what} in the native protocol: upgrade corelog on that node"
+        );
+        Error::new(Kind::Unsupported, context)
     }
 }

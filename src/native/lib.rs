@@ -1,9 +1,14 @@
 //! The native client: corelog's own protocol over tokio, for programs that write and read events.
 //!
-//! It asks any node where the partitions are, and then connects straight to the node and core
-//! that lead one, so a record crosses no other core. It runs on the caller's tokio runtime and owns
-//! sockets and buffers, all of them bounded; it never keeps how far a consumer has come: that is
-//! the application's, see [`Consumer::positions`].
+//! ```toml
+//! [dependencies]
+//! corelog-native = { git = "URL" } # where you cloned corelog from
+//! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+//! ```
+//!
+//! The client asks any node where the partitions are, and then connects straight to the node and core that lead one. It
+//! runs on the caller's tokio runtime and owns sockets and buffers, all of them bounded. It never writes a file.
+//! Building it takes Unix and a C compiler.
 //!
 //! ```no_run
 //! use corelog_native::{Client, Position, Record};
@@ -16,13 +21,30 @@
 //! let written = ack.await?; // waits until it is flushed
 //! println!("{}/{}", written.partition, written.offset);
 //!
-//! let mut consumer = client.consumer("orders").start(Position::Earliest).build().await?;
-//! let record = consumer.next().await?;
-//! assert_eq!(record.value.as_deref(), Some(&b"book"[..]));
+//! let group = client.group("billing").topics(["orders"]);
+//! let mut consumer = group.start(Position::Earliest).build().await?;
+//! let message = consumer.next().await?;
+//! println!("{}: {:?}", message.topic(), message.value);
+//! consumer.commit().await?; // the group's next member starts behind this record
+//! consumer.close().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
+//! | to | start with | which builds |
+//! |---|---|---|
+//! | write to one topic or many | [`Client::producer`] | [`Producer`] |
+//! | write, and commit offsets, exactly once | [`ProducerBuilder::transactional`] | [`TransactionalProducer`] |
+//! | share topics in a group, and resume after a restart | [`Client::group`] | [`GroupConsumer`] |
+//! | read one topic without a group | [`Client::consumer`] | [`Consumer`] |
+//! | read many topics without a group | [`Client::multi_consumer`] | [`MultiConsumer`] |
+//!
+//! Each consumer is also a [`Stream`](futures_core::Stream).
+//!
+//! # Behaviour
+//!
+//! - **Keys** go to the partitions that Kafka's Java client chooses. librdkafka chooses others: if you come from
+//!   rust-rdkafka, set [`Partitioner::librdkafka`].
 //! - **Order and no duplicates**: a [`Producer`] numbers its batches; after a broken connection or a
 //!   change of leader it sends what has no acknowledgement again, in order, under the same
 //!   numbers, and the broker tells what it has. Each partition's records are in the order of
@@ -36,7 +58,14 @@
 //!   broker sends no more than there is room for.
 //! - **Security**: [`Builder::security`] adds TLS and a login, from Kafka's `client.properties`.
 //! - **Errors** say whether they may pass ([`Error::is_retriable`]); calls try again by themselves
-//!   until their time is up.
+//!   until their time is up. A node that is too old for a call is named at once, with [`Kind::Unsupported`].
+//! - **Cancel safety**: each async call says what happens if it is dropped, as by `select!` or a time-out.
+//!
+//! # Monitoring
+//!
+//! [`Client::counters`] has the totals of records, bytes, commits and connections. The crate emits `tracing` events under
+//! the target `corelog_native`: failed connections at `WARN`, lost ones at `INFO`, and new ones, logins and retries at
+//! `DEBUG`. No event holds a record's contents or a secret.
 
 mod admin;
 mod backoff;
@@ -44,6 +73,8 @@ mod client;
 mod cluster;
 mod connection;
 mod consumer;
+mod coordinator;
+mod counters;
 mod describe;
 mod error;
 mod hello;
@@ -51,8 +82,8 @@ mod link;
 mod login;
 mod offsets;
 mod options;
-mod pool;
 mod producer;
+mod released_api;
 mod reply;
 mod socket;
 mod topics;
@@ -68,6 +99,7 @@ pub use corelog_base::{CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, Time
 pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::{Codec, key_partition};
 pub use corelog_wire::kafka::{ConfigSource, ErrorCode};
+pub use counters::Counters;
 pub use describe::{TopicConfig, TopicDescription};
 pub use error::{Error, Kind};
 pub use offsets::Position;
@@ -76,4 +108,6 @@ pub use producer::{Ack, Acknowledged, Acks, Producer, ProducerBuilder, Record};
 pub use topics::{Partition, Topic};
 
 #[doc(hidden)]
-pub use corelog_wire::native::{Api, ApiRange};
+pub use corelog_wire::native::ApiRange;
+#[doc(hidden)]
+pub use released_api::Api;

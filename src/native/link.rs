@@ -3,6 +3,8 @@
 //! A frame is written by whoever posts it, as far as the kernel takes it; what is left, a task
 //! writes. With TLS that task writes all. Another task reads and hands each answer over on the spot. Whatever ends the link,
 //! everyone who waits is told once.
+//!
+//! Answers may come in any order. While the broker holds one, it still answers pings, so that is no silence.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -20,6 +22,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use crate::counters::{Count, Totals};
 use crate::options::Options;
 use crate::reply::Reply;
 use crate::socket::{Socket, WriteHalf};
@@ -63,6 +66,7 @@ struct Core {
     queue: Mutex<VecDeque<Bytes>>,
     /// Something is left in the queue.
     left: Notify,
+    totals: Arc<Totals>,
 }
 
 pub(crate) struct Link {
@@ -73,6 +77,8 @@ pub(crate) struct Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.tasks.iter().for_each(AbortHandle::abort);
+        // The client is done with the connection, so it doesn't count as lost.
+        self.core.is_greeted.store(false, Ordering::Relaxed);
         self.core.end(ended_by(&self.core.address));
     }
 }
@@ -102,6 +108,7 @@ impl Link {
             write,
             queue: Mutex::default(),
             left: Notify::new(),
+            totals: Arc::clone(&options.totals),
         });
         let reader = Reader {
             core: Arc::clone(&core),
@@ -154,7 +161,9 @@ impl Link {
         self.core.ask(correlation, parts, Waiter::Once(answer));
     }
 
-    /// A call that times out ends the link: who does not answer one request answers none.
+    /// A call that times out ends the link, because later answers may wait behind its own.
+    ///
+    /// A cancelled call leaves its waiter until the answer comes. So silence is noticed even if every call is cancelled.
     pub(crate) async fn call(
         &self,
         time: Duration,
@@ -212,6 +221,8 @@ impl Core {
     }
 
     fn post(&self, parts: Vec<Bytes>) {
+        let bytes: usize = parts.iter().map(Bytes::len).sum();
+        self.totals.add(Count::BytesSent, bytes as u64);
         let mut queue = lock(&self.queue);
         let idle = queue.is_empty();
         queue.extend(parts.into_iter().filter(|part| !part.is_empty()));
@@ -250,9 +261,14 @@ impl Core {
 
     fn end(&self, error: Error) {
         let mut waiting = lock(&self.waiting);
+        let is_lost = waiting.ended.is_none() && self.is_greeted.load(Ordering::Relaxed);
         let error = waiting.ended.get_or_insert(error).clone();
         let all = std::mem::take(&mut waiting.by_correlation);
         drop(waiting);
+        if is_lost {
+            self.totals.add(Count::ConnectionsLost, 1);
+            tracing::info!(address = self.address.as_str(), %error, "lost a connection");
+        }
         for waiter in all.into_values() {
             waiter.tell(Err(error.clone()));
         }
@@ -385,6 +401,7 @@ impl Reader {
         let bytes = header.frame_bytes();
         self.fill(bytes).await?;
         self.core.note_life();
+        self.core.totals.add(Count::BytesReceived, bytes as u64);
         Reply::of(header, self.buffer.split_to(bytes).freeze())
     }
 

@@ -1,10 +1,12 @@
 //! How a client behaves.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_connect::Security;
 use corelog_wire::native::{Api, ApiRange};
 
+use crate::counters::Totals;
 use crate::hello::spoken;
 
 /// Times and bounds of a client and of what is made from it.
@@ -22,6 +24,8 @@ pub(crate) struct Options {
     pub payload_bytes_max: u32,
     pub ranges: Vec<ApiRange>,
     pub security: Security,
+    /// Where the client and its connections count.
+    pub totals: Arc<Totals>,
 }
 
 /// How often a topic is asked for again that the broker says it does not have: one that was just
@@ -50,6 +54,7 @@ impl Builder {
                 payload_bytes_max: 256 << 20,
                 ranges: Api::ALL.into_iter().map(spoken).collect(),
                 security: Security::plaintext(),
+                totals: Arc::default(),
             },
         }
     }

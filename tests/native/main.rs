@@ -6,6 +6,7 @@ mod cluster;
 mod kill;
 mod ledger;
 mod nodes;
+mod released_api;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;
 mod tail;

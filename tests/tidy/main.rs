@@ -4,6 +4,7 @@
 mod exempt;
 mod manifest;
 mod modules;
+mod rustdoc;
 mod shape;
 mod source;
 mod vocabulary;

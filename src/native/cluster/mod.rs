@@ -11,11 +11,13 @@ mod answer;
 mod cluster;
 mod front;
 mod nodes;
+mod pool;
 mod routes;
 mod watcher;
 
 pub(crate) use answer::Answer;
 pub(crate) use cluster::{Cluster, Followed};
 pub(crate) use front::Front;
+pub(crate) use pool::Pool;
 pub(crate) use routes::Told;
 pub(crate) use watcher::Watchers;

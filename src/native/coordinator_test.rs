@@ -1,0 +1,454 @@
+//! Calls against three nodes in memory, whose heartbeats the test answers.
+
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_wire::native::groups::{
+    FindCoordinatorResponse, GroupHeartbeatRequest, GroupHeartbeatResponse, Member,
+};
+use corelog_wire::native::{
+    Api, ApiRange, FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, Outbound, v1, v2,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use super::Coordinator;
+use crate::error::check;
+use crate::testing::{lock, soon};
+use crate::{Builder, Client, Error, ErrorCode, Kind, Properties, Security};
+
+/// No test waits so long.
+const HOUR: Duration = Duration::from_secs(3600);
+const LIMITS: Limits = Limits {
+    meta_bytes_max: META_BYTES_MAX,
+    payload_bytes_max: 0,
+};
+
+#[derive(Default)]
+struct State {
+    /// Of nodes 0 to 2.
+    ports: Vec<u16>,
+    coordinator: i32,
+    /// Nodes from before groups.
+    old: Vec<i32>,
+    hung: Option<i32>,
+    down: Option<i32>,
+    finds: u32,
+    /// On connections with heartbeats.
+    pings: u32,
+    watches: Vec<Asked>,
+    heartbeats: Vec<Asked>,
+}
+
+#[derive(Clone)]
+struct Asked {
+    node: i32,
+    correlation: u64,
+    out: mpsc::UnboundedSender<Vec<Bytes>>,
+}
+
+impl Asked {
+    fn send(&self, flags: u8, response: &impl Outbound) {
+        let frame = response.frame(self.correlation, flags, Vec::new());
+        drop(self.out.send(frame.unwrap()));
+    }
+
+    fn answer(&self, outcome: Result<i32, ErrorCode>) {
+        let response = GroupHeartbeatResponse {
+            error: outcome.err().map_or(0, |code| code.0),
+            message: String::new(),
+            epoch: outcome.unwrap_or(0),
+            interval_ms: 0,
+            session_timeout_ms: 0,
+            assigned: Vec::new(),
+        };
+        self.send(0, &response);
+    }
+}
+
+impl State {
+    fn take(&mut self, asked: Asked, meta: &Meta) {
+        let (error, message, header) = (0, String::new(), meta.header());
+        match (Api::from_number(header.api).unwrap(), header.version) {
+            _ if self.hung == Some(asked.node) => {}
+            (Api::Hello, 1) => asked.send(0, &self.hello(asked.node)),
+            (Api::Hello, _) => {
+                let response = v2::LoginResponse {
+                    error,
+                    message,
+                    token: Vec::new(),
+                    mechanisms: Vec::new(),
+                    lifetime_ms: 0,
+                };
+                asked.send(0, &response);
+            }
+            (Api::Metadata, 1) => {
+                self.pings += u32::from(
+                    self.heartbeats
+                        .iter()
+                        .any(|held| held.out.same_channel(&asked.out)),
+                );
+                let response = v1::MetadataResponse {
+                    error,
+                    message,
+                    topics: Vec::new(),
+                };
+                asked.send(0, &response);
+            }
+            (Api::Metadata, _) if meta.read::<v2::MetadataRequest>().unwrap().watch => {
+                asked.send(FLAG_MORE, &self.metadata());
+                self.watches.push(asked);
+            }
+            (Api::Metadata, _) => asked.send(0, &self.metadata()),
+            (Api::FindCoordinator, _) => {
+                self.finds += 1;
+                let response = FindCoordinatorResponse {
+                    error,
+                    message,
+                    node: self.coordinator,
+                    core: 0,
+                };
+                asked.send(0, &response);
+            }
+            (Api::GroupHeartbeat, _) => self.heartbeats.push(asked),
+            _ => {}
+        }
+    }
+
+    fn hello(&self, node: i32) -> v1::HelloResponse {
+        let ranges = match self.old.contains(&node) {
+            true => crate::Api::ALL.map(crate::Api::range).to_vec(),
+            false => Api::ALL.map(Api::range).to_vec(),
+        };
+        let range = |ApiRange { api, min, max }| v1::Range { api, min, max };
+        v1::HelloResponse {
+            error: 0,
+            message: String::new(),
+            node,
+            cluster: [1; 16],
+            ranges: ranges.into_iter().map(range).collect(),
+            host: String::new(),
+            ports: vec![self.ports[usize::try_from(node).unwrap()]],
+            core: 0,
+            payload_bytes_max: 0,
+            topics: Vec::new(),
+        }
+    }
+
+    fn metadata(&self) -> v2::MetadataResponse {
+        let nodes = (0..).zip(&self.ports).map(|(id, port)| v2::Node {
+            id,
+            host: "127.0.0.1".into(),
+            port: *port,
+            cores: 1,
+            is_up: self.down != Some(id),
+        });
+        v2::MetadataResponse {
+            error: 0,
+            message: String::new(),
+            nodes: nodes.collect(),
+            topics: Vec::new(),
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Nodes(watch::Sender<State>);
+
+impl Nodes {
+    /// Node 0 is the bootstrap address, and node 1 the coordinator.
+    async fn start() -> Self {
+        let nodes = Self(watch::Sender::new(State::default()));
+        for node in 0..3 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            nodes.change(|state| state.ports.push(listener.local_addr().unwrap().port()));
+            let nodes = nodes.clone();
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    tokio::spawn(nodes.clone().serve(node, stream));
+                }
+            });
+        }
+        nodes.change(|state| state.coordinator = 1);
+        nodes
+    }
+
+    async fn serve(self, node: i32, stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        let (mut read, mut write) = stream.into_split();
+        let (out, mut frames) = mpsc::unbounded_channel::<Vec<Bytes>>();
+        tokio::spawn(async move {
+            while let Some(parts) = frames.recv().await {
+                drop(write.write_all(&parts.concat()).await);
+            }
+        });
+        loop {
+            let mut frame = vec![0; HEADER_BYTES];
+            read.read_exact(&mut frame).await?;
+            let header = Header::parse(&frame, LIMITS).unwrap();
+            frame.resize(header.frame_bytes(), 0);
+            read.read_exact(&mut frame[HEADER_BYTES..]).await?;
+            let asked = Asked {
+                node,
+                correlation: header.correlation,
+                out: out.clone(),
+            };
+            self.change(|state| state.take(asked, &Meta::of(header, &frame).unwrap()));
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        self.0.send_modify(change);
+    }
+
+    async fn until(&self, is: impl FnMut(&State) -> bool) {
+        let mut changes = self.0.subscribe();
+        assert!(soon(changes.wait_for(is)).await.is_ok());
+    }
+
+    fn address(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.0.borrow().ports[node])
+    }
+
+    /// No time-out of this client passes.
+    fn builder(&self) -> Builder {
+        let builder = Client::builder().bootstrap(self.address(0));
+        builder
+            .connect_timeout(HOUR)
+            .request_timeout(HOUR)
+            .keep_alive(HOUR)
+    }
+
+    /// With a client that knows all nodes.
+    async fn group(&self, builder: Builder) -> Coordinator {
+        let watches = self.0.borrow().watches.len() + 3;
+        let client = builder.connect().await.unwrap();
+        self.until(|state| state.watches.len() >= watches).await;
+        Coordinator::of_group(&client, "billing")
+    }
+
+    /// Sends a heartbeat, and waits until a node has it.
+    async fn arrived(&self, group: &Coordinator, held: Duration) -> (Call, Asked) {
+        let at = self.0.borrow().heartbeats.len();
+        let call = heartbeat(group, held);
+        self.until(|state| state.heartbeats.len() > at).await;
+        (call, self.0.borrow().heartbeats[at].clone())
+    }
+}
+
+/// Gives the epoch of the answer.
+type Call = JoinHandle<Result<i32, Error>>;
+
+fn heartbeat(group: &Coordinator, held: Duration) -> Call {
+    let request = GroupHeartbeatRequest {
+        member: Member {
+            group: "billing".into(),
+            id: "m".into(),
+            epoch: 1,
+            instance: None,
+        },
+        rebalance_timeout_ms: 0,
+        topics: Vec::new(),
+        pattern: String::new(),
+        assignor: None,
+        owned: Vec::new(),
+        hold: !held.is_zero(),
+    };
+    let group = group.clone();
+    tokio::spawn(async move {
+        let call = group.call(&request, held, |reply| {
+            let response = reply.meta.read::<GroupHeartbeatResponse>()?;
+            check(response.error.to_native(), "", String::new)?;
+            Ok(response.epoch.to_native())
+        });
+        call.await
+    })
+}
+
+async fn outcome(call: Call) -> Result<i32, Kind> {
+    soon(call).await.unwrap().map_err(|error| error.kind)
+}
+
+/// Moves the clock on, and lets the timers fire. The clock then runs by itself again, because the sockets are real.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time + Duration::from_secs(1)).await;
+    tokio::time::resume();
+    tokio::spawn(tokio::task::yield_now()).await.unwrap();
+}
+
+#[tokio::test]
+async fn answers_come_in_any_order_and_a_late_one_goes_nowhere() {
+    let nodes = Nodes::start().await;
+    let group = nodes.group(nodes.builder()).await;
+    let (cancelled, first) = nodes.arrived(&group, HOUR).await;
+    cancelled.abort();
+    let (held, second) = nodes.arrived(&group, HOUR).await;
+    let (quick, third) = nodes.arrived(&group, Duration::ZERO).await;
+    first.answer(Err(ErrorCode::NOT_COORDINATOR));
+    third.answer(Ok(3));
+    assert_eq!(outcome(quick).await, Ok(3));
+    second.answer(Ok(2));
+    assert_eq!(outcome(held).await, Ok(2));
+    assert!(first.out.same_channel(&third.out));
+}
+
+#[tokio::test]
+async fn a_held_answer_outlasts_the_time_outs_unless_the_node_is_silent() {
+    let nodes = Nodes::start().await;
+    let group = nodes.group(nodes.builder()).await;
+    let (held, _) = nodes.arrived(&group, 100 * HOUR).await;
+    skip(Duration::ZERO).await;
+    for (pings, hung) in [(0, None), (1, None), (2, Some(1))] {
+        nodes.until(|state| state.pings == pings).await;
+        // This answer comes behind the last ping's, so the client has both before the clock moves on.
+        let (call, asked) = nodes.arrived(&group, HOUR).await;
+        asked.answer(Ok(7));
+        assert_eq!(outcome(call).await, Ok(7));
+        nodes.change(|state| state.hung = hung);
+        // The first hour has had an answer. The second one is silent, and ends with a ping.
+        skip(HOUR).await;
+        skip(HOUR).await;
+    }
+    assert!(!held.is_finished());
+    skip(HOUR).await;
+    assert_eq!(outcome(held).await, Err(Kind::TimedOut));
+}
+
+#[tokio::test]
+async fn only_a_refusal_that_means_a_move_leaves_the_node() {
+    let nodes = Nodes::start().await;
+    let group = nodes.group(nodes.builder()).await;
+    let (held, _) = nodes.arrived(&group, HOUR).await;
+    nodes.change(|state| state.coordinator = 2);
+    for code in [
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode::NOT_COORDINATOR,
+    ] {
+        let (call, asked) = nodes.arrived(&group, HOUR).await;
+        assert_eq!(asked.node, 1);
+        asked.answer(Err(code));
+        assert_eq!(outcome(call).await, Err(Kind::Broker(code)));
+    }
+    assert_eq!(outcome(held).await, Err(Kind::Disconnected));
+    assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 2);
+}
+
+#[tokio::test]
+async fn a_node_that_hangs_is_left_without_a_time_out() {
+    let nodes = Nodes::start().await;
+    let group = nodes.group(nodes.builder()).await;
+    let (held, _) = nodes.arrived(&group, HOUR).await;
+    nodes.change(|state| {
+        (state.hung, state.down, state.finds) = (Some(1), Some(1), 0);
+        for watch in state.watches.iter().filter(|watch| watch.node != 1) {
+            watch.send(FLAG_MORE, &state.metadata());
+        }
+    });
+    assert_eq!(outcome(held).await, Err(Kind::Disconnected));
+
+    // The election ends while the client connects to the same node again.
+    let connecting = heartbeat(&group, HOUR);
+    nodes.until(|state| state.finds > 1).await;
+    nodes.change(|state| state.coordinator = 2);
+    assert_eq!(outcome(connecting).await, Err(Kind::Disconnected));
+
+    // Nobody says that this node is down.
+    let (overdue, asked) = nodes.arrived(&group, Duration::ZERO).await;
+    assert_eq!(asked.node, 2);
+    nodes.change(|state| state.coordinator = 0);
+    assert_eq!(outcome(overdue).await, Err(Kind::Disconnected));
+    assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 0);
+}
+
+#[tokio::test]
+async fn an_old_node_is_named_or_passed_over() {
+    for (old, named) in [(vec![0, 1, 2], 0), (vec![0, 1], 1)] {
+        let nodes = Nodes::start().await;
+        nodes.change(|state| state.old = old);
+        // The client has not heard of the other nodes yet.
+        let client = nodes.builder().connect().await.unwrap();
+        let group = Coordinator::of_group(&client, "billing");
+        let error = soon(heartbeat(&group, HOUR)).await.unwrap().unwrap_err();
+        assert_eq!(error.kind, Kind::Unsupported);
+        let lack = format!(
+            "node {named} at {} lacks consumer groups",
+            nodes.address(named)
+        );
+        assert!(error.context.starts_with(&lack), "{error}");
+        assert!(error.context.contains("upgrade"), "{error}");
+        if named == 1 {
+            nodes.change(|state| state.coordinator = 2);
+            assert_eq!(nodes.arrived(&group, HOUR).await.1.node, 2);
+        }
+    }
+}
+
+/// The events of all tests.
+static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+
+struct Log;
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        lock(&LOG).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn connections_are_counted_and_traced_without_secrets() {
+    let events = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+    events.with_writer(|| Log).init();
+    // Another test may have met an event while the subscriber was installed.
+    tracing::callsite::rebuild_interest_cache();
+    let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann\nsasl.password=hunter2";
+    let security = Security::from_properties(&Properties::parse(login).unwrap());
+    let nodes = Nodes::start().await;
+    let builder = nodes.builder().security(security.unwrap());
+    let other = nodes.group(builder.clone()).await.client;
+    let group = nodes.group(builder).await;
+    let (call, asked) = nodes.arrived(&group, HOUR).await;
+    asked.answer(Err(ErrorCode::NOT_COORDINATOR));
+    assert!(outcome(call).await.is_err());
+    let counters = group.client.counters();
+    assert_eq!(
+        (counters.connections_opened, counters.connections_lost),
+        (4, 1)
+    );
+    assert!(counters.bytes_sent > other.counters().bytes_sent);
+    assert!(counters.bytes_received > other.counters().bytes_received);
+    assert_eq!(other.counters().connections_lost, 0);
+
+    nodes.change(|state| (state.hung, state.finds) = (Some(1), 0));
+    let call = heartbeat(&group, HOUR);
+    nodes.until(|state| state.finds > 1).await;
+    skip(HOUR).await;
+    let error = soon(call).await.unwrap().unwrap_err();
+    assert_eq!(group.client.counters().connections_failed, 1);
+    let mut backoff = crate::backoff::Backoff::new(other.options());
+    backoff.again(error).await.unwrap();
+
+    let (log, address) = (
+        String::from_utf8(lock(&LOG).clone()).unwrap(),
+        nodes.address(1),
+    );
+    for event in [
+        "logged in",
+        "connected",
+        "lost a connection",
+        "could not connect",
+        "trying again",
+    ] {
+        let is_it = |line: &str| line.contains(event) && line.contains(&address);
+        assert!(log.lines().any(is_it), "{event}");
+    }
+    assert!(!log.contains("hunter2"));
+}
