@@ -1,6 +1,11 @@
 //! CRC32C (Castagnoli), the checksum of record batches, journal frames and segment maps.
 
-use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
+use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi, crc32_iso_hdlc};
+
+/// The CRC-32 of zlib, by which librdkafka chooses a key's partition.
+pub fn crc32(bytes: &[u8]) -> u32 {
+    crc32_iso_hdlc(bytes)
+}
 
 /// CRC32C of one slice.
 pub fn crc32c(bytes: &[u8]) -> u32 {

@@ -17,7 +17,7 @@ mod text;
 mod time;
 mod units;
 
-pub use crc::{crc32c, crc32c_append, crc32c_combine};
+pub use crc::{crc32, crc32c, crc32c_append, crc32c_combine};
 pub use entry::{Entry, EntryKind, HardState, LogStart, Member};
 pub use gathered::Gathered;
 pub use id::{
