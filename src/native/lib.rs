@@ -72,7 +72,10 @@ pub use describe::{TopicConfig, TopicDescription};
 pub use error::{Error, Kind};
 pub use offsets::Position;
 pub use options::Builder;
-pub use producer::{Ack, Acknowledged, Acks, Producer, ProducerBuilder, Record};
+pub use producer::{
+    Ack, Acknowledged, Acks, Partitioner, Producer, ProducerBuilder, Record, Transaction,
+    TransactionalBuilder, TransactionalProducer,
+};
 pub use topics::{Partition, Topic};
 
 #[doc(hidden)]

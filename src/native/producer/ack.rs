@@ -98,8 +98,40 @@ impl Drop for Settles {
     }
 }
 
+/// Batches that were settled, for those who flush, commit and count.
+#[derive(Default)]
+pub(super) struct Settled {
+    pub ids: Vec<u64>,
+    pub records_written: u64,
+    pub records_failed: u64,
+    /// Of the first batch that failed.
+    pub error: Option<Error>,
+}
+
+impl Settled {
+    /// Settles one more batch.
+    pub(super) fn add(
+        &mut self,
+        id: u64,
+        records: i32,
+        settles: &Settles,
+        result: Result<Placed, Error>,
+    ) {
+        let records = u64::from(records.unsigned_abs());
+        match &result {
+            Ok(_) => self.records_written += records,
+            Err(error) => {
+                self.records_failed += records;
+                self.error.get_or_insert_with(|| error.clone());
+            }
+        }
+        self.ids.push(id);
+        settles.0.settle(result);
+    }
+}
+
 /// Resolves when a record is acknowledged or given up. Dropping it changes nothing: the record is
-/// sent all the same.
+/// sent all the same. In a transaction, an acknowledged record still counts only with the commit.
 #[derive(Debug)]
 pub struct Ack {
     settlement: Settlement,

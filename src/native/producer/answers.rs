@@ -1,7 +1,7 @@
 //! Answers to Produce.
 
 use corelog_base::{Offset, TimestampMs};
-use corelog_wire::native::{Api, v1, v2};
+use corelog_wire::native::{Api, transactions, v1, v2};
 
 use super::ack::Placed;
 use crate::error::check;
@@ -30,10 +30,13 @@ pub(super) fn outcomes(reply: &Reply, count: usize) -> Result<Vec<Result<Placed,
                 .map(|p| outcome(p.error.to_native(), p.base_offset.to_native(), -1))
                 .collect()
         }
-        2 => {
-            let response = reply.meta.read::<v2::ProduceResponse>()?;
-            let parts = response.parts.iter();
+        2 | 3 => {
+            let parts = match version {
+                2 => &reply.meta.read::<v2::ProduceResponse>()?.parts,
+                _ => &reply.meta.read::<transactions::ProduceResponse>()?.parts,
+            };
             parts
+                .iter()
                 .map(|p| {
                     let append_time = p.append_time.to_native();
                     outcome(p.error.to_native(), p.base_offset.to_native(), append_time)

@@ -7,9 +7,12 @@ use corelog_record::Codec;
 use corelog_wire::native::v1::{InitProducerRequest, InitProducerResponse};
 use corelog_wire::native::{Api, encode};
 
+use super::destination::Destination;
 use super::driver::Driver;
 use super::handle::{Producer, Shared};
 use super::lane::{IN_FLIGHT_MAX, Identity};
+use super::partitioner::Partitioner;
+use super::transactions::TransactionalBuilder;
 use crate::client::Wanted;
 use crate::error::check;
 use crate::{Client, Error, Kind};
@@ -42,6 +45,8 @@ pub(super) struct Options {
     pub buffer_bytes: u32,
     pub delivery_timeout: Duration,
     pub create_topic: bool,
+    pub partitioner: Partitioner,
+    pub transactional_id: Option<String>,
 }
 
 /// Bounds and habits of a [`Producer`].
@@ -66,6 +71,8 @@ impl ProducerBuilder {
                 buffer_bytes: 32 << 20,
                 delivery_timeout: Duration::from_secs(120),
                 create_topic: false,
+                partitioner: Partitioner::java(),
+                transactional_id: None,
             },
         }
     }
@@ -114,13 +121,31 @@ impl ProducerBuilder {
         self
     }
 
-    /// Lets the broker create the topic if it is missing, where it is set to do so.
+    /// Lets the broker create each topic that is missing, where it is set to do so.
     pub fn create_topic(mut self) -> Self {
         self.options.create_topic = true;
         self
     }
 
+    /// Chooses the partitions of records that name none; [`Partitioner::java`] if not set. To keep the keys of a
+    /// program that used rust-rdkafka or librdkafka in their partitions, take [`Partitioner::librdkafka`].
+    pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
+        self.options.partitioner = partitioner;
+        self
+    }
+
+    /// Makes it a [`crate::TransactionalProducer`], with the settings so far. Each instance of a program needs its own
+    /// `id`, and should keep it over restarts.
+    pub fn transactional(mut self, id: impl Into<String>) -> TransactionalBuilder {
+        let id: String = id.into();
+        self.options.transactional_id = Some(id.clone());
+        TransactionalBuilder::new(self.client.clone(), self, id)
+    }
+
     /// Finds the topic, and gets the number by which the broker knows this producer's batches.
+    ///
+    /// # Cancel safety
+    /// Safe. With [`ProducerBuilder::create_topic`], the topic may have been created.
     ///
     /// # Errors
     /// An unknown topic; `Invalid` for bounds that cannot be.
@@ -132,13 +157,13 @@ impl ProducerBuilder {
         if self.options.batch_bytes == 0 || self.options.buffer_bytes == 0 {
             return refused("a batch and a buffer take a byte or more");
         }
+        let is_transactional = self.options.transactional_id.is_some();
+        if is_transactional && !self.options.idempotent {
+            return refused("a transactional producer is idempotent: leave out idempotent(false)");
+        }
         let client = &self.client;
-        let wanted = match self.options.create_topic {
-            true => Wanted::OrCreate(&self.topic),
-            false => Wanted::Named(&self.topic),
-        };
-        let mut followed = client.follow(wanted).await?;
-        let identity = match self.options.idempotent {
+        let destination = find(client, &self.topic, &self.options).await?;
+        let identity = match self.options.idempotent && !is_transactional {
             true => Some(client.retrying(|| identity(client)).await?),
             false => None,
         };
@@ -147,12 +172,25 @@ impl ProducerBuilder {
         let frame_bytes = front.hello().payload_bytes_max;
         let frame_bytes = usize::try_from(frame_bytes).unwrap_or(usize::MAX);
         self.options.batch_bytes = self.options.batch_bytes.min(frame_bytes);
-        let partitions = followed.latest().partitions.len();
-        let shared = Arc::new(Shared::new(partitions, &self.options));
-        let driver = Driver::new(client.clone(), followed, identity, self.options, &shared);
-        self.client.runtime().spawn(driver.run());
-        Ok(Producer::new(shared))
+        let shared = Arc::new(Shared::new(&self.options));
+        shared.open().add(destination)?;
+        let driver = Driver::new(client.clone(), identity, self.options.clone(), &shared);
+        client.runtime().spawn(driver.run());
+        Ok(Producer::new(shared, self.client, self.topic, self.options))
     }
+}
+
+/// Finds a topic, or has it created if the options say so.
+pub(super) async fn find(
+    client: &Client,
+    topic: &str,
+    options: &Options,
+) -> Result<Destination, Error> {
+    let wanted = match options.create_topic {
+        true => Wanted::OrCreate(topic),
+        false => Wanted::Named(topic),
+    };
+    Ok(Destination::new(client.follow(wanted).await?))
 }
 
 /// A new number of a producer. One try.
@@ -172,7 +210,7 @@ pub(super) async fn identity(client: &Client) -> Result<Identity, Error> {
 }
 
 impl Client {
-    /// A producer for one topic; see [`ProducerBuilder`].
+    /// A producer whose [`Producer::send`] writes to this topic; see [`ProducerBuilder`].
     pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
         ProducerBuilder::new(self.clone(), topic.into())
     }

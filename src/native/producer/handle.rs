@@ -1,5 +1,6 @@
 //! The handle.
 
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,15 +8,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use corelog_base::TimestampMs;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
-use super::ack::Ack;
-use super::builder::Options;
-use super::open::Open;
+use super::ack::{Ack, Settled};
+use super::builder::{Options, find};
+use super::open::{Open, TopicIndex};
 use super::record::Record;
 use crate::error::closed;
-use crate::{Error, Kind};
+use crate::{Client, Error, Kind};
 
 /// What a record takes in memory beside its bytes.
 const RECORD_OVERHEAD_BYTES: usize = 64;
+/// The topic that the producer was built for.
+const FIRST: TopicIndex = 0;
 
 /// What handles and the driver share.
 pub(super) struct Shared {
@@ -30,10 +33,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(partitions: usize, options: &Options) -> Self {
+    pub(super) fn new(options: &Options) -> Self {
         let room = usize::try_from(options.buffer_bytes).unwrap_or(usize::MAX);
         Self {
-            open: Mutex::new(Open::new(partitions, options.codec, options.batch_bytes)),
+            open: Mutex::new(Open::new(options.codec, options.batch_bytes)),
             room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))),
             room_bytes: options.buffer_bytes,
             wake: Notify::new(),
@@ -46,11 +49,15 @@ impl Shared {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn settled(&self, ids: &[u64]) {
-        if !ids.is_empty() {
-            self.open().settled(ids);
-            self.settled.notify_waiters();
-        }
+    pub(super) fn settled(&self, settled: &Settled) {
+        self.open().settled(settled);
+        self.settled.notify_waiters();
+    }
+
+    /// The transaction cannot commit, so the driver gives its batches up at once.
+    pub(super) fn fail(&self, error: &Error) {
+        self.open().fail(error);
+        self.wake.notify_one();
     }
 
     /// Nobody sends any more.
@@ -61,7 +68,7 @@ impl Shared {
     }
 }
 
-/// Writes records to one topic. Clones share it.
+/// Writes records to its topic, and to others by [`Producer::send_to`]. Clones share it.
 ///
 /// When the last clone is dropped, what was handed over is still sent; [`Producer::close`] waits for
 /// that. If the runtime ends, acknowledgements that are awaited say `Closed`.
@@ -72,7 +79,13 @@ pub struct Producer {
 
 struct Handle {
     shared: Arc<Shared>,
+    client: Client,
+    topic: String,
+    options: Options,
 }
+
+// The client only looks topics up, and no code of the application runs meanwhile.
+impl RefUnwindSafe for Handle {}
 
 impl Drop for Handle {
     fn drop(&mut self) {
@@ -82,21 +95,82 @@ impl Drop for Handle {
 }
 
 impl Producer {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        client: Client,
+        topic: String,
+        options: Options,
+    ) -> Self {
         Self {
-            handle: Arc::new(Handle { shared }),
+            handle: Arc::new(Handle {
+                shared,
+                client,
+                topic,
+                options,
+            }),
         }
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.handle.shared
     }
 
     /// Hands a record over, waiting for room in the buffer. It is then sent whatever becomes of the
     /// [`Ack`], which resolves when it is written. Records of one partition are written in the order
     /// of these calls.
     ///
-    /// Cancel-safe: a call that is dropped while it waits has handed nothing over.
+    /// # Cancel safety
+    /// Safe: a call that is dropped while it waits has handed nothing over.
     ///
     /// # Errors
     /// `Invalid` for a record that no buffer holds, or a partition that the topic does not have.
     pub async fn send(&self, record: Record) -> Result<Ack, Error> {
+        self.hand_over(FIRST, &self.handle.topic, &record).await
+    }
+
+    /// Like [`Producer::send`], to any topic. All topics share the buffer, the connections and the requests. The first
+    /// record of a topic waits until the topic is found. A topic that is missing, forbidden or deleted fails only its
+    /// own records.
+    ///
+    /// ```no_run
+    /// # use corelog_native::{Client, Error, Record};
+    /// # async fn run(client: Client) -> Result<(), Error> {
+    /// let producer = client.producer("orders").build().await?;
+    /// let order = producer.send(Record::new("book")).await?;
+    /// let note = producer.send_to("audit", Record::new("a book was ordered")).await?;
+    /// println!("{} and {}", order.await?.offset, note.await?.offset);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Safe: a call that is dropped while it waits has handed nothing over.
+    ///
+    /// # Errors
+    /// As [`Producer::send`]; an unknown or forbidden topic; `Invalid` beyond 10,000 topics in a producer's life.
+    pub async fn send_to(&self, topic: &str, record: Record) -> Result<Ack, Error> {
+        let known = self.shared().open().index_of(topic);
+        let index = match known {
+            Some(index) => index,
+            // Boxed, so that the future of every other call stays small.
+            None => Box::pin(self.add(topic)).await?,
+        };
+        self.hand_over(index, topic, &record).await
+    }
+
+    async fn add(&self, topic: &str) -> Result<TopicIndex, Error> {
+        let destination = find(&self.handle.client, topic, &self.handle.options).await?;
+        let index = self.shared().open().add(destination)?;
+        self.shared().wake.notify_one();
+        Ok(index)
+    }
+
+    async fn hand_over(
+        &self,
+        index: TopicIndex,
+        topic: &str,
+        record: &Record,
+    ) -> Result<Ack, Error> {
         let shared = &self.handle.shared;
         let bytes = record.bytes();
         let held = self.held(bytes)?;
@@ -108,7 +182,7 @@ impl Producer {
                 room.map_err(|_| closed())?
             }
         };
-        self.push(&record, bytes, room)
+        self.push(index, topic, record, bytes, room)
     }
 
     /// Like [`Producer::send`], but does not wait.
@@ -119,7 +193,9 @@ impl Producer {
         let bytes = record.bytes();
         let held = self.held(bytes)?;
         match Arc::clone(&self.handle.shared.room).try_acquire_many_owned(held) {
-            Ok(room) => self.push(record, bytes, room).map(Some),
+            Ok(room) => self
+                .push(FIRST, &self.handle.topic, record, bytes, room)
+                .map(Some),
             Err(TryAcquireError::NoPermits) => Ok(None),
             Err(TryAcquireError::Closed) => Err(closed()),
         }
@@ -133,12 +209,19 @@ impl Producer {
 
     fn push(
         &self,
+        index: TopicIndex,
+        topic: &str,
         record: &Record,
         bytes: usize,
         room: OwnedSemaphorePermit,
     ) -> Result<Ack, Error> {
         let shared = &self.handle.shared;
-        let (ack, tell) = shared.open().push(record, bytes, now(), room)?;
+        let count = || shared.open().partitions(index);
+        let choice = self.handle.options.partitioner.choose(topic, record, count);
+        let (now, mut open) = (now(), shared.open());
+        let place = open.choose(index, choice, bytes)?;
+        let (ack, tell) = open.push(place, record, bytes, now, room)?;
+        drop(open);
         if tell {
             shared.wake.notify_one();
         }
@@ -146,6 +229,9 @@ impl Producer {
     }
 
     /// Waits until every record handed over so far is written or given up.
+    ///
+    /// # Cancel safety
+    /// Safe: the records are sent all the same.
     pub async fn flush(&self) {
         let shared = &self.handle.shared;
         let last = shared.open().last_id();
@@ -162,6 +248,9 @@ impl Producer {
     }
 
     /// Waits until everything is written or given up, and ends. Clones can send on.
+    ///
+    /// # Cancel safety
+    /// Safe: the records are sent all the same.
     pub async fn close(self) {
         self.flush().await;
     }

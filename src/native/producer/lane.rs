@@ -18,6 +18,8 @@
 //!   numbers, too, until the broker says that it misses something.
 //! - A new leader knows all batches that were committed before it, and the old one commits no more. So batches that
 //!   the old one has not answered are sent to the new one, as after a broken connection.
+//! - In a transaction, the coordinator gives the epoch, and no batch gets new numbers. A batch that fails there fails
+//!   its transaction, and nothing more of that one is sent.
 
 use std::collections::VecDeque;
 
@@ -28,7 +30,7 @@ use corelog_wire::kafka::ErrorCode;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::ack::{Placed, Settles};
+use super::ack::{Placed, Settled, Settles};
 use super::open::OpenBatch;
 use crate::{Error, Kind};
 
@@ -53,7 +55,7 @@ struct Batch {
     deadline: Instant,
     /// The request that carries it; none if it is to be sent again, or settled.
     request: Option<Request>,
-    /// Under which numbers it goes, counted by [`Lane::forsake`].
+    /// Under which numbers it goes, counted by [`Lane::forsake_from`].
     era: u64,
     /// It was not written, and must get a number of the present era.
     renumber: bool,
@@ -82,11 +84,13 @@ enum Standing {
 }
 
 /// Whose batches they are.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Numbering {
     /// Retries may write twice.
     Off,
     As(Identity),
+    /// As the transaction of the last batch.
+    Transaction(Identity),
     /// The epochs of the last id are used up.
     Exhausted,
 }
@@ -108,7 +112,7 @@ pub(super) struct Lane {
     /// Why the last try failed.
     last: Option<Error>,
     /// Batches that were settled since the driver last asked.
-    settled: Vec<u64>,
+    settled: Settled,
 }
 
 impl Lane {
@@ -123,13 +127,17 @@ impl Lane {
             batches: VecDeque::new(),
             standing: Standing::Flowing,
             last: None,
-            settled: Vec::new(),
+            settled: Settled::default(),
         }
     }
 
     /// Whether the broker recognises a second try.
     pub(super) fn is_numbered(&self) -> bool {
         !matches!(self.numbering, Numbering::Off)
+    }
+
+    fn is_transactional(&self) -> bool {
+        matches!(self.numbering, Numbering::Transaction(_))
     }
 
     pub(super) fn needs_identity(&self) -> bool {
@@ -147,7 +155,7 @@ impl Lane {
         self.last.as_ref()
     }
 
-    pub(super) fn take_settled(&mut self) -> Vec<u64> {
+    pub(super) fn take_settled(&mut self) -> Settled {
         std::mem::take(&mut self.settled)
     }
 
@@ -161,7 +169,7 @@ impl Lane {
 
     fn window(&self) -> usize {
         match (self.numbering, self.established) {
-            (Numbering::As(_), false) => 1,
+            (Numbering::As(_) | Numbering::Transaction(_), false) => 1,
             (Numbering::Exhausted, _) => 0,
             _ => self.in_flight_max,
         }
@@ -182,6 +190,10 @@ impl Lane {
     pub(super) fn send(&mut self, open: OpenBatch, deadline: Instant, request: Request) -> Bytes {
         debug_assert!(self.has_room());
         let mut builder = open.builder;
+        if let Some(identity) = open.transaction {
+            self.join(identity);
+            builder.transactional();
+        }
         let records = builder.count();
         let state = self.number(records);
         builder.producer(state);
@@ -202,8 +214,18 @@ impl Lane {
         bytes
     }
 
+    /// Each transaction has its own epoch, whose sequences start at 0.
+    fn join(&mut self, identity: Identity) {
+        if self.numbering != Numbering::Transaction(identity) {
+            assert!(self.is_empty(), "the last transaction is settled");
+            self.numbering = Numbering::Transaction(identity);
+            self.sequence = 0;
+            self.established = false;
+        }
+    }
+
     fn number(&mut self, records: i32) -> ProducerState {
-        let Numbering::As(identity) = self.numbering else {
+        let (Numbering::As(identity) | Numbering::Transaction(identity)) = self.numbering else {
             return ProducerState::NONE;
         };
         let state = ProducerState {
@@ -317,6 +339,7 @@ impl Lane {
                 self.batches[at].request = None;
                 self.drain(None);
             }
+            _ if self.is_transactional() && !error.is_retriable() => self.give_up(&error),
             // So the refused batch before it was not written, nor was this one.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.gap_behind.is_some() => {
                 self.batches[at].request = None;
@@ -377,10 +400,10 @@ impl Lane {
 
     fn settle(&mut self, at: usize, result: Result<Placed, Error>) {
         if let Some(batch) = self.batches.get_mut(at) {
-            batch.settles.0.settle(result);
+            self.settled
+                .add(batch.id, batch.records, &batch.settles, result);
             batch.settled = true;
             batch.request = None;
-            self.settled.push(batch.id);
         }
         while self.batches.pop_front_if(|batch| batch.settled).is_some() {}
     }
@@ -394,23 +417,21 @@ impl Lane {
     /// Fails all batches under way. What follows goes under the next epoch.
     pub(super) fn give_up(&mut self, error: &Error) {
         for batch in self.batches.drain(..).filter(|batch| !batch.settled) {
-            batch.settles.0.settle(Err(error.clone()));
-            self.settled.push(batch.id);
+            self.settled
+                .add(batch.id, batch.records, &batch.settles, Err(error.clone()));
         }
-        self.forsake();
-        self.gap_behind = None;
+        self.forsake_from(0);
         self.standing = Standing::Flowing;
     }
 
     /// What follows goes under new numbers, and so do the batches from this place on.
     fn forsake_from(&mut self, at: usize) {
+        if self.is_transactional() {
+            return;
+        }
         self.gap_behind = self.gap_behind.filter(|_| at > 0);
         let behind = self.batches.iter_mut().skip(at);
         behind.for_each(|batch| batch.renumber = true);
-        self.forsake();
-    }
-
-    fn forsake(&mut self) {
         self.era += 1;
         self.sequence = 0;
         self.established = false;

@@ -12,11 +12,21 @@ use tokio::time::Instant;
 
 use super::ack::{Ack, Placed};
 use super::lane::{Identity, Lane};
-use super::open::Open;
+use super::open::{Open, Place};
 use super::record::Record;
 use crate::{Error, Kind};
 
 const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const PLACE: Place = Place {
+    topic: 0,
+    partition: PartitionIndex(0),
+};
+
+pub(super) fn one_partition() -> Open {
+    let mut open = Open::new(Codec::None, 1 << 20);
+    open.grow(0, 1);
+    open
+}
 
 struct Bench {
     lane: Lane,
@@ -55,7 +65,7 @@ impl Bench {
     fn new(epoch: i16) -> Self {
         Self {
             lane: Lane::new(Some(identity(epoch)), 5),
-            open: Open::new(1, Codec::None, 1 << 20),
+            open: one_partition(),
             room: Arc::new(Semaphore::new(1 << 20)),
             acks: Vec::new(),
             request: 0,
@@ -67,11 +77,11 @@ impl Bench {
         for _ in 0..records {
             let room = self.room.clone().try_acquire_many_owned(10).unwrap();
             let record = Record::new("value");
-            let pushed = self.open.push(&record, 50, TimestampMs(1), room);
+            let pushed = self.open.push(PLACE, &record, 50, TimestampMs(1), room);
             self.acks.push(Some(pushed.unwrap().0));
         }
         assert!(self.lane.has_room());
-        let batch = self.open.take(PartitionIndex(0)).unwrap();
+        let batch = self.open.take(PLACE).unwrap();
         self.request += 1;
         self.lane.send(batch, Instant::now() + DAY, self.request)
     }
@@ -142,7 +152,7 @@ async fn the_first_batch_goes_alone_and_five_after_it() {
     assert!(!bench.lane.has_room());
     bench.answer(2, Ok(placed(72)));
     assert!(bench.lane.has_room());
-    assert_eq!(bench.lane.take_settled(), [1, 3, 2]);
+    assert_eq!(bench.lane.take_settled().ids, [1, 3, 2]);
 }
 
 /// What is under way when an error comes that passes is sent again as it was, in order, and only
@@ -291,4 +301,24 @@ async fn what_nobody_will_settle_says_so() {
     let batch = bench.send(1);
     assert_eq!(numbers(&batch), (-1, -1));
     assert!(bench.lane.has_room());
+}
+
+#[tokio::test]
+async fn in_a_transaction_no_batch_gets_new_numbers() {
+    let mut bench = Bench::new(0);
+    bench.open.begin(identity(7));
+    assert_eq!(numbers(&bench.send(2)), (7, 0));
+    bench.answer(1, Ok(placed(0)));
+    bench.lane.start_over();
+    assert_eq!(numbers(&bench.send(1)), (7, 2));
+    assert_eq!(numbers(&bench.send(1)), (7, 3));
+    bench.answer(2, Err(broker(ErrorCode::MESSAGE_TOO_LARGE)));
+    assert!(bench.lane.is_empty() && bench.ack(3).await.is_err());
+    bench.open.settled(&bench.lane.take_settled());
+    assert_eq!(bench.open.check().unwrap_err().code(), Some(10));
+    bench.open.begin(identity(8));
+    assert_eq!(numbers(&bench.send(1)), (8, 0));
+    // The late answer belongs to nothing any more.
+    bench.answer(3, Ok(placed(3)));
+    assert!(bench.is_open(4) && !bench.lane.has_room());
 }

@@ -1,5 +1,6 @@
 //! The producer against a broker that fails as it is told to.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +9,8 @@ use corelog_record::{BatchHeader, Codec, key_partition, records};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{Api, ApiRange};
 
-use super::{Ack, Producer, Record};
-use crate::testing::{Fake, Fate, TOPIC, ranges, soon};
+use super::{Ack, Partitioner, Producer, Record};
+use crate::testing::{FORBIDDEN, Fake, Fate, TOPIC, lock, ranges, soon};
 use crate::{Builder, Kind};
 
 /// The values of a partition, in order.
@@ -271,7 +272,14 @@ async fn one_refused_record_is_told_and_others_go_on() {
 #[tokio::test]
 async fn the_lower_of_both_versions_is_spoken() {
     let produce = Api::Produce.number();
-    for (broker, client, spoken) in [(1, 2, 1), (2, 1, 1), (2, 2, 2), (3, 2, 2), (2, 3, 2)] {
+    for (broker, client, spoken) in [
+        (1, 2, 1),
+        (2, 1, 1),
+        (2, 2, 2),
+        (3, 2, 2),
+        (2, 3, 2),
+        (3, 3, 2),
+    ] {
         let fake = Fake::start(1, 1).await;
         fake.change(|state| {
             state.ranges = ranges(broker);
@@ -292,4 +300,52 @@ async fn the_lower_of_both_versions_is_spoken() {
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     let error = soon(send(&producer, 0).await).await.unwrap_err();
     assert_eq!(error.kind, Kind::Unsupported);
+}
+
+#[tokio::test]
+async fn topics_share_a_request_and_a_forbidden_one_fails_alone() {
+    let fake = Fake::start(1, 1).await;
+    let client = fake.client().await;
+    let producer = client.producer(TOPIC).build().await.unwrap();
+    for n in 0..2 {
+        let refused = producer.send_to(FORBIDDEN, Record::new("v")).await.unwrap();
+        soon(send(&producer, n).await).await.unwrap();
+        let error = soon(refused).await.unwrap_err();
+        assert_eq!(error.code(), Some(29));
+        assert!(error.to_string().contains("'forbidden'"), "{error}");
+    }
+    assert_eq!(lock(&fake.state).produces, [(2, 2); 2]);
+    fake.change(|state| state.fates.push_back(Fate::Lost));
+    soon(send(&producer, 2).await).await.unwrap();
+    assert_eq!(values(&fake, 0), numbers(3));
+    let counters = client.counters();
+    assert_eq!((counters.records_sent, counters.records_failed), (3, 2));
+    assert_eq!(counters.batches_retried, 1);
+}
+
+#[tokio::test]
+async fn a_custom_partitioner_runs_under_no_lock_and_is_checked() {
+    let fake = Fake::start(1, 3).await;
+    let slot = Arc::new(OnceLock::<Producer>::new());
+    let own = Arc::clone(&slot);
+    let by_value = Partitioner::custom(move |topic, record, count| {
+        assert_eq!((topic, count), (TOPIC, 3));
+        let note = Record::new("asked").partition(PartitionIndex(0));
+        own.get().unwrap().try_send(&note).unwrap();
+        let value = std::str::from_utf8(record.value.as_deref().unwrap());
+        PartitionIndex(value.unwrap().parse().unwrap())
+    });
+    let producer = fake.client().await.producer(TOPIC).partitioner(by_value);
+    let producer = producer.build().await.unwrap();
+    let producer = slot.get_or_init(|| producer);
+    for outside in ["-1", "3"] {
+        let error = producer.send(Record::new(outside)).await.unwrap_err();
+        assert_eq!(error.kind, Kind::Invalid);
+    }
+    let panicked = std::panic::catch_unwind(|| producer.try_send(&Record::new("no number")));
+    assert!(panicked.is_err());
+    producer.send(Record::new("2")).await.unwrap();
+    soon(producer.flush()).await;
+    assert_eq!(values(&fake, 0), ["asked"; 4]);
+    assert_eq!(values(&fake, 2), ["2"]);
 }

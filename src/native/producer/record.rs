@@ -10,7 +10,7 @@ pub struct Record {
     pub value: Option<Bytes>,
     pub key: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// None: by the key as Kafka's clients do, or where there is no key, by turns.
+    /// None: the producer's [`crate::Partitioner`] chooses.
     pub partition: Option<PartitionIndex>,
     /// None: now.
     pub timestamp: Option<TimestampMs>,

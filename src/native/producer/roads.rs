@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{PartitionIndex, Pauses};
+use corelog_base::Pauses;
 use tokio::time::Instant;
 
+use super::open::Place;
 use crate::Error;
 use crate::backoff::pauses;
 use crate::connection::Connection;
@@ -18,7 +19,7 @@ struct Road {
     serial: u64,
     opening: bool,
     /// Partitions that have something to send to this core.
-    waiting: BTreeSet<PartitionIndex>,
+    waiting: BTreeSet<Place>,
     /// After a failure: when to try again.
     pauses: Option<(Pauses, Instant)>,
     /// Why the last try to connect has failed.
@@ -63,12 +64,12 @@ impl Roads {
         Some((self.by_leader.get(&leader)?.serial, bytes_max))
     }
 
-    pub(super) fn wait(&mut self, leader: Leader, partition: PartitionIndex) {
+    pub(super) fn wait(&mut self, leader: Leader, place: Place) {
         self.by_leader
             .entry(leader)
             .or_default()
             .waiting
-            .insert(partition);
+            .insert(place);
     }
 
     /// Whether a connection is to be made now; then the caller makes one.
@@ -100,7 +101,7 @@ impl Roads {
         leader: Leader,
         opened: Result<Connection, Error>,
         now: Instant,
-    ) -> BTreeSet<PartitionIndex> {
+    ) -> BTreeSet<Place> {
         let road = self.by_leader.entry(leader).or_default();
         road.opening = false;
         match opened {

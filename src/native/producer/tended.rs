@@ -1,5 +1,7 @@
 //! A lane with its pauses.
 
+use std::time::Duration;
+
 use corelog_base::Pauses;
 use corelog_wire::kafka::ErrorCode;
 use tokio::time::Instant;
@@ -8,6 +10,9 @@ use super::lane::Lane;
 use crate::backoff::pauses;
 use crate::options::{Options, UNKNOWN_TOPIC_TRIES};
 use crate::{Error, Kind};
+
+/// The coordinator has waited for the last transaction's markers itself, so the client need not wait long.
+const MARKERS_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Tended {
     pub lane: Lane,
@@ -49,6 +54,12 @@ impl Tended {
         self.road == road
     }
 
+    /// The name belongs to another topic now.
+    pub(super) fn start_over(&mut self) {
+        self.unknown_tries = 0;
+        self.lane.start_over();
+    }
+
     /// The partition has another leader or epoch, so there is no reason to pause.
     pub(super) fn reroute(&mut self, now: Instant) {
         self.pauses = None;
@@ -87,11 +98,19 @@ impl Tended {
             };
         }
         let pauses = self.pauses.get_or_insert_with(|| pauses(options));
-        self.lane.pause(now + pauses.draw());
+        self.lane.pause(now + pause_after(&error, pauses));
         Looked {
             stale: true,
             ..nothing
         }
+    }
+}
+
+/// How long to wait before the next try.
+pub(super) fn pause_after(error: &Error, pauses: &mut Pauses) -> Duration {
+    match error.kind {
+        Kind::Broker(ErrorCode::CONCURRENT_TRANSACTIONS) => MARKERS_PAUSE,
+        _ => pauses.draw(),
     }
 }
 

@@ -12,11 +12,15 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use super::coordinator::Transactions;
 use super::log::Log;
 use super::peer::Peer;
 use crate::{Builder, Client};
 
 pub(crate) const TOPIC: &str = "t";
+/// A topic that may be described, but not written.
+pub(crate) const FORBIDDEN: &str = "forbidden";
+pub(super) const FORBIDDEN_ID: [u8; 16] = [9; 16];
 const WAIT: Duration = Duration::from_secs(120);
 
 /// What becomes of the next batches that are produced, one each.
@@ -55,6 +59,7 @@ pub(crate) struct State {
     /// What subscriptions have sent.
     pub sent_bytes: usize,
     pub(super) next_producer: i64,
+    pub transactions: Transactions,
 }
 
 pub(crate) struct Fake {
@@ -181,9 +186,14 @@ impl State {
     }
 
     pub(super) fn named(&self, name: &str) -> Topic {
-        match name == TOPIC {
-            true => self.topic(),
-            false => Topic {
+        match name {
+            TOPIC => self.topic(),
+            FORBIDDEN => Topic {
+                name: name.into(),
+                id: FORBIDDEN_ID,
+                ..self.topic()
+            },
+            _ => Topic {
                 name: name.into(),
                 id: [0; 16],
                 error: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,

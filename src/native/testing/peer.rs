@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::*;
 use corelog_wire::native::{
-    Api, FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, encode, v2,
+    Api, FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Meta, encode, transactions, v2,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,7 +15,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use super::fake::{Fate, State, lock};
+use super::fake::{FORBIDDEN_ID, Fate, State, lock};
 
 #[derive(Clone)]
 pub(super) struct Peer {
@@ -89,6 +89,11 @@ impl Peer {
                         peer.wait_while(|state| state.lookups_held).await;
                         let _ = out.send(peer.answer(Api::ListOffsets, &meta));
                     });
+                }
+                api @ (Api::FindCoordinator | Api::InitTransactions | Api::EndTransaction) => {
+                    let answer = lock(&self.state).transactions.answer(api, &meta);
+                    self.changed.notify_waiters();
+                    out.send(answer?).ok()?;
                 }
                 api => out.send(self.answer(api, &meta)).ok()?,
             }
@@ -166,6 +171,10 @@ impl Peer {
         let version = meta.header().version;
         let parts: Vec<([u8; 16], i32, Bytes)> = match version {
             1 => slices(&meta.read::<ProduceRequest>().unwrap().parts, payload),
+            3 => slices(
+                &meta.read::<transactions::ProduceRequest>().unwrap().parts,
+                payload,
+            ),
             _ => slices(&meta.read::<v2::ProduceRequest>().unwrap().parts, payload),
         };
         let mut produced = Vec::new();
@@ -177,6 +186,7 @@ impl Peer {
                 let fate = state.fates.pop_front().unwrap_or(Fate::Sound);
                 let mine = state.core_of(partition) == self.core;
                 let outcome = match fate {
+                    _ if topic == FORBIDDEN_ID => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
                     _ if topic != state.id => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                     _ if !mine => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                     Fate::Refused(code) => Err(code),
@@ -204,6 +214,11 @@ impl Peer {
         let response = ProduceResponse { parts: produced };
         let frame = match version {
             1 => encode(correlation, 0, &response, vec![]).unwrap(),
+            3 => {
+                let parts = v2::ProduceResponse::from(response).parts;
+                let response = transactions::ProduceResponse { parts };
+                encode(correlation, 0, &response, vec![]).unwrap()
+            }
             _ => encode(correlation, 0, &v2::ProduceResponse::from(response), vec![]).unwrap(),
         };
         out.send(frame).ok()

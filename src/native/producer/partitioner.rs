@@ -1,0 +1,109 @@
+//! Which partition a record goes to.
+
+use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+
+use corelog_base::{PartitionIndex, crc32};
+use corelog_record::{Sticky, key_partition};
+
+use super::record::Record;
+
+/// Chooses the partition of each record that names none; see [`crate::ProducerBuilder::partitioner`].
+///
+/// All producers of a topic should use the same one. Otherwise the records of one key are in several partitions, and
+/// have no order.
+#[derive(Clone, Default)]
+pub struct Partitioner(Rule);
+
+type Custom = dyn Fn(&str, &Record, i32) -> PartitionIndex + Send + Sync;
+
+#[derive(Clone, Default)]
+enum Rule {
+    #[default]
+    Java,
+    Librdkafka,
+    Custom(Arc<Custom>),
+}
+
+// A custom function runs before the producer changes anything, so its panic leaves the producer intact.
+impl UnwindSafe for Partitioner {}
+impl RefUnwindSafe for Partitioner {}
+
+/// What decides a record's partition. No code of the application is left to run, so a lock may be held from here on.
+#[derive(Clone, Copy)]
+pub(super) enum Choice<'a> {
+    Given(PartitionIndex),
+    Murmur2(&'a [u8]),
+    Hash(u32),
+    Any,
+}
+
+impl Partitioner {
+    /// The default of Kafka's Java client, and of this one: by the key's murmur2 hash. Records without a key stay with
+    /// one random partition for a while, so that batches fill.
+    pub fn java() -> Self {
+        Self(Rule::Java)
+    }
+
+    /// `consistent_random`, the default of librdkafka and so of rust-rdkafka and kcat: by the key's CRC-32. Records
+    /// without a key, or with an empty one, stay with one random partition for a while.
+    pub fn librdkafka() -> Self {
+        Self(Rule::Librdkafka)
+    }
+
+    /// Your own. `choose` gets the topic's name, the record, and the topic's number of partitions. It runs in the call
+    /// that sends the record, under no lock. That call fails with `Invalid` if the topic has no such partition.
+    ///
+    /// ```
+    /// use corelog_native::{PartitionIndex, Partitioner, key_partition};
+    ///
+    /// // The first four bytes of a key are its tenant.
+    /// let by_tenant = Partitioner::custom(|_topic, record, count| match &record.key {
+    ///     Some(key) => key_partition(&key[..key.len().min(4)], count),
+    ///     None => PartitionIndex(0),
+    /// });
+    /// ```
+    pub fn custom(
+        choose: impl Fn(&str, &Record, i32) -> PartitionIndex + Send + Sync + 'static,
+    ) -> Self {
+        Self(Rule::Custom(Arc::new(choose)))
+    }
+
+    pub(super) fn choose<'a>(
+        &self,
+        topic: &str,
+        record: &'a Record,
+        count: impl FnOnce() -> i32,
+    ) -> Choice<'a> {
+        match (record.partition, &self.0, record.key.as_deref()) {
+            (Some(given), ..) => Choice::Given(given),
+            (None, Rule::Custom(choose), _) => Choice::Given(choose(topic, record, count())),
+            (None, _, None) | (None, Rule::Librdkafka, Some([])) => Choice::Any,
+            (None, Rule::Java, Some(key)) => Choice::Murmur2(key),
+            (None, Rule::Librdkafka, Some(key)) => Choice::Hash(crc32(key)),
+        }
+    }
+}
+
+impl fmt::Debug for Partitioner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            Rule::Java => "Partitioner::java()",
+            Rule::Librdkafka => "Partitioner::librdkafka()",
+            Rule::Custom(_) => "Partitioner::custom(..)",
+        })
+    }
+}
+
+impl Choice<'_> {
+    /// For a record of `bytes`. `count` is positive. A given partition may be out of range.
+    pub(super) fn among(self, count: i32, sticky: &mut Sticky, bytes: usize) -> PartitionIndex {
+        match self {
+            Self::Given(given) => given,
+            Self::Murmur2(key) => key_partition(key, count),
+            Self::Hash(hash) => PartitionIndex((hash % count.unsigned_abs()).cast_signed()),
+            Self::Any => sticky.next(bytes, count),
+        }
+    }
+}

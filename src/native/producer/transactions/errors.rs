@@ -1,0 +1,70 @@
+//! What an error means for a transactional producer.
+
+use std::fmt;
+
+use corelog_wire::kafka::ErrorCode;
+
+use crate::{Error, Kind};
+
+/// It travels as the source of an [`Error`].
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Consequence {
+    Unknown,
+    Fatal,
+    FatalAndUnknown,
+}
+
+impl Error {
+    /// Whether the [`crate::TransactionalProducer`] can begin no more transactions. Mostly another producer has taken
+    /// its transactional id, and then this instance should stop: a new producer would fence the other one in turn.
+    ///
+    /// False for all errors of consumers and of other producers.
+    pub fn is_fatal(&self) -> bool {
+        self.consequence()
+            .is_some_and(|it| it != Consequence::Unknown)
+    }
+
+    /// Whether the transaction may have committed, although [`crate::Transaction::commit`] has failed. Don't send its
+    /// records again: ask [`crate::TransactionalProducer::settle`], or rewind the consumer whose offsets it has.
+    pub fn is_outcome_unknown(&self) -> bool {
+        self.consequence()
+            .is_some_and(|it| it != Consequence::Fatal)
+    }
+
+    fn consequence(&self) -> Option<Consequence> {
+        std::error::Error::source(self)?.downcast_ref().copied()
+    }
+}
+
+impl Consequence {
+    pub(super) fn of(self, cause: Error) -> Error {
+        match cause.kind {
+            Kind::Broker(_) => Error::with(cause.kind, cause.context, self),
+            // Without its mismatch, a refused connection would look retriable.
+            Kind::Connect => Error::with(Kind::Closed, cause.to_string(), self),
+            kind => Error::with(kind, cause.to_string(), self),
+        }
+    }
+}
+
+/// Whether the broker knows a later epoch: the transaction has timed out, or another producer has the id.
+pub(super) fn is_fenced(error: &Error) -> bool {
+    matches!(
+        error.kind,
+        Kind::Broker(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH)
+    )
+}
+
+impl fmt::Display for Consequence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unknown => "the transaction may have committed",
+            Self::Fatal => "this producer cannot go on",
+            Self::FatalAndUnknown => {
+                "this producer cannot go on, and its last transaction may have committed"
+            }
+        })
+    }
+}
+
+impl std::error::Error for Consequence {}

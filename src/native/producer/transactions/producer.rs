@@ -1,0 +1,283 @@
+//! The handles of a transactional producer and of its open transaction.
+
+use std::collections::BTreeMap;
+
+use super::super::handle::Shared;
+use super::ending::{Ended, Ending};
+use super::session::{End, Session};
+use crate::coordinator::Coordinator;
+use crate::{Ack, Error, GroupOffsets, Kind, Producer, Record};
+
+/// Writes records and a group's offsets in transactions, one at a time. A consumer with [`crate::Isolation::Committed`]
+/// sees all of a transaction or nothing.
+///
+/// This loop copies each record exactly once. After any error that is not fatal, it goes back to the committed offsets.
+/// That is right even if the outcome is unknown, because those offsets are only told once the transaction has ended.
+///
+/// ```no_run
+/// use corelog_native::{Client, Commit, Error, Isolation, Record};
+///
+/// # async fn run(client: Client) -> Result<(), Error> {
+/// let mut producer = client.producer("out").transactional("copy-1").build().await?;
+/// let group = client.group("copy").topics(["in"]).isolation(Isolation::Committed);
+/// let mut consumer = group.commit(Commit::Manual).build().await?;
+/// loop {
+///     let messages = consumer.next_batch().await?;
+///     let offsets = consumer.offsets();
+///     let copied = async {
+///         let mut transaction = producer.begin().await?;
+///         for message in messages {
+///             let value = message.into_record().value;
+///             transaction.send(Record { value, ..Record::default() }).await?;
+///         }
+///         transaction.send_offsets(&offsets).await?;
+///         transaction.commit().await
+///     };
+///     match copied.await {
+///         Ok(()) => {}
+///         Err(error) if error.is_fatal() => return Err(error),
+///         Err(error) => {
+///             // A record that the broker never takes fails each time: skip it, or count the tries.
+///             eprintln!("trying again: {error}");
+///             consumer.rewind().await?;
+///         }
+///     }
+/// }
+/// # }
+/// ```
+pub struct TransactionalProducer {
+    producer: Producer,
+    session: Session,
+    state: State,
+    /// Those of the open transaction.
+    offsets: Vec<GroupOffsets>,
+    /// The coordinator of each group whose offsets were sent.
+    groups: BTreeMap<String, Coordinator>,
+}
+
+enum State {
+    /// Nothing was sent in this epoch, so there is nothing to end.
+    Unused,
+    Used,
+    Ending(Ending),
+    Failed(Error),
+}
+
+/// An open transaction. Dropping it aborts it in the background.
+///
+/// Once a call or a record has failed, the whole transaction has: its other records are given up, and
+/// [`Transaction::commit`] aborts it. So no [`Ack`] needs to be awaited.
+#[must_use = "a transaction that is dropped is aborted"]
+pub struct Transaction<'a> {
+    owner: &'a mut TransactionalProducer,
+}
+
+impl TransactionalProducer {
+    pub(super) fn new(producer: Producer, session: Session) -> Self {
+        Self {
+            producer,
+            session,
+            state: State::Unused,
+            offsets: Vec::new(),
+            groups: BTreeMap::new(),
+        }
+    }
+
+    /// Begins a transaction, once the last one has ended. The broker hears of it with its first record or offset.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    ///
+    /// # Errors
+    /// Those of [`TransactionalProducer::settle`], which are about the last transaction. So a commit that was cancelled
+    /// cannot fail unnoticed.
+    pub async fn begin(&mut self) -> Result<Transaction<'_>, Error> {
+        self.settle().await?;
+        self.producer.shared().open().begin(self.session.identity);
+        Ok(Transaction { owner: self })
+    }
+
+    /// Waits for a commit or an abort that was cancelled or has timed out, and returns its result. If there is none,
+    /// or its result was returned before, this succeeds at once.
+    ///
+    /// ```no_run
+    /// # use corelog_native::{Error, Record, TransactionalProducer};
+    /// # async fn run(mut producer: TransactionalProducer) -> Result<(), Error> {
+    /// let mut transaction = producer.begin().await?;
+    /// transaction.send(Record::new("book")).await?;
+    /// let mut committed = transaction.commit().await;
+    /// while committed.as_ref().is_err_and(|e| e.is_outcome_unknown() && !e.is_fatal()) {
+    ///     committed = producer.settle().await;
+    /// }
+    /// # committed
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Safe: the next call gets the result.
+    ///
+    /// # Errors
+    /// Those of [`Transaction::commit`] or [`Transaction::abort`]. A fatal error is returned by every later call, too.
+    pub async fn settle(&mut self) -> Result<(), Error> {
+        // A transaction may have been leaked instead of dropped.
+        self.end(End::Abort);
+        let ended = match &mut self.state {
+            State::Unused | State::Used => return Ok(()),
+            State::Failed(error) => return Err(error.clone()),
+            State::Ending(ending) => ending.wait(&self.session, &self.producer).await?,
+        };
+        let (next, result) = match ended {
+            Ended::AsAsked(next) => (next, Ok(())),
+            Ended::Aborted(next, error) => (next, Err(error)),
+            Ended::Fatal(error) => {
+                self.state = State::Failed(error.clone());
+                return Err(error);
+            }
+        };
+        self.session.identity = next;
+        self.state = State::Unused;
+        result
+    }
+
+    /// Waits until the last transaction has ended. If a program exits before, that one may stay open until its timeout.
+    ///
+    /// # Cancel safety
+    /// As a drop of the producer: the end is still tried for [`crate::Builder::retry_for`], and its result is lost.
+    ///
+    /// # Errors
+    /// Those of [`TransactionalProducer::settle`].
+    pub async fn close(mut self) -> Result<(), Error> {
+        self.settle().await
+    }
+
+    /// The first call for a transaction counts.
+    fn end(&mut self, end: End) {
+        if matches!(self.state, State::Used) {
+            let offsets = std::mem::take(&mut self.offsets);
+            self.state = State::Ending(Ending::start(&self.session, &self.producer, offsets, end));
+        }
+    }
+}
+
+// Most of these are no `async fn`, because `select!` may drop a future that it has never polled.
+impl Transaction<'_> {
+    /// As [`Producer::send`].
+    ///
+    /// # Cancel safety
+    /// A call that is dropped fails the transaction, which would otherwise commit without the record.
+    ///
+    /// # Errors
+    /// Those of [`Producer::send`], or an earlier failure of this transaction.
+    pub fn send(&mut self, record: Record) -> impl Future<Output = Result<Ack, Error>> {
+        self.owner.state = State::Used;
+        let producer = &self.owner.producer;
+        Step(producer.shared()).run(producer.send(record))
+    }
+
+    /// As [`Producer::send_to`].
+    ///
+    /// # Cancel safety
+    /// A call that is dropped fails the transaction, which would otherwise commit without the record.
+    ///
+    /// # Errors
+    /// Those of [`Producer::send_to`], or an earlier failure of this transaction.
+    pub fn send_to(
+        &mut self,
+        topic: &str,
+        record: Record,
+    ) -> impl Future<Output = Result<Ack, Error>> {
+        self.owner.state = State::Used;
+        let producer = &self.owner.producer;
+        Step(producer.shared()).run(producer.send_to(topic, record))
+    }
+
+    /// Adds a consumer's offsets, which its group then commits if and only if the transaction commits. The consumer
+    /// must not commit by itself: give it [`crate::Commit::Manual`].
+    ///
+    /// # Cancel safety
+    /// A call that is dropped fails the transaction, which might otherwise commit without the offsets.
+    ///
+    /// # Errors
+    /// The consumer has lost one of the partitions, or its membership; an earlier failure of this transaction; no
+    /// answer within [`crate::Builder::retry_for`].
+    pub fn send_offsets(
+        &mut self,
+        offsets: &GroupOffsets,
+    ) -> impl Future<Output = Result<(), Error>> {
+        let owner = &mut *self.owner;
+        let (session, shared) = (&owner.session, owner.producer.shared());
+        let (offsets, is_empty) = (offsets.clone(), offsets.is_empty());
+        if !is_empty {
+            owner.state = State::Used;
+            owner.offsets.push(offsets.clone());
+        }
+        let group = owner.groups.entry(offsets.group().to_owned());
+        let group =
+            &*group.or_insert_with(|| Coordinator::of_group(&session.client, offsets.group()));
+        Step(shared).run(async move {
+            shared.open().check()?;
+            match is_empty {
+                true => Ok(()),
+                false => session.send_offsets(group, &offsets).await,
+            }
+        })
+    }
+
+    /// Waits until all records are written, and commits. A transaction without records and offsets needs no request.
+    ///
+    /// # Cancel safety
+    /// The commit starts with this call, and goes on if the future is dropped. [`TransactionalProducer::settle`] or the
+    /// next [`TransactionalProducer::begin`] then returns its result.
+    ///
+    /// # Errors
+    /// - With [`Error::is_outcome_unknown`], the transaction may have committed. Mostly the coordinator has not
+    ///   answered within [`crate::Builder::retry_for`], and the commit goes on in the background.
+    /// - After any other error the transaction never commits: a record or a call has failed, its timeout has passed, or
+    ///   the producer was fenced.
+    ///
+    /// The producer can go on unless the error [is fatal](Error::is_fatal).
+    pub fn commit(self) -> impl Future<Output = Result<(), Error>> {
+        self.owner.end(End::Commit);
+        self.ended()
+    }
+
+    /// Aborts. Records without an acknowledgement fail at once, with `Closed`.
+    ///
+    /// # Cancel safety
+    /// Safe: the abort goes on in the background.
+    ///
+    /// # Errors
+    /// A [fatal](Error::is_fatal) one, or `TimedOut` after [`crate::Builder::retry_for`]. The transaction never commits.
+    pub async fn abort(self) -> Result<(), Error> {
+        self.owner.end(End::Abort);
+        self.ended().await
+    }
+
+    async fn ended(self) -> Result<(), Error> {
+        self.owner.settle().await
+    }
+}
+
+impl Drop for Transaction<'_> {
+    fn drop(&mut self) {
+        self.owner.end(End::Abort);
+    }
+}
+
+/// A call without whose success the transaction must not commit.
+struct Step<'a>(&'a Shared);
+
+impl Step<'_> {
+    async fn run<T>(self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let done = work.await.inspect_err(|error| self.0.fail(error));
+        std::mem::forget(self);
+        done
+    }
+}
+
+impl Drop for Step<'_> {
+    fn drop(&mut self) {
+        let context = "a call that adds to the transaction was cancelled";
+        self.0.fail(&Error::new(Kind::Invalid, context));
+    }
+}

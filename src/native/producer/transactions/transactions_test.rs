@@ -1,0 +1,195 @@
+//! Transactions against a broker that loses answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use corelog_base::PartitionIndex;
+use corelog_record::BatchHeader;
+use corelog_wire::kafka::ErrorCode;
+
+use super::{Transaction, TransactionalProducer};
+use crate::testing::{FORBIDDEN, Fake, Fate, TOPIC, lock, ranges, soon};
+use crate::{Error, Kind, Record};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+async fn start(retry_for: Duration) -> (Fake, TransactionalProducer) {
+    let fake = Fake::start(1, 1).await;
+    fake.change(|state| state.ranges = ranges(3));
+    let client = fake.builder().retry_for(retry_for).connect().await.unwrap();
+    let producer = client.producer(TOPIC).delivery_timeout(DAY);
+    (fake, producer.transactional("id").build().await.unwrap())
+}
+
+/// With one record, which is acknowledged.
+async fn begin(producer: &mut TransactionalProducer) -> Transaction<'_> {
+    let mut transaction = soon(producer.begin()).await.unwrap();
+    let ack = transaction.send(Record::new("v")).await.unwrap();
+    soon(ack).await.unwrap();
+    transaction
+}
+
+async fn commit(producer: &mut TransactionalProducer) -> Result<(), Error> {
+    soon(begin(producer).await.commit()).await
+}
+
+fn ended(fake: &Fake) -> Vec<bool> {
+    lock(&fake.state).transactions.ended.clone()
+}
+
+/// Id, epoch and sequence of each batch.
+fn numbers(fake: &Fake) -> Vec<(i64, i16, i32)> {
+    let of = |batch: &Bytes| {
+        let it = BatchHeader::parse(batch).unwrap();
+        assert!(it.attributes.is_transactional());
+        (it.producer_id.0, it.producer_epoch.0, it.base_sequence)
+    };
+    fake.batches(0).iter().map(of).collect()
+}
+
+fn verdict(result: Result<(), Error>) -> &'static str {
+    match result.map_err(|error| (error.is_fatal(), error.is_outcome_unknown())) {
+        Ok(()) => "committed",
+        Err((false, false)) => "aborted",
+        Err((false, true)) => "unknown",
+        Err((true, false)) => "fatal",
+        Err((true, true)) => "fatal and unknown",
+    }
+}
+
+#[tokio::test]
+async fn each_transaction_commits_once_under_its_own_epoch_whatever_is_lost() {
+    let (fake, mut producer) = start(DAY).await;
+    let waits = Fate::Refused(ErrorCode::CONCURRENT_TRANSACTIONS);
+    let moved = Fate::Refused(ErrorCode::NOT_COORDINATOR);
+    for _ in 0..4 {
+        fake.change(|state| {
+            state.fates = [waits, Fate::Lost, Fate::Unanswered].into();
+            state.transactions.fates = [moved, Fate::Lost, Fate::Unanswered, waits].into();
+        });
+        commit(&mut producer).await.unwrap();
+        // Empty ones take no epoch.
+        producer.begin().await.unwrap().commit().await.unwrap();
+        producer.begin().await.unwrap().abort().await.unwrap();
+    }
+    assert_eq!(ended(&fake), [true; 4]);
+    assert_eq!(numbers(&fake), [(0, 1, 0), (0, 2, 0), (0, 3, 0), (1, 0, 0)]);
+}
+
+#[tokio::test]
+async fn a_failure_that_was_ignored_fails_the_commit() {
+    let (fake, mut producer) = start(DAY).await;
+    let kinds = [
+        Kind::Broker(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        Kind::Broker(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        Kind::Invalid,
+        Kind::Invalid,
+    ];
+    for (case, kind) in kinds.into_iter().enumerate() {
+        let (mut transaction, record) = (begin(&mut producer).await, Record::new("v"));
+        match case {
+            0 => drop(transaction.send_to(FORBIDDEN, record).await.unwrap()),
+            1 => drop(transaction.send_to("missing", record).await),
+            2 => drop(transaction.send(record.partition(PartitionIndex(1))).await),
+            _ => drop(transaction.send(record)),
+        }
+        let error = soon(transaction.commit()).await.unwrap_err();
+        assert_eq!(error.kind, kind);
+        assert_eq!(verdict(Err(error)), "aborted");
+    }
+    commit(&mut producer).await.unwrap();
+    assert_eq!(ended(&fake), [false, false, false, false, true]);
+}
+
+#[tokio::test]
+async fn an_abort_awaits_no_batch_and_leaves_none_to_the_next_transaction() {
+    let (fake, mut producer) = start(DAY).await;
+    fake.change(|state| {
+        state.fates = [Fate::Refused(ErrorCode::NOT_ENOUGH_REPLICAS)].into();
+        state.held = true;
+    });
+    let mut transaction = producer.begin().await.unwrap();
+    let sent = transaction.send(Record::new("sent")).await.unwrap();
+    fake.until(|state| state.produces == [(3, 1)]).await;
+    let unsent = transaction.send(Record::new("unsent")).await.unwrap();
+    soon(transaction.abort()).await.unwrap();
+    for ack in [sent, unsent] {
+        assert_eq!(soon(ack).await.unwrap_err().kind, Kind::Closed);
+    }
+    fake.change(|state| state.held = false);
+    let mut transaction = begin(&mut producer).await;
+    transaction.send(Record::new("second")).await.unwrap();
+    soon(transaction.commit()).await.unwrap();
+    assert_eq!(numbers(&fake), [(0, 2, 0), (0, 2, 1)]);
+}
+
+#[tokio::test]
+async fn a_commit_without_an_answer_is_unknown_until_the_coordinator_says() {
+    for (fate, expected) in [
+        (Fate::Unanswered, "committed"),
+        (Fate::Lost, "committed"),
+        (Fate::Lost, "aborted"),
+        (Fate::Unanswered, "fatal and unknown"),
+    ] {
+        let (fake, mut producer) = start(Duration::from_millis(10)).await;
+        fake.change(|state| {
+            state.transactions.fates = [fate].into();
+            state.transactions.is_loading = true;
+        });
+        assert_eq!(verdict(commit(&mut producer).await), "unknown");
+        let mut found = verdict(soon(producer.begin()).await.map(drop));
+        assert_eq!(found, "unknown");
+        fake.change(|state| {
+            state.transactions.is_loading = false;
+            match expected {
+                "committed" => {}
+                "aborted" => state.transactions.time_out(),
+                _ => state.transactions.fence(),
+            }
+        });
+        while found == "unknown" {
+            found = verdict(soon(producer.settle()).await);
+        }
+        assert_eq!(found, expected);
+        assert_eq!(ended(&fake), [expected != "aborted"]);
+        assert_eq!(producer.begin().await.is_err(), found.contains("fatal"));
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_commit_goes_on_and_the_next_begin_tells_its_failure() {
+    let (fake, mut producer) = start(DAY).await;
+    drop(begin(&mut producer).await.commit());
+    fake.until(|state| state.transactions.ended == [true]).await;
+    let transaction = begin(&mut producer).await;
+    fake.change(|state| state.transactions.time_out());
+    drop(transaction.commit());
+    assert_eq!(verdict(soon(producer.begin()).await.map(drop)), "aborted");
+    std::mem::forget(begin(&mut producer).await);
+    commit(&mut producer).await.unwrap();
+    assert_eq!(ended(&fake), [true, false, false, true]);
+    fake.change(|state| state.transactions.fence());
+    assert_eq!(verdict(commit(&mut producer).await), "fatal");
+}
+
+#[tokio::test]
+async fn wrong_settings_and_an_old_leader_are_told() {
+    let fake = Fake::start(1, 1).await;
+    let client = fake.client().await;
+    let plain = || client.producer(TOPIC);
+    for wrong in [
+        plain().transactional(""),
+        plain().idempotent(false).transactional("id"),
+        plain().transactional("id").timeout(Duration::ZERO),
+        plain().transactional("id").timeout(Duration::MAX),
+    ] {
+        assert_eq!(wrong.build().await.err().unwrap().kind, Kind::Invalid);
+    }
+    let mut producer = plain().transactional("id").build().await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("v")).await.unwrap();
+    let error = soon(transaction.commit()).await.unwrap_err();
+    assert_eq!(error.kind, Kind::Unsupported);
+    assert!(error.to_string().contains("lacks transactions"), "{error}");
+    assert!(fake.batches(0).is_empty());
+}
