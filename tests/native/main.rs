@@ -6,9 +6,11 @@ mod cluster;
 mod kill;
 mod ledger;
 mod nodes;
+mod partitioners;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;
 mod tail;
+mod transactions;
 
 use corelog_faults::{Process, Serve};
 use corelog_native::{Builder, Client, NewTopic};
