@@ -7,9 +7,11 @@ mod kill;
 mod ledger;
 mod nodes;
 mod released_api;
+mod partitioners;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;
 mod tail;
+mod transactions;
 
 use corelog_faults::{Process, Serve};
 use corelog_native::{Builder, Client, NewTopic};
