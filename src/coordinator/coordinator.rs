@@ -105,7 +105,7 @@ pub enum Event {
     },
     /// Time has passed.
     Tick,
-    /// Topics were made, grown or deleted.
+    /// Topics were made, grown or deleted, or other ACLs decide who sees them.
     TopicsChanged,
     /// These topics are gone for good.
     TopicsDeleted(Vec<TopicId>),

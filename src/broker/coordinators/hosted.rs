@@ -57,7 +57,7 @@ pub(crate) struct Hosted {
 /// What a coordinator has not been told of the metadata yet.
 #[derive(Default)]
 struct News {
-    /// Topics were made, grown or deleted.
+    /// Topics were made, grown or deleted, or the ACLs have changed.
     topics_changed: bool,
     topics_deleted: Vec<TopicId>,
 }
@@ -139,6 +139,11 @@ impl Hosted {
         if let Change::TopicDeleted { topic, .. } = change {
             self.news.topics_deleted.push(*topic);
         }
+    }
+
+    /// The ACLs decide which topics a pattern matches.
+    pub(super) fn note_acls(&mut self) {
+        self.news.topics_changed = true;
     }
 
     pub(super) fn is_busy(&self, now: Monotonic, is_stalled: bool) -> bool {

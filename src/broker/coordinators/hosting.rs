@@ -110,6 +110,10 @@ impl Coordinators {
         }
     }
 
+    pub(crate) fn note_acls(&mut self) {
+        self.hosted.values_mut().for_each(Hosted::note_acls);
+    }
+
     /// Those that have something to do, or clients to whom nothing can be stored. They take turns: first come those
     /// after the last one that was served.
     pub(crate) fn busy(&self, now: Monotonic, is_stalled: bool) -> Vec<GroupId> {

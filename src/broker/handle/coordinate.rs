@@ -6,6 +6,7 @@ use corelog_base::{GroupId, PartitionIndex};
 use corelog_cluster::TopicSpec;
 use corelog_coordinator::groups::{self, TransactionalCommit};
 use corelog_coordinator::{Error, Kind, Reply as Answer, Request as Asked, Result};
+use corelog_rt::Credit;
 
 use crate::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, PartitionKey, Verified};
@@ -33,8 +34,26 @@ impl Broker {
         request: Asked,
         limit: Duration,
     ) -> Result<Answer> {
+        self.coordinate_with(kind, key, request, limit, Vec::new())
+            .await
+    }
+
+    /// As [`Broker::coordinate`], for an answer that may take long. `credits` go back as soon as the coordinator has the
+    /// request, so a request that waits for one of them comes after it.
+    ///
+    /// # Errors
+    /// As [`Broker::coordinate`].
+    pub async fn coordinate_with(
+        &self,
+        kind: Kind,
+        key: &str,
+        request: Asked,
+        limit: Duration,
+        credits: Vec<Credit>,
+    ) -> Result<Answer> {
         let partition = self.coordinator_partition(kind, key).await?;
-        self.coordinate_at(partition, request, limit).await
+        self.visit(partition, request, Verified::ByEpoch, limit, credits)
+            .await
     }
 
     /// Asks the coordinator that lives in a partition of an internal topic. Offsets in a transaction are guarded by
@@ -48,7 +67,7 @@ impl Broker {
         request: Asked,
         limit: Duration,
     ) -> Result<Answer> {
-        self.visit(partition, request, Verified::ByEpoch, limit)
+        self.visit(partition, request, Verified::ByEpoch, limit, Vec::new())
             .await
     }
 
@@ -65,7 +84,10 @@ impl Broker {
         limit: Duration,
     ) -> Result<groups::Reply> {
         let request = Asked::Group(groups::Request::TransactionalCommit(commit));
-        match self.visit(partition, request, verified, limit).await? {
+        match self
+            .visit(partition, request, verified, limit, Vec::new())
+            .await?
+        {
             Answer::Group(reply) => Ok(reply),
             _ => unreachable!("a coordinator of groups answers about groups"),
         }
@@ -77,6 +99,7 @@ impl Broker {
         request: Asked,
         verified: Verified,
         limit: Duration,
+        credits: Vec<Credit>,
     ) -> Result<Answer> {
         let here = &self.0;
         // Groups still form, so that consumers can copy records from here.
@@ -120,6 +143,7 @@ impl Broker {
             Some(_) => unreachable!("a coordinator takes a request before it answers"),
             None => return Err(Error::NotCoordinator),
         }
+        drop(credits);
         let answered = corelog_rt::timeout(&here.rt, limit, receiver).await;
         drop(slot);
         match answered {

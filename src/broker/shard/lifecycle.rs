@@ -116,6 +116,9 @@ pub(crate) fn apply_metadata(
     match &update.step {
         Step::Image(image, news) => {
             let members_epoch = shard.image.members_epoch();
+            if shard.image.acls().revision() != image.acls().revision() {
+                shard.coordinators.note_acls();
+            }
             shard.image = Arc::clone(image);
             shard.leaders.changes().note();
             for (topic, name) in &news.deleted {

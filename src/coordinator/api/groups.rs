@@ -2,6 +2,7 @@
 //! core that leads the group's partition.
 
 use core::net::IpAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, Principal, TopicId};
@@ -308,6 +309,8 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<Vec<(TopicId, Vec<i32>)>>,
     /// None if ACLs are not enforced.
     pub viewer: Option<Viewer>,
+    /// How long an answer without news may wait for some. It waits one heartbeat interval at most.
+    pub hold_max: Duration,
 }
 
 /// Whose ACLs decide which topics a pattern matches.

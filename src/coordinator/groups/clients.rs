@@ -1,6 +1,7 @@
 //! Clients of both protocols, for tests.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::TopicId;
@@ -53,6 +54,7 @@ impl Client848 {
             assignor: None,
             owned: Some(owned),
             viewer: None,
+            hold_max: Duration::ZERO,
         }
     }
 
@@ -62,7 +64,10 @@ impl Client848 {
     }
 
     pub(super) fn send(&mut self, bench: &mut Bench, request: ConsumerHeartbeat) -> Result<()> {
-        let told = beat(bench, request)?;
+        beat(bench, request).map(|told| self.take(told))
+    }
+
+    pub(super) fn take(&mut self, told: Beat) {
         self.epoch = told.epoch;
         if let Some(assignment) = told.assignment {
             let all = assignment.iter();
@@ -70,7 +75,6 @@ impl Client848 {
                 .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
                 .collect();
         }
-        Ok(())
     }
 }
 

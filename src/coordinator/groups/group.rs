@@ -130,7 +130,12 @@ impl Group {
         }
     }
 
-    pub(super) fn beat(&mut self, beat: &ConsumerHeartbeat, cx: &mut Cx<'_>) -> Result<Beat> {
+    pub(super) fn beat(
+        &mut self,
+        beat: &ConsumerHeartbeat,
+        token: Token,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         if let Members::Classic(classic) = &mut self.members {
             if beat.epoch != 0 {
                 return Err(Error::GroupNotFound);
@@ -147,7 +152,7 @@ impl Group {
         let Members::Consumer(consumer) = &mut self.members else {
             return Err(Error::GroupNotFound);
         };
-        let told = consumer.heartbeat(beat, cx);
+        let told = consumer.heartbeat(beat, token, cx);
         self.downgrade(cx);
         told
     }

@@ -29,6 +29,8 @@ mod clients;
 #[cfg(test)]
 mod consumer_test;
 #[cfg(test)]
+mod holds_test;
+#[cfg(test)]
 mod migration_test;
 #[cfg(test)]
 mod offsets_test;

@@ -304,6 +304,8 @@ impl World {
             }
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
                 viewer: None,
+                // Every other member has its assignments pushed.
+                hold_max: SESSION * (index % 2) as u32,
                 group: "c".to_owned(),
                 client: Client::default(),
                 member: member.id.clone(),

@@ -181,6 +181,7 @@ impl Life {
             let whole = whole || member.epoch == 0;
             return Request::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
                 viewer: None,
+                hold_max: Duration::from_secs(index as u64 % 4 * 3),
                 group: member.group.to_owned(),
                 client,
                 member: member.id.clone(),

@@ -12,7 +12,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 impl Bench {
     /// The next tick comes late.
-    fn stand_still(&mut self) {
+    pub(super) fn stand_still(&mut self) {
         self.now = self.now + HOUR;
         self.event(Event::Tick);
     }

@@ -69,6 +69,9 @@ impl Groups {
         let group = self.groups.get_mut(id).ok_or(Error::GroupNotFound)?;
         let mut cx = Cx::new(at, &mut self.random, id);
         let done = step(group, &mut cx);
+        if let Members::Consumer(consumer) = &mut group.members {
+            consumer.finish_step(&mut cx);
+        }
         let wake = cx.wake;
         if let Some(wake) = wake
             && group.scheduled.is_none_or(|known| wake < known)
@@ -175,8 +178,9 @@ impl Groups {
             self.ensure(&beat.group, at.wall)?;
         }
         let stepped = self.with(&beat.group, at, out, |group, cx| {
-            let told = group.beat(beat, cx);
-            cx.reply(token, told.map(Reply::Beat));
+            if let Err(error) = group.beat(beat, token, cx) {
+                cx.reply(token, Err(error));
+            }
         });
         self.forget(&beat.group);
         stepped
@@ -275,6 +279,21 @@ impl Groups {
         }
     }
 
+    /// A group with held heartbeats looks at the topics at once. Any other does at its next heartbeat.
+    fn note_topics(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
+        let mut waiting = Vec::new();
+        for (id, group) in &mut self.groups {
+            match &group.members {
+                Members::Consumer(consumer) if consumer.has_holds() => waiting.push(id.clone()),
+                _ => group.note_topics(),
+            }
+        }
+        for id in waiting {
+            let noted = self.with(&id, at, out, |group, _| group.note_topics());
+            noted.expect("it was just found");
+        }
+    }
+
     fn tick(&mut self, at: &At<'_>, out: &mut Vec<Effect>) {
         while let Some((due, id)) = self.timers.first().cloned()
             && due <= at.now
@@ -367,7 +386,7 @@ impl Coordinator for Groups {
                 }
             },
             Event::Tick => self.tick(at, out),
-            Event::TopicsChanged => self.groups.values_mut().for_each(Group::note_topics),
+            Event::TopicsChanged => self.note_topics(at, out),
             Event::TopicsDeleted(topics) => self.delete_topics(topics, out),
             Event::Marker(marker) => self.decide(&marker),
             Event::Marked(_) | Event::DeadLettersWritten { .. } => {}

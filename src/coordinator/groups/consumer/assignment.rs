@@ -32,6 +32,13 @@ impl Assignment {
             .map(|(topic, partitions)| (*topic, partitions))
     }
 
+    /// As a member is told.
+    pub(super) fn listed(&self) -> Vec<(TopicId, Vec<i32>)> {
+        self.topics()
+            .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
+            .collect()
+    }
+
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.each().count()

@@ -196,6 +196,7 @@ impl Consumer {
         };
         let part = Part::of_join(&id, join);
         let wished = wishes(&part).ok_or(Error::InconsistentProtocol)?;
+        self.holds.refuse(&id, Error::FencedMemberEpoch, cx);
         let entry = self.enter(&id, join.instance.as_deref(), cx);
         let wished = self.want(&id, wished, entry, cx);
         let looked = self.look(cx);
@@ -206,7 +207,6 @@ impl Consumer {
         self.reconcile(&id, Some(&owned), cx);
         self.touch(&id, cx);
         self.await_classic(&id, cx);
-        self.wake(cx);
         let standing = self.members.get(&id).map(|m| m.standing.epoch);
         Ok(Reply::Joined(Joined {
             generation: standing.unwrap_or_default(),

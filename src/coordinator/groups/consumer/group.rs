@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{TimestampMs, TopicId};
+use corelog_base::{Monotonic, TimestampMs, TopicId};
 
+use super::holds::Holds;
 use super::member::{Member, Standing};
 use super::{Assignment, records};
 use crate::groups::cx::Cx;
@@ -34,6 +35,9 @@ pub(in super::super) struct Consumer {
     pub(super) viewer: Option<Viewer>,
     /// While the group is loaded: where members stand whose wishes have yet to come.
     pub(super) nameless: BTreeMap<String, Standing>,
+    pub(super) holds: Holds,
+    /// No member is lost before this. So the end of a hold needs no look at all members.
+    pub(super) due: Option<Monotonic>,
 }
 
 impl Consumer {

@@ -8,9 +8,9 @@ use super::places::Entry;
 use super::{Assignment, assignor};
 use crate::groups::cx::Cx;
 use crate::groups::standing::{AWAY, Claim, admit};
-use crate::groups::{Beat, ConsumerHeartbeat, Viewer};
+use crate::groups::{Beat, ConsumerHeartbeat, Reply, Viewer};
 use crate::pattern::whole;
-use crate::{Error, Result};
+use crate::{Error, Result, Token};
 
 impl ConsumerHeartbeat {
     /// What a request must say and must not say, whatever the group (KIP-848).
@@ -58,18 +58,35 @@ impl ConsumerHeartbeat {
 }
 
 impl Consumer {
+    /// Answers, or holds the answer. An error is for the caller to tell.
     pub(in super::super) fn heartbeat(
         &mut self,
         beat: &ConsumerHeartbeat,
+        token: Token,
         cx: &mut Cx<'_>,
-    ) -> Result<Beat> {
-        match beat.epoch {
+    ) -> Result<()> {
+        self.end_hold(&beat.member, cx);
+        let told = match beat.epoch {
             0.. => {
                 self.judge(beat, cx)?;
-                self.stay(beat, cx)
+                self.stay(beat, cx)?
             }
-            _ => self.leave(beat, cx),
+            _ => self.leave(beat, cx)?,
+        };
+        match !beat.hold_max.is_zero() && self.knows_all(beat) {
+            true => self.holds.add(told.member, token, beat.hold_max, cx),
+            false => cx.reply(token, Ok(Reply::Beat(told))),
         }
+        Ok(())
+    }
+
+    /// Whether the answer would tell a member that stays nothing new.
+    fn knows_all(&self, beat: &ConsumerHeartbeat) -> bool {
+        let member = self.members.get(&beat.member).filter(|_| beat.epoch > 0);
+        member.is_some_and(|member| {
+            let standing = &member.standing;
+            standing.epoch == beat.epoch && beat.owned().as_ref() == Some(&standing.assigned)
+        })
     }
 
     /// Whether a member may join or stay as it asks to. Nothing has changed yet.
@@ -84,8 +101,9 @@ impl Consumer {
             beat.owned()
         })?;
         match beat.pattern.as_deref().filter(|text| !text.is_empty()) {
-            Some(text) => whole(text).map(drop),
-            None => Ok(()),
+            // A member may repeat its pattern in each heartbeat, and compiling is slow.
+            Some(text) if !self.patterns.contains_key(text) => whole(text).map(drop),
+            _ => Ok(()),
         }
     }
 
@@ -107,7 +125,6 @@ impl Consumer {
         self.aim(cx);
         let changed = self.reconcile(&id, owned.as_ref(), cx);
         self.touch(&id, cx);
-        self.wake(cx);
         let whole = beat.rebalance_ms.is_some()
             && (beat.topics.is_some() || beat.pattern.is_some())
             && beat.owned.is_some();
@@ -116,12 +133,7 @@ impl Consumer {
         Ok(Beat {
             member: id,
             epoch: standing.epoch,
-            assignment: told.then(|| {
-                let topics = standing.assigned.topics();
-                topics
-                    .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
-                    .collect()
-            }),
+            assignment: told.then(|| standing.assigned.listed()),
         })
     }
 

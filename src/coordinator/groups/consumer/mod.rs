@@ -11,6 +11,7 @@ mod assignor;
 mod convert;
 mod group;
 mod heartbeat;
+mod holds;
 mod member;
 mod pattern;
 mod places;

@@ -5,6 +5,7 @@ use corelog_base::Monotonic;
 use super::group::Consumer;
 use super::member::{Member, Phase, Standing, Wishes};
 use super::{Assignment, reconcile, records};
+use crate::Error;
 use crate::groups::cx::Cx;
 use crate::groups::standing::Target;
 
@@ -51,6 +52,13 @@ impl Consumer {
     /// Puts a member where it stands now.
     pub(super) fn stand(&mut self, id: &str, next: Standing, cx: &mut Cx<'_>) {
         cx.store(records::standing(&self.id, id, &next));
+        let keeps = |(topic, partition)| {
+            next.assigned.contains(topic, partition) || next.revoking.contains(topic, partition)
+        };
+        let before = self.members.get(id);
+        if before.is_some_and(|member| !member.holds().all(keeps)) {
+            self.holds.note_news();
+        }
         self.place(id, next);
         let Some(member) = self.members.get_mut(id) else {
             return;
@@ -100,6 +108,7 @@ impl Consumer {
         }
         let member = self.members.get(&before).cloned().unwrap_or_default();
         let target = self.target.get(&before).cloned().unwrap_or_default();
+        self.holds.refuse(&before, Error::FencedInstance, cx);
         self.remove(&before, cx);
         cx.store(records::target(&self.id, id, &target));
         self.target.insert(id.to_owned(), target);
@@ -161,6 +170,7 @@ impl Consumer {
         if !self.forget(id) {
             return;
         }
+        self.holds.refuse(id, Error::UnknownMember, cx);
         self.target.remove(id);
         // Its pattern may be of no use any more.
         self.topics_changed = true;
@@ -178,8 +188,16 @@ impl Consumer {
         }
     }
 
-    /// Time has passed: members that are silent, or did not do in time what they had to, are lost.
+    /// Time has passed.
     pub(in super::super) fn tick(&mut self, cx: &mut Cx<'_>) {
+        if self.due.take_if(|due| *due <= cx.now()).is_some() {
+            self.remove_lost(cx);
+        }
+        self.end_due_holds(cx);
+    }
+
+    /// Members that are silent, or did not do in time what they had to, are lost.
+    fn remove_lost(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now();
         let lost: Vec<String> = self
             .members
@@ -193,10 +211,6 @@ impl Consumer {
         if !lost.is_empty() {
             self.shrunk(cx);
         }
-        self.wake(cx);
-    }
-
-    pub(super) fn wake(&self, cx: &mut Cx<'_>) {
         if let Some(next) = self.members.values().map(Member::due).min() {
             cx.wake_at(next);
         }
@@ -206,6 +220,8 @@ impl Consumer {
     /// time to do what it has to. One that never said what it wants is none; its records stay where
     /// they are, and if it ever joins, newer ones take their place.
     pub(in super::super) fn resume(&mut self, cx: &mut Cx<'_>) {
+        self.due = None;
+        self.end_due_holds(cx);
         self.nameless.clear();
         let members = &self.members;
         self.target.retain(|id, _| members.contains_key(id));

@@ -11,7 +11,7 @@ use crate::Topics;
 use crate::groups::cx::Cx;
 
 impl Consumer {
-    /// Raises the epoch: the target is made anew by the next heartbeat.
+    /// Raises the epoch: the target is made anew by the next heartbeat, or at once if one is held.
     pub(super) fn bump(&mut self, cx: &mut Cx<'_>) {
         self.epoch += 1;
         self.since = cx.wall();
@@ -85,6 +85,7 @@ impl Consumer {
             }
         }
         self.target = target;
+        self.holds.note_news();
         self.target_epoch = self.epoch;
         cx.store(records::target_epoch(&self.id, self.target_epoch));
     }
