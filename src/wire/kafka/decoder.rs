@@ -5,7 +5,7 @@ use crate::{Error, ErrorKind};
 type Result<T> = std::result::Result<T, Error>;
 
 /// The longest string, as in Kafka: compact strings could say more, but nobody may.
-pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Reads a tagged field, or answers false; see [`Decoder::tags`].
 pub type Known<'f, 'a> = &'f mut dyn FnMut(u32, &mut Decoder<'a>) -> Result<bool>;

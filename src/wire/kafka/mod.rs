@@ -75,7 +75,7 @@ mod testing;
 pub use api::ApiKey;
 pub use array::{Array, Iter};
 pub use config_source::ConfigSource;
-pub use decoder::{Decoder, Known};
+pub use decoder::{Decoder, Known, STRING_BYTES_MAX};
 pub use encoder::Encoder;
 pub use error_code::ErrorCode;
 pub use header::{RequestHeader, ResponseHeader, frame_bytes};

@@ -79,6 +79,13 @@ pub(super) fn substitute(key: ApiKey, version: i16, mut code: E) -> E {
     code
 }
 
+impl ApiKey {
+    /// The code that a client of the newest version gets for `code`. Native clients get the same.
+    pub fn newest_code(self, code: E) -> E {
+        substitute(self, *self.versions().end(), code)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::testing::concat;

@@ -226,3 +226,33 @@ fn mutated_metadata_is_refused_or_harmless() {
     read_and_write!(fuzz, v2::MetadataRequest, vec![request]);
     read_and_write!(fuzz, v2::MetadataResponse, vec![response]);
 }
+
+#[test]
+fn mutated_messages_of_coordinators_are_refused_or_harmless() {
+    use super::golden_coordinators_test::*;
+    let fuzz = Fuzz::from_env(16);
+    read_and_write!(fuzz, groups::FindCoordinatorRequest, vec![find().0]);
+    read_and_write!(fuzz, groups::FindCoordinatorResponse, vec![find().1]);
+    read_and_write!(fuzz, groups::GroupHeartbeatRequest, vec![heartbeat().0]);
+    read_and_write!(fuzz, groups::GroupHeartbeatResponse, vec![heartbeat().1]);
+    read_and_write!(fuzz, groups::OffsetCommitRequest, vec![commit().0]);
+    read_and_write!(fuzz, groups::OffsetCommitResponse, vec![commit().1]);
+    read_and_write!(fuzz, groups::OffsetFetchRequest, vec![fetch().0]);
+    read_and_write!(fuzz, groups::OffsetFetchResponse, vec![fetch().1]);
+    read_and_write!(fuzz, transactions::InitTransactionsRequest, vec![init().0]);
+    read_and_write!(fuzz, transactions::InitTransactionsResponse, vec![init().1]);
+    read_and_write!(fuzz, transactions::ProduceRequest, vec![produce().0]);
+    read_and_write!(fuzz, transactions::ProduceResponse, vec![produce().1]);
+    read_and_write!(
+        fuzz,
+        transactions::TxnOffsetCommitRequest,
+        vec![txn_commit().0]
+    );
+    read_and_write!(
+        fuzz,
+        transactions::TxnOffsetCommitResponse,
+        vec![txn_commit().1]
+    );
+    read_and_write!(fuzz, transactions::EndTransactionRequest, vec![end().0]);
+    read_and_write!(fuzz, transactions::EndTransactionResponse, vec![end().1]);
+}

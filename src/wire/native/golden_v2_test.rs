@@ -4,7 +4,7 @@ use super::native_test::{joined, meta_of};
 use super::v2::*;
 use super::*;
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
@@ -19,6 +19,7 @@ macro_rules! check {
         assert_eq!(hex(&frame), $golden, "{message:?}");
     }};
 }
+pub(super) use check;
 
 fn part() -> v1::FetchPart {
     v1::FetchPart {

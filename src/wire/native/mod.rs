@@ -1,7 +1,8 @@
 //! corelog's own protocol: a header of 32 bytes, an rkyv archive that is validated and read in
 //! place, and an opaque payload of record batches. Every byte is in `docs/internals/formats.md`.
 //!
-//! A message is a type of [`v1`] or [`v2`], which are frozen; (api, version) selects it. What a
+//! A message is a type of [`v1`], [`v2`], [`groups`] or [`transactions`], which are frozen;
+//! (api, version) selects it. What a
 //! later version adds has a type of its own, with `From` the one before. `Hello` exchanges ranges,
 //! and a client uses the lower of the two maxima.
 
@@ -17,6 +18,8 @@ mod view;
 
 #[cfg(test)]
 mod fuzz_test;
+#[cfg(test)]
+mod golden_coordinators_test;
 #[cfg(test)]
 mod golden_test;
 #[cfg(test)]
