@@ -70,16 +70,13 @@ pub(crate) fn answer(frame: &[u8], address: SocketAddr) -> Result<(Api, Vec<u8>)
 
 fn hello(address: SocketAddr) -> HelloResponse {
     // Of every API but Produce the sink knows the first version alone.
-    let known = |api: Api| match api {
-        Api::Produce => api.range(),
-        _ => ApiRange {
-            max: 1,
-            ..api.range()
-        },
+    let known = |api: Api| ApiRange {
+        max: if api == Api::Produce { 2 } else { 1 },
+        ..api.range()
     };
-    // It has nothing to say of its topics' durability.
+    // It has nothing to say of its topics' durability, and has no coordinators.
     let apis = Api::ALL.into_iter();
-    let apis = apis.filter(|api| *api != Api::DescribeTopic);
+    let apis = apis.filter(|api| *api < Api::DescribeTopic);
     let ranges = apis.map(known).map(|range| Range {
         api: range.api,
         min: range.min,

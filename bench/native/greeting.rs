@@ -41,6 +41,17 @@ pub(super) async fn connect(
     Ok(builder.connect().await?)
 }
 
+/// Version 3 of Produce is for transactions only.
+fn spoken(api: Api) -> ApiRange {
+    match api {
+        Api::Produce => ApiRange {
+            max: 2,
+            ..api.range()
+        },
+        _ => api.range(),
+    }
+}
+
 /// A connection, and the version that both sides speak of one API.
 pub(super) fn greet(
     address: &str,
@@ -49,7 +60,7 @@ pub(super) fn greet(
 ) -> Result<(Socket, Session, u16), Error> {
     let (mut socket, session) = Session::open(address, Framing::Native, security)?;
     socket.set_read_timeout(ANSWER_TIMEOUT)?;
-    let ranges = Api::ALL.into_iter().map(Api::range).map(|range| Range {
+    let ranges = Api::ALL.into_iter().map(spoken).map(|range| Range {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -82,7 +93,7 @@ pub(super) fn greet(
         max: range.max.to_native(),
     });
     let theirs = ranges.find(|range| range.api == api.number());
-    let version = theirs.and_then(|theirs| common(api.range(), theirs));
+    let version = theirs.and_then(|theirs| common(spoken(api), theirs));
     let version = version.ok_or_else(|| {
         let why = format!("the broker has no version of {api:?} that is known here");
         Error::new(Kind::Protocol, why)
