@@ -58,6 +58,7 @@ impl Connection {
         if timeout(&self.rt, DRAIN_MAX, flush).await.is_err() {
             tracing::warn!(peer = %self.stream.peer_addr(), "a connection was not drained in time");
         }
+        self.lane.drop_begun();
         self.announce_end().await;
         self.stream.close();
         if timeout(&self.rt, DRAIN_MAX, self.service.end())
@@ -124,12 +125,22 @@ impl Connection {
 
     /// A request that has no place in the order is done when it is read: it neither waits for others
     /// nor holds them up.
-    fn aside(&self, frame: Frame) {
+    fn aside(&self, mut frame: Frame) {
         self.service.charge(&frame.bytes);
+        let timed = self.stopwatch.begin(&mut frame);
         match self.service.aside(frame, Pushes(self.lane.clone())) {
             Aside::Nothing => {}
             Aside::Stream(task) => self.lane.stream(task),
             Aside::Reply(reply) => self.lane.finish_aside(reply),
+            Aside::Later(task) => {
+                let task = match timed {
+                    Some((timed, api)) => self.stopwatch.clone().finish(timed, api, task),
+                    None => task,
+                };
+                let lane = self.lane.clone();
+                self.lane
+                    .stream(Box::pin(async move { lane.finish_aside(task.await) }));
+            }
         }
     }
 

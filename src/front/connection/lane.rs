@@ -351,6 +351,11 @@ impl Lane {
         });
     }
 
+    /// Drops the streams that were never driven. Each refers to this lane, so it would keep its memory for ever.
+    pub(crate) fn drop_begun(&self) {
+        drop(self.0.with(|state| std::mem::take(&mut state.begun)));
+    }
+
     /// Waits until a stream may push more; for ever once the connection ends.
     pub(crate) fn may_push(&self) -> impl Future<Output = ()> {
         self.until(|state| {

@@ -51,6 +51,8 @@ pub(crate) enum Aside {
     /// It pushes responses for as long as it runs.
     Stream(Task<()>),
     Reply(Reply),
+    /// Its one answer follows. The service bounds how many of these run.
+    Later(Task<Reply>),
 }
 
 /// What becomes of a request.

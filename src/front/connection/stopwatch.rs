@@ -95,21 +95,32 @@ impl Stopwatch {
 
     /// [`Service::start`].
     pub(super) fn start(&self, service: &dyn Service, mut frame: Frame) -> Task<Started> {
-        let Some(timed) = frame.timed.as_deref_mut() else {
+        let Some((timed, api)) = self.begin(&mut frame) else {
             return service.start(frame);
         };
-        timed.began = self.rt.now();
-        let (watch, timed) = (self.clone(), *timed);
-        let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
+        let watch = self.clone();
         let task = service.start(frame);
         Box::pin(async move {
             match watch.work(timed, task).await {
                 Started::Done(reply) => Started::Done(watch.ready(timed, api, reply)),
-                Started::Later(task) => Started::Later(Box::pin(async move {
-                    let reply = watch.work(timed, task).await;
-                    watch.ready(timed, api, reply)
-                })),
+                Started::Later(task) => Started::Later(watch.finish(timed, api, task)),
             }
+        })
+    }
+
+    /// A request starts. None if it is not timed.
+    pub(super) fn begin(&self, frame: &mut Frame) -> Option<(Timed, ApiId)> {
+        let timed = frame.timed.as_deref_mut()?;
+        timed.began = self.rt.now();
+        let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
+        Some((*timed, api))
+    }
+
+    /// Times the rest of a request.
+    pub(super) fn finish(self, timed: Timed, api: ApiId, task: Task<Reply>) -> Task<Reply> {
+        Box::pin(async move {
+            let reply = self.work(timed, task).await;
+            self.ready(timed, api, reply)
         })
     }
 

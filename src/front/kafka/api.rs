@@ -16,11 +16,10 @@ use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, Erro
 use super::call::{Call, Head};
 use super::checkpoint::{self, Refusal};
 use super::context::Context;
-use super::stranded::{Lookups, Verdict};
 use super::{handlers, quotas};
 use crate::access::Needs;
 use crate::connection::{Frame, Order, Reply, Response, Service, Session, Started, Task};
-use crate::operation::Throttle;
+use crate::operation::{Lookups, Throttle};
 
 /// What begins to answer a call.
 pub(super) type Start = fn(Call) -> Task<Started>;
@@ -295,13 +294,12 @@ impl Requests {
         }
     }
 
-    /// Whether the client should ask another node: see `stranded.rs`.
+    /// Whether the client should ask another node: see `operation/stranded.rs`.
     fn sends_away(&self, api: ApiKey) -> bool {
         let broker = &self.context.broker;
         match api {
             ApiKey::Metadata | ApiKey::FindCoordinator => {
-                let (now, is_cut_off) = (broker.runtime().now(), broker.is_cut_off());
-                self.lookups.with(|lookups| lookups.judge(now, is_cut_off)) == Verdict::SendAway
+                self.lookups.with(|lookups| lookups.sends_away(broker))
             }
             ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch => {
                 self.lookups.with(Lookups::note_records);

@@ -16,7 +16,6 @@ mod quotas;
 pub mod recovering;
 mod sessions;
 mod share_sessions;
-mod stranded;
 
 #[cfg(test)]
 mod api_test;

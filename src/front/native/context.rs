@@ -8,7 +8,7 @@ use corelog_wire::native::Api;
 use super::board::Board;
 use crate::access::Access;
 use crate::connection::{ApiId, Meter, Session};
-use crate::operation::Memory;
+use crate::operation::{Memory, RollCalls};
 use crate::quota::Ledger;
 
 /// Where clients reach the cores of this node.
@@ -37,6 +37,7 @@ pub(super) struct Context {
     pub(super) meter: Meter,
     pub(super) address: Address,
     pub(super) ledger: Ledger,
+    pub(super) roll_calls: RollCalls,
     /// The largest payload; decompressed batches are bounded by it too.
     pub(super) payload_bytes_max: u32,
     /// After so much silence a subscription sends an empty frame, so that both sides learn of a dead

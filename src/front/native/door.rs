@@ -14,6 +14,7 @@ use super::login::NativeLogin;
 use super::requests::{Requests, api_of};
 use crate::connection::{ApiId, Budget, Door, Framing, Labels, Options, Prefix, Services};
 use crate::login::{Guarded, Logins};
+use crate::operation::RollCalls;
 
 /// A header that tells the lengths of all else.
 pub(super) const FRAMING: Framing = Framing {
@@ -76,6 +77,7 @@ pub fn open(
             meter: budget.meter.clone(),
             address: told,
             ledger: options.ledger.clone(),
+            roll_calls: RollCalls::default(),
             payload_bytes_max: options.request_bytes_max,
             silence_max: silence_max(options.idle_max),
         });

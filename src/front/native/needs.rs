@@ -14,8 +14,16 @@ pub(super) fn of(api: Api) -> Needs {
         Api::DeleteTopic => Needs::on_topic(Delete).or_cluster(Delete),
         Api::DescribeTopic => Needs::on_topic(DescribeConfigs),
         Api::InitProducer => Needs::on_cluster(IdempotentWrite),
-        Api::Produce => Needs::on_topic(Write),
+        Api::Produce => Needs::on_transactional_id(Write).and_topic(Write),
         Api::Fetch | Api::Subscribe => Needs::on_topic(Read),
+        Api::FindCoordinator => Needs::on_transactional_id(Describe).and_group(Describe),
+        Api::GroupHeartbeat => Needs::on_group(Read).and_topic(Describe),
+        Api::OffsetCommit => Needs::on_group(Read).and_topic(Read),
+        Api::OffsetFetch => Needs::on_group(Describe).and_topic(Describe),
+        Api::InitTransactions | Api::EndTransaction => Needs::on_transactional_id(Write),
+        Api::TxnOffsetCommit => Needs::on_transactional_id(Write)
+            .and_group(Read)
+            .and_topic(Read),
         // They name only a subscription of their own connection.
         Api::Credit | Api::Unsubscribe => Needs::NOTHING,
     }

@@ -7,17 +7,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::QuotaKind;
+use corelog_rt::Shared;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
 use super::call::{Call, Malformed};
 use super::context::Context;
+use super::handlers::heartbeat::Heartbeats;
 use super::handlers::subscribe::{self, Version};
 use super::handlers::{
-    fetch, hello, init_producer, list_offsets, metadata, produce, topics, watch,
+    fetch, find_coordinator, hello, init_producer, list_offsets, metadata, offsets, produce,
+    topics, transactions, watch,
 };
 use super::subscriptions::Subscriptions;
 use crate::connection::{Aside, Frame, Order, Pushes, Reply, Service, Session, Started, Task};
-use crate::operation::Throttle;
+use crate::operation::{Lookups, Throttle};
 
 /// Where the header has the API's number.
 const API_AT: usize = 4;
@@ -30,6 +33,8 @@ pub(super) struct Requests {
     session: Session,
     /// From the first one on, because their memory depends on the login.
     subscriptions: OnceCell<Subscriptions>,
+    heartbeats: OnceCell<Heartbeats>,
+    lookups: Shared<Lookups>,
     throttle: Throttle,
 }
 
@@ -37,11 +42,25 @@ impl Requests {
     pub(super) fn new(context: Rc<Context>, session: Session) -> Self {
         Self {
             subscriptions: OnceCell::new(),
+            heartbeats: OnceCell::new(),
+            lookups: Shared::new(Lookups::default()),
             throttle: Throttle::new(&context.broker, &context.ledger, &session),
             context,
             peer: session.peer(),
             session,
         }
+    }
+
+    /// Whether the client should ask another node: see `operation/stranded.rs`.
+    fn sends_away(&self, api: Option<Api>) -> bool {
+        self.lookups.with(|lookups| match api {
+            Some(Api::FindCoordinator) => lookups.sends_away(&self.context.broker),
+            Some(Api::Produce | Api::Fetch) => {
+                lookups.note_records();
+                false
+            }
+            _ => false,
+        })
     }
 
     /// None for what is no request.
@@ -87,7 +106,9 @@ impl Service for Requests {
     fn order(&self, frame: &[u8]) -> Order {
         match api_of(frame) {
             Some(Api::Produce) => Order::Overlaps,
-            Some(Api::Subscribe | Api::Credit | Api::Unsubscribe) => Order::Aside,
+            Some(Api::Subscribe | Api::Credit | Api::Unsubscribe | Api::GroupHeartbeat) => {
+                Order::Aside
+            }
             Some(Api::Metadata) if watch::is_asked(frame) => Order::Aside,
             _ => Order::Alone,
         }
@@ -114,9 +135,15 @@ impl Service for Requests {
         let Some(call) = self.call(frame) else {
             return Box::pin(ready(Started::Done(Reply::Close)));
         };
-        let request = match (Api::from_number(call.header.api), call.header.version) {
+        let api = Api::from_number(call.header.api);
+        if self.sends_away(api) {
+            tracing::debug!(peer = %self.peer, "this node is cut off, and the client keeps asking: closed");
+            return Box::pin(ready(Started::Done(Reply::Close)));
+        }
+        let request = match (api, call.header.version) {
             (Some(Api::Produce), 1) => produce::start::<produce::V1>(call),
             (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
+            (Some(Api::Produce), 3) => produce::start::<produce::V3>(call),
             (Some(Api::Fetch), 1) => whole!(call, fetch::handle_v1),
             (Some(Api::Fetch), 2) => whole!(call, fetch::handle_v2),
             (Some(Api::ListOffsets), 1) => whole!(call, list_offsets::handle_v1),
@@ -129,6 +156,12 @@ impl Service for Requests {
             (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),
             (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
             (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
+            (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
+            (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
+            (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
+            (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
+            (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),
+            (Some(Api::EndTransaction), 1) => whole!(call, transactions::end),
             _ => Box::pin(ready(Started::Done(hello::unsupported(&call)))),
         };
         self.throttle.timed(request)
@@ -147,6 +180,10 @@ impl Service for Requests {
             (Some(Api::Metadata), 2) => watch::begin(&call, known, pushes),
             (Some(Api::Credit), 1) => subscribe::credit(&call, known),
             (Some(Api::Unsubscribe), 1) => subscribe::end(&call, known),
+            (Some(Api::GroupHeartbeat), 1) => {
+                let heartbeats = self.heartbeats.get_or_init(Heartbeats::new);
+                return self.throttle.timed_aside(heartbeats.begin(call, pushes));
+            }
             _ => Ok(Aside::Reply(hello::unsupported(&call))),
         };
         done.unwrap_or_else(|malformed| Aside::Reply(call.refuse(&malformed)))

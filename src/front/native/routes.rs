@@ -1,7 +1,7 @@
 //! Where native clients are sent: the address of each node, and the node and core that lead each partition.
 
 use corelog_base::TopicId;
-use corelog_broker::{Broker, Leadership};
+use corelog_broker::{Broker, Leadership, PartitionKey};
 use corelog_cluster::{Image, core_of};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::Partition;
@@ -61,6 +61,17 @@ pub(super) fn topic(broker: &Broker, id: TopicId) -> Option<Topic> {
             partitions: partitions.collect(),
         })
     })
+}
+
+/// The node and the core that lead a partition. None unless that node is up.
+pub(super) fn leader(broker: &Broker, own: &Address, key: PartitionKey) -> Option<(Node, u16)> {
+    let leader = broker.route(key).leadership.leader?;
+    let mut nodes = nodes(broker, own).into_iter();
+    let node = nodes.find(|node| node.id == leader.0 && node.is_up)?;
+    let group =
+        broker.image(|image| Some(image.topic(key.topic)?.partition(key.partition)?.group))?;
+    let core = core_of(group, node.cores.max(1));
+    Some((node, core.0))
 }
 
 /// It tells nothing but the name that was asked for.

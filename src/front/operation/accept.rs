@@ -13,13 +13,13 @@ use super::Fault;
 use super::batch::{Refusal, Rules};
 
 /// A batch that has passed, and where it stands in the body.
-pub(crate) struct Accepted {
-    pub(crate) key: PartitionKey,
-    pub(crate) header: BatchHeader,
+pub(super) struct Accepted {
+    pub(super) key: PartitionKey,
+    pub(super) header: BatchHeader,
     range: Range<usize>,
     /// In place of the body's bytes, where the topic has a codec of its own.
     recompressed: Option<BytesMut>,
-    pub(crate) verified: Verified,
+    pub(super) verified: Verified,
 }
 
 /// For which partition a batch is, and where it stands in the body.
@@ -31,7 +31,7 @@ pub(crate) struct Place {
 /// In the order of the body.
 #[derive(Default)]
 pub(crate) struct Batches {
-    pub(crate) accepted: SmallVec<[Accepted; 1]>,
+    pub(super) accepted: SmallVec<[Accepted; 1]>,
     /// For batches that were recompressed: what a client sends may be a thousandth of them.
     recompressed: Vec<Credit>,
 }

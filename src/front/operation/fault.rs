@@ -2,7 +2,7 @@
 
 use corelog_wire::kafka::ErrorCode;
 
-use super::error::code;
+use super::error::{code, coordinator_code};
 
 /// An error and what a person may be told of it.
 #[derive(Clone, Debug)]
@@ -38,5 +38,11 @@ impl From<&corelog_broker::Error> for Fault {
 impl From<corelog_broker::Error> for Fault {
     fn from(error: corelog_broker::Error) -> Self {
         Self::from(&error)
+    }
+}
+
+impl From<corelog_coordinator::Error> for Fault {
+    fn from(error: corelog_coordinator::Error) -> Self {
+        Self::new(coordinator_code(error), error.to_string())
     }
 }

@@ -1,5 +1,5 @@
 //! What both listeners do with a broker: the checks of ACLs and of batches, the memory of reads, changes of the
-//! metadata, and the numbers of errors. Nothing here knows a protocol's messages; the numbers are
+//! metadata, requests to coordinators, and the numbers of errors. Nothing here knows a protocol's messages; the numbers are
 //! Kafka's, which both protocols use.
 
 mod accept;
@@ -10,14 +10,19 @@ mod elections;
 mod envelope;
 mod error;
 mod fault;
+pub(crate) mod groups;
 mod labels;
 mod mutations;
+pub(crate) mod offsets;
 mod read;
 mod rights;
+mod stranded;
 mod throttle;
+pub(crate) mod transactions;
 mod turn;
+mod verification;
 
-pub(crate) use accept::{Accepted, Batches, Place};
+pub(crate) use accept::{Batches, Place};
 pub(crate) use admin::{admin, create_missing, done};
 pub(crate) use batch::{Refusal, Rules, TopicRef, Zstd};
 pub(crate) use changes::Changes;
@@ -28,5 +33,6 @@ pub use labels::{api_name, error_name};
 pub(crate) use mutations::{Excess, Mutation, Mutations};
 pub(crate) use read::{Memory, Patience, Read};
 pub(crate) use rights::{Checked, Denied, Origin, Rights};
+pub(crate) use stranded::Lookups;
 pub(crate) use throttle::{Pacer, Throttle};
 pub(crate) use turn::Turn;

@@ -7,7 +7,7 @@ use corelog_base::Monotonic;
 use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
 
-use crate::connection::{Session, Started, Task};
+use crate::connection::{Aside, Session, Started, Task};
 use crate::quota::Ledger;
 
 /// Request time is measured in a request's handler. This is added for its socket, and for the cores that own its
@@ -75,6 +75,16 @@ impl Throttle {
                 done => done,
             }
         })
+    }
+
+    /// The same for a request that has no place in the order.
+    pub(crate) fn timed_aside(&self, request: Aside) -> Aside {
+        match request {
+            Aside::Later(task) if self.session.account().has(QuotaKind::Request) => {
+                Aside::Later(Box::pin(self.clone().time(task)))
+            }
+            other => other,
+        }
     }
 
     async fn time<T>(self, mut task: Task<T>) -> T {

@@ -7,7 +7,7 @@ use corelog_base::{Random, crc32c};
 use corelog_fuzz::mutate;
 use corelog_record::Codec;
 use corelog_wire::native::{
-    FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Outbound, v1, v2,
+    FLAG_MORE, HEADER_BYTES, Header, Limits, META_BYTES_MAX, Outbound, groups, transactions, v1, v2,
 };
 use tokio::time::timeout;
 
@@ -54,7 +54,7 @@ fn parts() -> Vec<v1::FetchPart> {
     (0..3).map(part).collect()
 }
 
-/// A valid request of each kind.
+/// A valid request of each kind that needs no coordinator.
 fn valid() -> Vec<Vec<u8>> {
     let batch = batch(Codec::None, b"value");
     let produce = v1::ProduceRequest {
@@ -120,6 +120,90 @@ fn valid() -> Vec<Vec<u8>> {
     ]
 }
 
+fn offsets(epoch: i32) -> groups::OffsetCommitRequest {
+    groups::OffsetCommitRequest {
+        member: groups::Member {
+            group: "a-fuzzed-group".into(),
+            id: "a-fuzzed-member".into(),
+            epoch,
+            instance: Some("static".into()),
+        },
+        parts: vec![groups::CommitPart {
+            topic: [9; 16],
+            partition: 0,
+            offset: 1,
+        }],
+    }
+}
+
+fn of_groups() -> Vec<Vec<u8>> {
+    let group = offsets(0).member.group;
+    let find = groups::FindCoordinatorRequest {
+        kind: groups::GROUP,
+        key: group.clone(),
+    };
+    let beat = |epoch| groups::GroupHeartbeatRequest {
+        member: offsets(epoch).member,
+        rebalance_timeout_ms: 1000,
+        topics: vec!["fuzzed".into()],
+        pattern: "fuzzed-.*".into(),
+        assignor: Some("range".into()),
+        owned: Vec::new(),
+        hold: true,
+    };
+    let fetch = groups::OffsetFetchRequest {
+        group,
+        topics: vec![groups::Partitions {
+            topic: [9; 16],
+            partitions: vec![0, 1],
+        }],
+    };
+    vec![
+        frame(1, &find, Vec::new()),
+        frame(1, &beat(0), Vec::new()),
+        frame(1, &beat(1), Vec::new()),
+        frame(1, &offsets(1), Vec::new()),
+        frame(1, &fetch, Vec::new()),
+    ]
+}
+
+fn of_transactions() -> Vec<Vec<u8>> {
+    let (id, batch) = ("a-fuzzed-producer", batch(Codec::None, b"value"));
+    let producer = transactions::Producer { id: 0, epoch: 0 };
+    let init = transactions::InitTransactionsRequest {
+        transactional_id: id.into(),
+        timeout_ms: 1000,
+        current: Some(producer),
+    };
+    let produce = transactions::ProduceRequest {
+        transactional_id: id.into(),
+        acks: -1,
+        timeout_ms: 1000,
+        parts: vec![v1::ProducePart {
+            topic: [9; 16],
+            partition: 0,
+            position: 0,
+            bytes: batch.len() as u32,
+        }],
+    };
+    let stage = transactions::TxnOffsetCommitRequest {
+        transactional_id: id.into(),
+        producer,
+        offsets: offsets(1),
+    };
+    let end = transactions::EndTransactionRequest {
+        transactional_id: id.into(),
+        producer,
+        commit: true,
+    };
+    vec![
+        frame(1, &init, Vec::new()),
+        frame(1, &produce, vec![batch]),
+        frame(1, &stage, Vec::new()),
+        frame(1, &end, Vec::new()),
+    ]
+}
+
 /// Frames that no request is: each is refused with a close before memory is taken for it.
 pub(super) fn forged() -> Vec<(&'static str, Vec<u8>)> {
     let with = |at: usize, bytes: &[u8]| {
@@ -172,7 +256,7 @@ async fn answer(socket: &mut Socket, left: &mut Vec<u8>) -> io::Result<Header> {
 /// Sends mutants, and behind each a question that is answered if the connection still stands.
 pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, String> {
     let mut random = Random::new(seed);
-    let valid = valid();
+    let valid = [valid(), of_groups(), of_transactions()].concat();
     let mut seen = Seen::default();
     let mut socket = None;
     while seen.frames < frames {

@@ -12,10 +12,10 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::outcome_code;
-use super::transactions::{ask, producer};
 use crate::access::Needs;
 use crate::connection::Reply;
+use crate::operation::groups::outcome_code;
+use crate::operation::transactions::{ask, producer};
 
 const BATCHED_VERSION_MIN: i16 = 4;
 
@@ -112,7 +112,7 @@ async fn add(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) -> 
         protocol: Protocol::Classic,
         partitions,
     };
-    let added = ask(&call.context, id, Request::Add(add)).await;
+    let added = ask(&call.context.broker, id, Request::Add(add)).await;
     let code = added.map_or_else(coordinator_code, |_| ErrorCode::NONE);
     vec![code; there.len()]
 }
@@ -128,7 +128,7 @@ async fn verify(call: &Call, id: &str, producer: Producer, topics: &Topics<'_>) 
         producer,
         partitions,
     };
-    let outcomes = match ask(&call.context, id, Request::Verify(verify)).await {
+    let outcomes = match ask(&call.context.broker, id, Request::Verify(verify)).await {
         Ok(Answer::Partitions(outcomes)) => outcomes,
         Ok(_) => unreachable!("partitions are answered one by one"),
         Err(error) => vec![Err(error); count],

@@ -1,53 +1,28 @@
 //! ConsumerGroupHeartbeat (KIP-848).
 
+use std::time::Duration;
+
 use corelog_cluster::Image;
-use corelog_coordinator::Error;
-use corelog_coordinator::groups::{ConsumerHeartbeat, Reply as Answer, Request, Viewer};
+use corelog_coordinator::groups::{Beat, ConsumerHeartbeat};
 use corelog_wire::kafka::{
     ConsumerGroupHeartbeatAssignment, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, ConsumerGroupHeartbeatTopicPartitions,
+    ConsumerGroupHeartbeatResponse, ConsumerGroupHeartbeatTopicPartitions, ErrorCode,
 };
 
-use super::super::call::{Call, Malformed};
-use super::super::error::coordinator_code;
-use super::groups::{admit, client, consult};
+use super::super::call::{Call, Fault, Malformed};
 use crate::connection::Reply;
+use crate::operation::groups::{admit, client, heartbeat, viewer};
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = ConsumerGroupHeartbeatRequest::decode(call.version, call.body())?;
-    let named = request.subscribed_topic_names.iter().flatten();
-    let group = match admit(call, request.group_id, named) {
-        Ok(group) => group,
-        Err(denied) => {
+    let told = match ask(call, &request).await {
+        Ok(told) => told,
+        Err(fault) => {
             return Ok(call.reply(&ConsumerGroupHeartbeatResponse {
-                error_code: denied.code(),
-                error_message: Some(&denied.to_string()),
+                error_code: fault.code,
+                error_message: fault.message.as_deref(),
                 ..Default::default()
             }));
-        }
-    };
-    let failed = |error: Error, why: &str| {
-        call.reply(&ConsumerGroupHeartbeatResponse {
-            error_code: coordinator_code(error),
-            error_message: Some(why),
-            ..Default::default()
-        })
-    };
-    // From version 1 on, a member makes its own id.
-    if call.version >= 1 && request.member_id.is_empty() {
-        let why = "the member's id is missing: from version 1 on, a member makes its own";
-        return Ok(failed(Error::InvalidRequest, why));
-    }
-    let beat = said(call, &request);
-    let flaw = beat.flaw();
-    let asked = Request::ConsumerHeartbeat(Box::new(beat));
-    let told = match consult(call, group, asked).await {
-        Ok(Answer::Beat(told)) => told,
-        Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
-        Err(error) => {
-            let why = flaw.filter(|_| error == Error::InvalidRequest);
-            let why = why.map_or_else(|| error.to_string(), str::to_owned);
-            return Ok(failed(error, &why));
         }
     };
     let image = |image: &Image| image.group_settings(request.group_id);
@@ -75,6 +50,16 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     }))
 }
 
+async fn ask(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<Beat, Fault> {
+    let named = request.subscribed_topic_names.iter().flatten();
+    let group = admit(&call.rights(), request.group_id, named)?;
+    if call.version >= 1 && request.member_id.is_empty() {
+        let why = "the member's id is missing: from version 1 on, a member makes its own";
+        return Err(Fault::new(ErrorCode::INVALID_REQUEST, why));
+    }
+    heartbeat(&call.context.broker, group, said(call, request), Vec::new()).await
+}
+
 fn said(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHeartbeat {
     let owned = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
@@ -85,7 +70,7 @@ fn said(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHea
     let topics = request.subscribed_topic_names.as_ref();
     ConsumerHeartbeat {
         group: request.group_id.to_owned(),
-        client: client(call),
+        client: client(&call.rights()),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         instance: request.instance_id.map(str::to_owned),
@@ -95,18 +80,7 @@ fn said(call: &Call, request: &ConsumerGroupHeartbeatRequest<'_>) -> ConsumerHea
         pattern: request.subscribed_topic_regex.map(str::to_owned),
         assignor: request.server_assignor.map(str::to_owned),
         owned,
-        viewer: viewer(call),
+        viewer: viewer(&call.rights()),
+        hold_max: Duration::ZERO,
     }
-}
-
-/// None if ACLs are not enforced.
-fn viewer(call: &Call) -> Option<Viewer> {
-    let revision = call.rights().revision()?;
-    let viewer = call.session.viewer();
-    Some(Viewer {
-        is_super_user: call.context.access.privilege(&viewer).is_some(),
-        principal: viewer.principal,
-        address: viewer.address.ip(),
-        revision,
-    })
 }

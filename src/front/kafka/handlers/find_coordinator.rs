@@ -10,9 +10,9 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::context::Endpoint;
-use super::super::error::coordinator_code;
 use crate::connection::Reply;
 use crate::operation::await_leaders;
+use crate::operation::groups::coordinator_partition;
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = FindCoordinatorRequest::decode(call.version, call.body())?;
@@ -60,14 +60,8 @@ async fn partition(call: &Call, kind: Option<Kind>, key: &str) -> Result<Partiti
     let Some(kind) = kind else {
         return Err(ErrorCode::INVALID_REQUEST);
     };
-    match kind {
-        Kind::Groups => call.rights().group(key),
-        Kind::Transactions => call.rights().transactional_id(key),
-        Kind::ShareState => call.rights().cluster(),
-    }?;
-    let broker = &call.context.broker;
-    let found = broker.coordinator_partition(kind, key).await;
-    found.map_err(coordinator_code)
+    let found = coordinator_partition(&call.rights(), kind, key).await;
+    found.map_err(|fault| fault.code)
 }
 
 fn leader(call: &Call, partition: PartitionKey) -> Result<Endpoint, ErrorCode> {

@@ -8,8 +8,9 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::groups::{ask, client};
+use super::groups::ask;
 use crate::connection::Reply;
+use crate::operation::groups::client;
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
@@ -17,7 +18,7 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let protocols = protocols.map(|p| (p.name.to_owned(), Bytes::copy_from_slice(p.metadata)));
     let join = Join {
         group: request.group_id.to_owned(),
-        client: client(call),
+        client: client(&call.rights()),
         member: request.member_id.to_owned(),
         instance: request.group_instance_id.map(str::to_owned),
         session_ms: request.session_timeout_ms,

@@ -15,8 +15,8 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
 use super::groups::ask_all;
-use super::transactions::ask;
 use crate::connection::Reply;
+use crate::operation::transactions::ask;
 
 pub(in super::super) async fn list(call: &Call) -> Result<Reply, Malformed> {
     let request = ListTransactionsRequest::decode(call.version, call.body())?;
@@ -78,7 +78,7 @@ pub(in super::super) async fn describe(call: &Call) -> Result<Reply, Malformed> 
 async fn described(call: &Call, id: &str) -> Result<Described, ErrorCode> {
     call.rights().transactional_id(id)?;
     let describe = Request::Describe(Describe { id: id.to_owned() });
-    let answer = ask(&call.context, id, describe).await;
+    let answer = ask(&call.context.broker, id, describe).await;
     let Answer::Described(mut described) = answer.map_err(coordinator_code)? else {
         unreachable!("a description is answered by one")
     };

@@ -45,7 +45,6 @@ mod operations;
 mod parts;
 mod policy;
 pub(super) mod produce;
-pub(super) mod produce_transaction;
 pub(super) mod reassignments;
 mod replicas;
 pub(super) mod sasl;

@@ -7,8 +7,9 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::groups::{ask, codes};
+use super::groups::ask;
 use crate::connection::Reply;
+use crate::operation::groups::codes;
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetDeleteRequest::decode(call.version, call.body())?;

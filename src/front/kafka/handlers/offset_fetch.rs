@@ -1,10 +1,6 @@
 //! OffsetFetch: of one group, or since version 8 of many; topics by name, or since version 10 by id.
 
-use corelog_base::TopicId;
-use corelog_cluster::ResourceType;
-use corelog_coordinator::groups::{
-    Committed, Fetch, FetchedTopic, Membership, Reply as Answer, Request,
-};
+use corelog_coordinator::groups::{Committed, Membership};
 use corelog_wire::kafka::{
     Array, ErrorCode, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -12,43 +8,22 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{Call, Malformed};
-use super::super::error::coordinator_code;
-use super::groups::{ask, confirm_names, membership};
+use super::groups::membership;
 use crate::connection::Reply;
-
-/// What is told of a topic.
-struct Told {
-    name: String,
-    id: TopicId,
-    partitions: Vec<(i32, Result<Option<Committed>, ErrorCode>)>,
-}
-
-/// What is asked of a topic. One without a name has an id that nobody knows.
-struct Wanted {
-    name: Option<String>,
-    id: TopicId,
-    partitions: Vec<i32>,
-}
+use crate::operation::offsets::{Told, Wanted, fetch, prepare_fetch};
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = OffsetFetchRequest::decode(call.version, call.body())?;
-    // An offset counts only for the topic that has its name now, and a consumer that is told of none resets its
-    // position.
-    call.context.broker.catch_up_metadata().await;
-    let confirmed = confirm_names(call).await;
+    let (rights, confirmed) = (call.rights(), prepare_fetch(&call.context.broker).await);
     if call.version < 8 {
         let wanted = request.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics
-                .map(|topic| Wanted {
-                    name: Some(topic.name.to_owned()),
-                    id: TopicId::ZERO,
-                    partitions: topic.partition_indexes.iter().collect(),
-                })
+                .map(|topic| Wanted::by_name(topic.name, topic.partition_indexes.iter().collect()))
                 .collect::<Vec<_>>()
         });
         let stable = request.require_stable;
-        let told = fetch(call, request.group_id, None, &wanted, stable, confirmed).await;
+        let told = fetch(&rights, request.group_id, None, &wanted, stable, confirmed).await;
         return Ok(call.reply(&single(&told, wanted.as_deref(), call.version)));
     }
     let mut found = Vec::new();
@@ -58,14 +33,21 @@ pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
             topics.map(|topic| wanted(call, &topic)).collect::<Vec<_>>()
         });
         let told = fetch(
-            call,
+            &rights,
             group.group_id,
             member(&group),
             &wanted,
             request.require_stable,
             confirmed,
         );
-        found.push((group.group_id, told.await));
+        let told = told.await.map(|told| match wanted {
+            Some(_) => told,
+            None => told
+                .into_iter()
+                .filter_map(|told| with_id(call, told))
+                .collect(),
+        });
+        found.push((group.group_id, told));
     }
     let groups = found.iter().map(|(group_id, told)| match told {
         Ok(told) => OffsetFetchResponseGroup {
@@ -97,85 +79,11 @@ fn member(group: &OffsetFetchRequestGroup<'_>) -> Option<Membership> {
 }
 
 fn wanted(call: &Call, topic: &OffsetFetchRequestTopics<'_>) -> Wanted {
-    let name = match call.version {
-        ..10 => Some(topic.name.to_owned()),
-        _ => call
-            .context
-            .broker
-            .image(|image| image.topic(topic.topic_id).map(|topic| topic.name.clone())),
-    };
-    Wanted {
-        name,
-        id: topic.topic_id,
-        partitions: topic.partition_indexes.iter().collect(),
+    let partitions = topic.partition_indexes.iter().collect();
+    match call.version {
+        ..10 => Wanted::by_name(topic.name, partitions),
+        _ => Wanted::by_id(&call.context.broker, topic.topic_id, partitions),
     }
-}
-
-async fn fetch(
-    call: &Call,
-    group: &str,
-    member: Option<Membership>,
-    wanted: &Option<Vec<Wanted>>,
-    require_stable: bool,
-    confirmed: Result<(), ErrorCode>,
-) -> Result<Vec<Told>, ErrorCode> {
-    let rights = call.rights();
-    rights.group(group)?;
-    confirmed?;
-    let refusals = wanted.iter().flatten().map(|topic| match &topic.name {
-        Some(name) => rights.topic(name).err().map(ErrorCode::from),
-        None => Some(ErrorCode::UNKNOWN_TOPIC_ID),
-    });
-    let refusals: Vec<Option<ErrorCode>> = refusals.collect();
-    let topics = wanted.as_ref().map(|wanted| {
-        let all = wanted.iter().zip(&refusals);
-        all.filter_map(|(topic, refusal)| refusal.is_none().then_some(topic))
-            .filter_map(|topic| Some((topic.name.clone()?, topic.partitions.clone())))
-            .collect()
-    });
-    let fetch = Fetch {
-        group: group.to_owned(),
-        membership: member,
-        topics,
-        require_stable,
-    };
-    let found = ask(call, group, Request::Fetch(fetch)).await;
-    let found = match found? {
-        Answer::Fetched(found) => found,
-        _ => unreachable!("offsets are answered by offsets"),
-    };
-    let mut found = found.into_iter().map(told);
-    let Some(wanted) = wanted else {
-        let sees = |told: &Told| {
-            let broker = &call.context.broker;
-            broker.image(|image| rights.sees(image, ResourceType::Topic, &told.name))
-        };
-        let with_ids = found.filter(sees).filter_map(|told| with_id(call, told));
-        return Ok(with_ids.collect());
-    };
-    // No version tells both the name and the id.
-    let refused = |topic: &Wanted, code| Told {
-        name: topic.name.clone().unwrap_or_default(),
-        id: topic.id,
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|index| (*index, Err(code)))
-            .collect(),
-    };
-    let all = wanted
-        .iter()
-        .zip(refusals)
-        .map(|(topic, refusal)| match refusal {
-            None => Told {
-                id: topic.id,
-                ..found
-                    .next()
-                    .unwrap_or_else(|| refused(topic, ErrorCode::UNKNOWN_TOPIC_ID))
-            },
-            Some(code) => refused(topic, code),
-        });
-    Ok(all.collect())
 }
 
 /// Of all topics: those that are there, where they are told by id.
@@ -186,17 +94,6 @@ fn with_id(call: &Call, told: Told) -> Option<Told> {
     let broker = &call.context.broker;
     let id = broker.image(|image| image.topic_named(&told.name).map(|topic| topic.id))?;
     Some(Told { id, ..told })
-}
-
-fn told(topic: FetchedTopic) -> Told {
-    let partitions = topic.partitions.into_iter();
-    Told {
-        name: topic.name,
-        id: TopicId::ZERO,
-        partitions: partitions
-            .map(|(index, found)| (index, found.map_err(coordinator_code)))
-            .collect(),
-    }
 }
 
 fn row(told: &Told) -> OffsetFetchResponseTopics<'_> {

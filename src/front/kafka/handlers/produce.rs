@@ -1,11 +1,11 @@
 //! Produce: each batch is checked, split out of the frame without a copy, and submitted; the
 //! answer follows once all are committed or refused.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
 use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, Produced};
+use corelog_coordinator::transactions::Protocol;
 use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::{
     self, Array, BatchIndexAndErrorMessage, ErrorCode, LeaderIdAndEpoch, PartitionProduceResponse,
@@ -15,10 +15,9 @@ use smallvec::SmallVec;
 
 use super::super::call::{Call, Caller, Fault, Malformed};
 use super::super::context::Endpoint;
-use super::produce_transaction::{Batch, check_transactions, verify};
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{
-    Accepted, Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
+    Batches, Checked, Place, Refusal, Rules, TopicRef, Turn, Zstd, lacks_leader, outlast,
 };
 
 /// With acks 0 and 1, which Kafka answers at the append, clients may send any timeout.
@@ -26,6 +25,9 @@ const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);
 
 /// From this version on, a client that can read zstd may send it.
 const ZSTD_VERSION_MIN: i16 = 7;
+
+/// From this version on, partitions join a transaction by being written.
+const IMPLICIT_VERSION_MIN: i16 = 12;
 
 /// So many partitions and records of a request are told in words why they are refused. The others have
 /// only the code: a request may have a million small batches, and no budget counts the words.
@@ -172,54 +174,24 @@ impl Plan {
         let Some(id) = self.transactional_id.as_deref() else {
             return;
         };
-        let mut batches = Vec::new();
-        let mut places = Vec::new();
-        let answers = self.topics.iter().flat_map(|(_, _, answers)| answers);
-        for answer in answers {
-            if let Outcome::Submitted(place) = answer.outcome
-                && let Some(accepted) = self.batches.accepted.get(place)
-                && let Some(batch) = named(call, accepted)
-            {
-                batches.push(batch);
-                places.push(place);
-            }
-        }
-        if batches.is_empty() {
-            return;
-        }
-        let mut refused: BTreeMap<usize, Refusal> = BTreeMap::new();
-        let verified = verify(call, id, &batches).await;
-        for (place, verified) in places.into_iter().zip(verified) {
-            match verified {
-                Ok(verified) => self.batches.accepted[place].verified = verified,
-                Err(fault) => drop(refused.insert(place, self.shorten(fault.into()))),
-            }
-        }
-        if !refused.is_empty() {
-            self.refuse(refused);
-        }
-    }
-
-    /// Takes batches out again.
-    fn refuse(&mut self, mut refused: BTreeMap<usize, Refusal>) {
-        let count = self.batches.accepted.len();
-        let mut left = 0..;
-        let places: Vec<Option<usize>> = (0..count)
-            .map(|place| (!refused.contains_key(&place)).then(|| left.next())?)
-            .collect();
-        let mut place = 0..;
-        self.batches
-            .accepted
-            .retain(|_| place.next().is_some_and(|at| places[at].is_some()));
-        let answers = self.topics.iter_mut().flat_map(|(_, _, answers)| answers);
-        for answer in answers {
+        let protocol = match call.version {
+            IMPLICIT_VERSION_MIN.. => Protocol::Epochs,
+            _ => Protocol::Classic,
+        };
+        let places = self
+            .batches
+            .verify(&call.context.broker, id, protocol)
+            .await;
+        let mut topics = std::mem::take(&mut self.topics);
+        for answer in topics.iter_mut().flat_map(|(_, _, answers)| answers) {
             if let Outcome::Submitted(place) = answer.outcome {
-                answer.outcome = match refused.remove(&place) {
-                    Some(refusal) => Outcome::Refused(Box::new(refusal)),
-                    None => Outcome::Submitted(places[place].unwrap_or(place)),
+                answer.outcome = match places[place].clone() {
+                    Ok(place) => Outcome::Submitted(place),
+                    Err(fault) => Outcome::Refused(Box::new(self.shorten(fault.into()))),
                 };
             }
         }
+        self.topics = topics;
     }
 
     /// The place of a good batch among those to submit.
@@ -255,12 +227,18 @@ fn rules(call: &Call, name: &str, id: TopicId) -> Result<Rules, Refusal> {
     Rules::of(&call.rights(), topic, zstd, call.context.request_bytes_max)
 }
 
-/// A batch that is in a transaction.
-fn named(call: &Call, accepted: &Accepted) -> Option<Batch> {
-    call.context.broker.image(|image| {
-        let topic = image.topic(accepted.key.topic)?;
-        Batch::of(accepted.key, &accepted.header, &topic.name)
-    })
+/// One forbidden transactional id refuses the whole request.
+fn check_transactions(call: &Call, request: &kafka::ProduceRequest<'_>) -> Checked {
+    if !call.context.access.is_enforced() {
+        return Ok(());
+    }
+    for topic in request.topic_data.iter() {
+        for partition in topic.partition_data.iter() {
+            let batch = partition.records.bytes().unwrap_or_default();
+            call.rights().batch(request.transactional_id, batch)?;
+        }
+    }
+    Ok(())
 }
 
 impl Pending {

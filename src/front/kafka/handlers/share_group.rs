@@ -13,15 +13,20 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{admit, ask, client, consult};
+use super::groups::ask;
 use super::operations;
 use super::shares::{millis, settings};
 use crate::connection::Reply;
+use crate::operation::groups::{admit, client, consult};
 
 pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed> {
     let request = ShareGroupHeartbeatRequest::decode(call.version, call.body())?;
     let topics = request.subscribed_topic_names.as_ref();
-    let group = match admit(call, request.group_id, topics.into_iter().flatten()) {
+    let group = match admit(
+        &call.rights(),
+        request.group_id,
+        topics.into_iter().flatten(),
+    ) {
         Ok(group) => group,
         Err(denied) => {
             return Ok(call.reply(&ShareGroupHeartbeatResponse {
@@ -33,7 +38,7 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
     };
     let beat = ShareHeartbeat {
         group: request.group_id.to_owned(),
-        client: client(call),
+        client: client(&call.rights()),
         member: request.member_id.to_owned(),
         epoch: request.member_epoch,
         rack: request.rack_id.map(str::to_owned),
@@ -41,7 +46,7 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
     };
     let flaw = beat.flaw();
     let asked = Request::ShareHeartbeat(Box::new(beat));
-    let told = match consult(call, group, asked).await {
+    let told = match consult(&call.context.broker, group, asked).await {
         Ok(Answer::Beat(told)) => told,
         Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
         Err(error) => {

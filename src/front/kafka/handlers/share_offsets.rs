@@ -18,10 +18,11 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::share_sessions::Place;
-use super::groups::{ask as ask_group, confirm_names};
+use super::groups::ask as ask_group;
 use super::share_group::described;
 use super::shares::{ask, check, end, key, patience};
 use crate::connection::Reply;
+use crate::operation::offsets::confirm_names;
 
 /// A group's place in a partition, and how far behind that is.
 type Told = Result<(Offset, i64), ErrorCode>;
@@ -155,7 +156,7 @@ fn row(topic: &Topic) -> DescribeShareGroupOffsetsResponseTopic<'_> {
 /// none.
 async fn begin(call: &Call, request: &AlterShareGroupOffsetsRequest<'_>) -> Result<(), ErrorCode> {
     call.rights().group(request.group_id)?;
-    confirm_names(call).await?;
+    confirm_names(&call.context.broker).await?;
     let mut places = Vec::new();
     for topic in request.topics.iter() {
         let Ok(id) = id_of(call, topic.topic_name) else {

@@ -22,11 +22,12 @@ use corelog_wire::kafka::{
 use super::super::call::{Call, Malformed};
 use super::super::error::{code, coordinator_code};
 use super::admin::admin;
-use super::groups::{admit, ask, client, consult};
+use super::groups::ask;
 use super::operations;
 use super::shares::millis;
 use crate::access::Needs;
 use crate::connection::Reply;
+use crate::operation::groups::{admit, client, consult};
 use crate::operation::{Excess, Mutations};
 
 /// How long a heartbeat waits for topics to be made. If it takes longer, the next one sees them.
@@ -48,7 +49,11 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
         })
     };
     let topology = request.topology.as_ref().map(Topology::from);
-    let group = match admit(call, request.group_id, topology.iter().flat_map(topics)) {
+    let group = match admit(
+        &call.rights(),
+        request.group_id,
+        topology.iter().flat_map(topics),
+    ) {
         Ok(group) => group,
         Err(denied) => {
             return Ok(call.reply(&StreamsGroupHeartbeatResponse {
@@ -68,13 +73,13 @@ pub(in super::super) async fn heartbeat(call: &Call) -> Result<Reply, Malformed>
         return Ok(failed(Error::InvalidRequest, why));
     }
     let beat = StreamsHeartbeat {
-        client: client(call),
+        client: client(&call.rights()),
         topology,
         ..said(&request)
     };
     let flaw = beat.flaw();
     let asked = Request::StreamsHeartbeat(Box::new(beat));
-    let mut told = match consult(call, group, asked).await {
+    let mut told = match consult(&call.context.broker, group, asked).await {
         Ok(Answer::StreamsBeat(told)) => told,
         Ok(_) => unreachable!("a heartbeat is answered by an epoch"),
         Err(error) => {

@@ -1,10 +1,8 @@
 //! TxnOffsetCommit: offsets of a group that count once a transaction is committed.
 
-use corelog_base::{LeaderEpoch, Offset, TopicId};
-use corelog_broker::{PartitionKey, Standing, StandingPart, Verified};
-use corelog_coordinator::groups::{Commit, CommitPartition, CommitTopic, TransactionalCommit};
-use corelog_coordinator::transactions::{Add, Protocol, Reply as Answer, Request, Verify};
-use corelog_coordinator::{Kind, Producer};
+use corelog_base::{LeaderEpoch, Offset};
+use corelog_coordinator::groups::{Commit, CommitPartition};
+use corelog_coordinator::transactions::Protocol;
 use corelog_wire::kafka::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -12,22 +10,17 @@ use corelog_wire::kafka::{
 
 use super::super::call::{Call, Malformed};
 use super::super::error::coordinator_code;
-use super::groups::{codes, confirm_names, membership};
-use super::transactions::{ANSWER_MAX, ask as ask_transaction, offsets_partition, producer};
+use super::groups::membership;
 use crate::connection::Reply;
+use crate::operation::TopicRef;
+use crate::operation::offsets::{Refusals, confirm_names};
+use crate::operation::transactions::{Joined, Transaction, producer};
 
 /// From this version on, the offsets' partition joins the transaction by itself (KIP-890).
 const IMPLICIT_VERSION_MIN: i16 = 5;
 
 /// From this version on, topics are named by their ids (KIP-1319).
 const IDS_VERSION_MIN: i16 = 6;
-
-/// The offsets' partition is in a producer's transaction.
-struct Joined {
-    producer: Producer,
-    partition: PartitionKey,
-    verified: Verified,
-}
 
 pub(in super::super) async fn handle(call: &Call) -> Result<Reply, Malformed> {
     let request = TxnOffsetCommitRequest::decode(call.version, call.body())?;
@@ -72,132 +65,49 @@ fn refused(
 
 /// Whether the ACLs allow the topic.
 fn check(call: &Call, topic: &TxnOffsetCommitRequestTopic<'_>) -> Result<(), ErrorCode> {
-    let allowed = match call.version {
-        IDS_VERSION_MIN.. => call.rights().topic_id(topic.topic_id),
-        _ => call.rights().topic(topic.name),
-    };
+    let allowed = call.rights().topic_ref(named(call, topic));
     allowed.map_err(ErrorCode::from)
 }
 
-/// What counts as verified if the transaction's coordinator agrees. The partition is asked before that coordinator, so
-/// that it can tell a marker that comes in between.
-async fn standing(
-    call: &Call,
-    key: PartitionKey,
-    producer: Producer,
-) -> Result<Verified, ErrorCode> {
-    if call.version >= IMPLICIT_VERSION_MIN {
-        return Ok(Verified::ByEpoch);
-    }
-    let part = StandingPart {
-        key,
-        producer: producer.id,
-        epoch: producer.epoch,
-    };
-    match call.context.broker.standings(vec![part]).await.pop() {
-        Some(Ok(Standing::Closed { ended })) => Ok(Verified::After(ended)),
-        Some(Ok(Standing::Open | Standing::Fenced)) => Ok(Verified::No),
-        // The group's coordinator lives where the partition is led.
-        Some(Err(_)) | None => Err(ErrorCode::NOT_COORDINATOR),
+fn named<'t>(call: &Call, topic: &TxnOffsetCommitRequestTopic<'t>) -> TopicRef<'t> {
+    match call.version {
+        IDS_VERSION_MIN.. => TopicRef::Id(topic.topic_id),
+        _ => TopicRef::Name(topic.name),
     }
 }
 
-/// Asks the transaction's coordinator whether the offsets' partition is in the transaction, or tells it so.
 async fn join(call: &Call, request: &TxnOffsetCommitRequest<'_>) -> Result<Joined, ErrorCode> {
-    if call.version < IDS_VERSION_MIN {
-        confirm_names(call).await?;
-    }
-    let producer = producer(request.producer_id, request.producer_epoch);
-    let partitions = offsets_partition(&call.context, request.group_id).await;
-    let partitions = partitions.map_err(coordinator_code)?;
     let broker = &call.context.broker;
-    let partition = broker.coordinator_partition(Kind::Groups, request.group_id);
-    let partition = partition.await.map_err(coordinator_code)?;
-    let verified = standing(call, partition, producer).await?;
-    let id = request.transactional_id.to_owned();
-    let asked = match call.version {
-        IMPLICIT_VERSION_MIN.. => Request::Add(Add {
-            id,
-            producer,
-            protocol: Protocol::Epochs,
-            partitions,
-        }),
-        _ => {
-            let each = |(topic, indexes): (String, std::collections::BTreeSet<i32>)| {
-                indexes.into_iter().map(move |index| (topic.clone(), index))
-            };
-            Request::Verify(Verify {
-                id,
-                producer,
-                partitions: partitions.into_iter().flat_map(each).collect(),
-            })
-        }
-    };
-    let answered = ask_transaction(&call.context, request.transactional_id, asked).await;
-    let refused = match answered {
-        Ok(Answer::Partitions(outcomes)) => outcomes.into_iter().find_map(Result::err),
-        Ok(_) => None,
-        Err(error) => Some(error),
-    };
-    match refused {
-        None => Ok(Joined {
-            producer,
-            partition,
-            verified,
-        }),
-        Some(error) => Err(coordinator_code(error)),
+    if call.version < IDS_VERSION_MIN {
+        confirm_names(broker).await?;
     }
+    let transaction = Transaction {
+        id: request.transactional_id,
+        producer: producer(request.producer_id, request.producer_epoch),
+        protocol: match call.version {
+            IMPLICIT_VERSION_MIN.. => Protocol::Epochs,
+            _ => Protocol::Classic,
+        },
+    };
+    let joined = transaction.join(broker, request.group_id).await;
+    joined.map_err(coordinator_code)
 }
 
 async fn commit(
     call: &Call,
     request: &TxnOffsetCommitRequest<'_>,
-    Joined {
-        producer,
-        partition,
-        verified,
-    }: Joined,
+    joined: Joined,
 ) -> Vec<ErrorCode> {
-    let mut outcomes = Vec::new();
-    let mut topics = Vec::new();
-    for topic in request.topics.iter() {
-        if let Err(code) = check(call, &topic) {
-            outcomes.extend(std::iter::repeat_n(Some(code), topic.partitions.len()));
-            continue;
-        }
-        let found = call.context.broker.image(|image| {
-            let found = match call.version {
-                IDS_VERSION_MIN.. => image.topic(topic.topic_id),
-                _ => image.topic_named(topic.name),
-            };
-            found.map(|topic| (topic.id, topic.name.clone(), topic.partition_count()))
+    let (rights, mut refusals) = (call.rights(), Refusals::default());
+    let topics = request.topics.iter().filter_map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| CommitPartition {
+            partition: partition.partition_index,
+            offset: Offset(partition.committed_offset),
+            leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
+            metadata: partition.committed_metadata.unwrap_or_default().to_owned(),
         });
-        let unknown = match found {
-            Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            None => ErrorCode::UNKNOWN_TOPIC_ID,
-        };
-        let (id, name, count) = found.unwrap_or((TopicId::ZERO, String::new(), 0));
-        let mut known = CommitTopic {
-            name,
-            id,
-            partitions: Vec::new(),
-        };
-        for partition in topic.partitions.iter() {
-            let index = partition.partition_index;
-            let exists = u32::try_from(index).is_ok_and(|index| index < count);
-            outcomes.push((!exists).then_some(unknown));
-            if exists {
-                known.partitions.push(CommitPartition {
-                    partition: index,
-                    offset: Offset(partition.committed_offset),
-                    leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
-                    metadata: partition.committed_metadata.unwrap_or_default().to_owned(),
-                });
-            }
-        }
-        topics.push(known);
-    }
-    let count = topics.iter().map(|topic| topic.partitions.len()).sum();
+        refusals.sift(&rights, request.group_id, named(call, &topic), partitions)
+    });
     let commit = Commit {
         group: request.group_id.to_owned(),
         membership: membership(
@@ -206,16 +116,7 @@ async fn commit(
             request.group_instance_id,
         ),
         retention_ms: None,
-        topics,
+        topics: topics.collect(),
     };
-    let (broker, commit) = (
-        &call.context.broker,
-        TransactionalCommit { producer, commit },
-    );
-    let answer = broker.commit_offsets(partition, commit, verified, ANSWER_MAX);
-    let mut codes = codes(answer.await.map_err(coordinator_code), count).into_iter();
-    let outcomes = outcomes.into_iter();
-    outcomes
-        .map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
-        .collect()
+    refusals.merge(joined.commit(rights.broker, commit).await)
 }

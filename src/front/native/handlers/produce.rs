@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use corelog_base::TopicId;
 use corelog_broker::{Acks, Error, ProduceRequest, Produced};
-use corelog_wire::kafka::ErrorCode;
+use corelog_coordinator::transactions::Protocol;
+use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::v1::ArchivedProducePart;
-use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, v1, v2};
+use corelog_wire::native::{META_BYTES_MAX, Outbound, View, check_places, transactions, v1, v2};
 use smallvec::{SmallVec, smallvec};
 
 use super::super::call::{Call, Malformed};
+use super::names::name;
 use crate::connection::{Started, Task};
 use crate::operation::{Batches, Place, Refusal, Rules, TopicRef, Turn, Zstd, code};
 
@@ -28,6 +30,7 @@ pub(in super::super) trait Version: 'static {
 
 /// A request of any version.
 pub(in super::super) struct Asked<'v> {
+    transactional_id: Option<&'v str>,
     acks: i16,
     timeout: Duration,
     parts: &'v [ArchivedProducePart],
@@ -35,6 +38,7 @@ pub(in super::super) struct Asked<'v> {
 
 pub(in super::super) enum V1 {}
 pub(in super::super) enum V2 {}
+pub(in super::super) enum V3 {}
 
 impl Version for V1 {
     type Response = v1::ProduceResponse;
@@ -42,6 +46,7 @@ impl Version for V1 {
     fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
         let request = view.read::<v1::ProduceRequest>()?;
         Ok(Asked {
+            transactional_id: None,
             acks: request.acks.to_native(),
             timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
             parts: &request.parts,
@@ -65,6 +70,7 @@ impl Version for V2 {
     fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
         let request = view.read::<v2::ProduceRequest>()?;
         Ok(Asked {
+            transactional_id: None,
             acks: request.acks.to_native(),
             timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
             parts: &request.parts,
@@ -78,6 +84,40 @@ impl Version for V2 {
     }
 }
 
+impl Version for V3 {
+    type Response = transactions::ProduceResponse;
+
+    fn asked<'v>(view: &'v View<'_>) -> Result<Asked<'v>, Malformed> {
+        let request = view.read::<transactions::ProduceRequest>()?;
+        Ok(Asked {
+            transactional_id: Some(request.transactional_id.as_str()),
+            acks: request.acks.to_native(),
+            timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
+            parts: &request.parts,
+        })
+    }
+
+    fn response(parts: impl Iterator<Item = v2::Produced>) -> transactions::ProduceResponse {
+        transactions::ProduceResponse {
+            parts: parts.collect(),
+        }
+    }
+}
+
+impl Asked<'_> {
+    /// An error refuses all parts.
+    fn check(&self, call: &Call) -> Result<(), ErrorCode> {
+        if let Some(id) = self.transactional_id {
+            call.rights().transactional_id(name(id)?)?;
+        }
+        match self.acks {
+            -1 | 1 => Ok(()),
+            _ => Err(ErrorCode::INVALID_REQUIRED_ACKS),
+        }
+    }
+}
+
+/// When the task ends, the batches have their place in the order.
 pub(in super::super) fn start<V: Version>(mut call: Call) -> Task<Started> {
     Box::pin(async move {
         let mut plan = match Plan::of::<V>(&call).await {
@@ -125,8 +165,7 @@ impl Plan {
         if asked.parts.len() > PARTS_MAX {
             return Err(Malformed::TOO_LONG);
         }
-        if !matches!(asked.acks, -1 | 1) {
-            let code = ErrorCode::INVALID_REQUIRED_ACKS;
+        if let Err(code) = asked.check(call) {
             plan.answers = smallvec![Err(code); asked.parts.len()];
             return Ok(plan);
         }
@@ -141,10 +180,24 @@ impl Plan {
                 known = Some((part.topic, rules));
             }
             let Some((_, rules)) = &known else { continue };
-            plan.check(call, rules, part);
+            plan.check(call, asked.transactional_id, rules, part);
             turn.next(rt).await;
         }
+        if let Some(id) = asked.transactional_id {
+            // Boxed, so that the future of any other request stays small.
+            Box::pin(plan.verify(call, id)).await;
+        }
         Ok(plan)
+    }
+
+    /// Adds the partitions to the transaction. Batches that its coordinator refuses are not submitted.
+    async fn verify(&mut self, call: &Call, id: &str) {
+        let broker = &call.context.broker;
+        let places = self.batches.verify(broker, id, Protocol::Epochs).await;
+        let accepted = self.answers.iter_mut().filter(|answer| answer.is_ok());
+        for (answer, place) in accepted.zip(places) {
+            *answer = place.map_err(|fault| ApiKey::Produce.newest_code(fault.code));
+        }
     }
 
     fn new(asked: &Asked<'_>) -> Plan {
@@ -160,7 +213,13 @@ impl Plan {
         }
     }
 
-    fn check(&mut self, call: &Call, rules: &Result<Rules, Refusal>, part: &ArchivedProducePart) {
+    fn check(
+        &mut self,
+        call: &Call,
+        transactional_id: Option<&str>,
+        rules: &Result<Rules, Refusal>,
+        part: &ArchivedProducePart,
+    ) {
         let (payload, records) = (call.payload(), &call.session.pools().records);
         let start = part.position.to_native() as usize;
         let range = start..start + part.bytes.to_native() as usize;
@@ -170,7 +229,7 @@ impl Plan {
         };
         // The places were checked against the payload's length.
         let bytes = payload.get(range).unwrap_or_default();
-        let checked = match (call.rights().batch(None, bytes), rules) {
+        let checked = match (call.rights().batch(transactional_id, bytes), rules) {
             (Err(denied), _) => Err(denied.code().into()),
             (Ok(()), Ok(rules)) => self.batches.accept(rules, place, bytes, records),
             (Ok(()), Err(refusal)) => Err(refusal.clone()),

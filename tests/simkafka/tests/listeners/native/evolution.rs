@@ -76,11 +76,11 @@ fn a_client_one_version_ahead_works() {
         let ours = |api| Range {
             api,
             min: 1,
-            max: 3,
+            max: 4,
         };
         assert_eq!(
             agreed(&mut client, ours(Api::Produce.number())).await,
-            Some(2)
+            Some(3)
         );
         // An API that this broker has never heard of.
         assert_eq!(agreed(&mut client, ours(900)).await, None);
@@ -113,8 +113,8 @@ fn what_is_not_spoken_is_answered_with_what_is() {
     check(|node| async move {
         let mut client = Client::connect(&node, 0).await;
         for (api, version, words) in [
-            (6, 3, "api 6 is spoken in versions 1 to 2, and not in 3"),
-            (6, 0, "api 6 is spoken in versions 1 to 2, and not in 0"),
+            (6, 4, "api 6 is spoken in versions 1 to 3, and not in 4"),
+            (6, 0, "api 6 is spoken in versions 1 to 3, and not in 0"),
             (1, 3, "api 1 is spoken in versions 1 to 2, and not in 3"),
             (8, 3, "api 8 is spoken in versions 1 to 2, and not in 3"),
             (12, 2, "api 12 is spoken in versions 1 to 1, and not in 2"),

@@ -1,7 +1,9 @@
 //! The native protocol.
 
+mod coordinators;
 mod evolution;
 mod login;
+mod member;
 mod quota;
 mod requests;
 mod rights;

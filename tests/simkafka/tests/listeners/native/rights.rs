@@ -24,6 +24,14 @@ fn needs(api: Api) -> Option<(Right, i16)> {
         Api::Fetch | Api::Subscribe => Read,
         Api::InitProducer => return Some((cluster(IdempotentWrite), 31)),
         Api::Credit | Api::Unsubscribe => return None,
+        // These need several operations: see `coordinators.rs`.
+        Api::FindCoordinator
+        | Api::GroupHeartbeat
+        | Api::OffsetCommit
+        | Api::OffsetFetch
+        | Api::InitTransactions
+        | Api::TxnOffsetCommit
+        | Api::EndTransaction => return None,
     };
     Some((topic(operation, "secret"), FORBIDDEN))
 }
@@ -263,11 +271,12 @@ fn every_call_needs_what_its_twin_in_kafkas_protocol_does() {
         let mut all = Api::ALL;
         all.sort_by_key(|api| *api == Api::DeleteTopic);
         for (api, (right, code)) in all.into_iter().filter_map(|api| Some((api, needs(api)?))) {
-            // Version 2 of Hello is the login.
-            let last = if api == Api::Hello {
-                1
-            } else {
-                api.range().max
+            let last = match api {
+                // Version 2 is the login.
+                Api::Hello => 1,
+                // Version 3 needs a coordinator.
+                Api::Produce => 2,
+                _ => api.range().max,
             };
             for version in api.range().min..=last {
                 let others = [topic(Write, "*"), cluster(right.0)];

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_broker::Broker;
 
 /// For so long a client may ask in vain.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -17,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// One connection's questions for leaders and coordinators since its node was cut off.
 #[derive(Default)]
-pub(super) struct Lookups(Option<Streak>);
+pub(crate) struct Lookups(Option<Streak>);
 
 struct Streak {
     first: Monotonic,
@@ -27,21 +28,25 @@ struct Streak {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
-pub(super) enum Verdict {
+enum Verdict {
     Answer,
     SendAway,
 }
 
 impl Lookups {
     /// A Produce or a Fetch has come.
-    pub(super) fn note_records(&mut self) {
+    pub(crate) fn note_records(&mut self) {
         if let Some(streak) = &mut self.0 {
             streak.patience = BUSY_PATIENCE;
         }
     }
 
-    /// A Metadata or a FindCoordinator has come.
-    pub(super) fn judge(&mut self, now: Monotonic, is_cut_off: bool) -> Verdict {
+    /// A Metadata or a FindCoordinator has come. True if the connection is to be closed.
+    pub(crate) fn sends_away(&mut self, broker: &Broker) -> bool {
+        self.judge(broker.runtime().now(), broker.is_cut_off()) == Verdict::SendAway
+    }
+
+    fn judge(&mut self, now: Monotonic, is_cut_off: bool) -> Verdict {
         let streak = self.0.take();
         if !is_cut_off {
             return Verdict::Answer;
