@@ -46,15 +46,19 @@ mod connection;
 mod consumer;
 mod describe;
 mod error;
+mod group;
+mod group_offsets;
 mod hello;
 mod link;
 mod login;
+mod membership;
 mod offsets;
 mod options;
 mod pool;
 mod producer;
 mod reply;
 mod socket;
+mod topic_partition;
 mod topics;
 
 #[cfg(test)]
@@ -63,16 +67,21 @@ mod testing;
 pub use admin::NewTopic;
 pub use bytes::Bytes;
 pub use client::Client;
-pub use consumer::{Consumed, Consumer, ConsumerBuilder, Isolation, OutOfRange};
+pub use consumer::{
+    Consumed, Consumer, ConsumerBuilder, Message, MultiConsumer, MultiConsumerBuilder, OutOfRange,
+};
 pub use corelog_base::{CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 pub use corelog_connect::{Mismatch, Properties, Security, SecurityError};
 pub use corelog_record::{Codec, key_partition};
 pub use corelog_wire::kafka::{ConfigSource, ErrorCode};
 pub use describe::{TopicConfig, TopicDescription};
 pub use error::{Error, Kind};
-pub use offsets::Position;
+pub use group::{Commit, Event, GroupConsumer, GroupConsumerBuilder};
+pub use group_offsets::GroupOffsets;
+pub use offsets::{Isolation, Position};
 pub use options::Builder;
 pub use producer::{Ack, Acknowledged, Acks, Producer, ProducerBuilder, Record};
+pub use topic_partition::TopicPartition;
 pub use topics::{Partition, Topic};
 
 #[doc(hidden)]

@@ -24,6 +24,25 @@ pub enum Position {
     Time(TimestampMs),
 }
 
+/// Which records of transactions are read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Isolation {
+    /// All, as they are written.
+    Uncommitted,
+    /// Those of committed transactions, once these have ended.
+    Committed,
+}
+
+impl Isolation {
+    /// As requests say it.
+    pub(crate) fn number(self) -> u8 {
+        match self {
+            Self::Uncommitted => v2::UNCOMMITTED,
+            Self::Committed => v2::COMMITTED,
+        }
+    }
+}
+
 impl Position {
     /// What the broker is asked; none where it need not be.
     fn time(self) -> Option<i64> {
@@ -39,6 +58,9 @@ impl Position {
 impl Client {
     /// The offsets of places in partitions of a topic.
     ///
+    /// # Cancel safety
+    /// Safe: it changes nothing.
+    ///
     /// # Errors
     /// `Invalid` for a partition that the topic does not have; an unknown topic.
     pub async fn offsets(
@@ -46,9 +68,20 @@ impl Client {
         topic: &str,
         positions: &BTreeMap<PartitionIndex, Position>,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
+        self.offsets_under(topic, positions, Isolation::Uncommitted)
+            .await
+    }
+
+    /// With [`Isolation::Committed`], a partition ends where its first open transaction starts.
+    pub(crate) async fn offsets_under(
+        &self,
+        topic: &str,
+        positions: &BTreeMap<PartitionIndex, Position>,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         self.retrying(|| async {
             let topic = self.find(Wanted::Named(topic)).await?.topic;
-            self.look_up(&topic, positions).await
+            self.look_up(&topic, positions, isolation).await
         })
         .await
     }
@@ -59,12 +92,13 @@ impl Client {
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
+        isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         let timed = positions.iter();
         let timed = timed.filter(|(_, position)| matches!(position, Position::Time(_)));
         let ends = timed.map(|(partition, _)| (*partition, Position::Latest));
-        let ends = self.list(topic, &ends.collect()).await?;
-        let found = self.list(topic, positions).await?.into_iter();
+        let ends = self.list(topic, &ends.collect(), isolation).await?;
+        let found = self.list(topic, positions, isolation).await?.into_iter();
         let found = found.map(|(partition, offset)| {
             let end = ends.get(&partition).copied().flatten();
             (partition, offset.or(end).unwrap_or_default())
@@ -72,11 +106,25 @@ impl Client {
         Ok(found.collect())
     }
 
+    /// As [`Client::look_up`], for one partition.
+    pub(crate) async fn look_up_one(
+        &self,
+        topic: &Topic,
+        partition: PartitionIndex,
+        position: Position,
+        isolation: Isolation,
+    ) -> Result<Offset, Error> {
+        let wanted = BTreeMap::from([(partition, position)]);
+        let found = self.look_up(topic, &wanted, isolation).await?;
+        Ok(found.get(&partition).copied().unwrap_or_default())
+    }
+
     /// Asks the leaders. None where no record is at that time or later.
     async fn list(
         &self,
         topic: &Topic,
         positions: &BTreeMap<PartitionIndex, Position>,
+        isolation: Isolation,
     ) -> Result<BTreeMap<PartitionIndex, Option<Offset>>, Error> {
         let mut found = BTreeMap::new();
         let mut by_leader: BTreeMap<Leader, Vec<ListPart>> = BTreeMap::new();
@@ -100,7 +148,10 @@ impl Client {
             let asked = |correlation| match version {
                 1 => encode(correlation, 0, &request, Vec::new()),
                 _ => {
-                    let request = v2::ListOffsetsRequest::from(request.clone());
+                    let request = v2::ListOffsetsRequest {
+                        isolation: isolation.number(),
+                        parts: request.parts.clone(),
+                    };
                     encode(correlation, 0, &request, Vec::new())
                 }
             };
@@ -110,8 +161,7 @@ impl Client {
                 _ => &reply.meta.read::<v2::ListOffsetsResponse>()?.parts,
             };
             if parts.len() != request.parts.len() {
-                let context = "the broker answers for other partitions than were asked for";
-                return Err(Error::new(Kind::Protocol, context));
+                return Err(other_partitions());
             }
             for (asked, listed) in request.parts.iter().zip(parts) {
                 check(listed.error.to_native(), "", || {
@@ -123,4 +173,9 @@ impl Client {
         }
         Ok(found)
     }
+}
+
+pub(crate) fn other_partitions() -> Error {
+    let context = "the broker answers for other partitions than were asked for";
+    Error::new(Kind::Protocol, context)
 }

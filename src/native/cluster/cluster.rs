@@ -277,18 +277,22 @@ impl Followed {
         self.topic.borrow_and_update().clone()
     }
 
-    /// Waits until the topic is not as [`Followed::latest`] last gave it. Cancel-safe.
-    pub(crate) async fn changed(&mut self) {
-        if self.topic.changed().await.is_err() {
-            std::future::pending().await
-        }
-    }
-
-    /// The same for a task of its own.
+    /// Waits until the topic is not as [`Followed::latest`] last gave it.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut topic = self.topic.clone();
         // It fails only once this `Followed` is gone, and then nobody listens.
         async move { drop(topic.changed().await) }
+    }
+}
+
+impl Clone for Followed {
+    fn clone(&self) -> Self {
+        self.cluster.known().routes.add_follower(&self.name);
+        Self {
+            cluster: Arc::clone(&self.cluster),
+            name: self.name.clone(),
+            topic: self.topic.clone(),
+        }
     }
 }
 

@@ -60,6 +60,13 @@ impl Routes {
         entry.topic.subscribe()
     }
 
+    /// The topic is followed already.
+    pub(super) fn add_follower(&mut self, name: &str) {
+        if let Some(entry) = self.topics.get_mut(name) {
+            entry.followers += 1;
+        }
+    }
+
     pub(super) fn unfollow(&mut self, name: &str) {
         let Some(entry) = self.topics.get_mut(name) else {
             return;

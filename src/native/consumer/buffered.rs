@@ -1,13 +1,15 @@
 //! Batches that have come and were not read yet.
 
-use bytes::Bytes;
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes};
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{
     Aborted, BatchHeader, RecordIter, batches, owned_section, read_owned, verify,
 };
 
-use crate::Error;
 use crate::topics::Leader;
+use crate::{Error, TopicPartition};
 
 /// A record that was read. Its bytes are shared with the frame that brought it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,7 +26,7 @@ pub struct Consumed {
 /// What one frame brought of one partition.
 #[derive(Debug)]
 pub(super) struct Buffered {
-    pub partition: PartitionIndex,
+    pub at: TopicPartition,
     /// Whose subscription gets the room back.
     pub leader: Leader,
     bytes: Bytes,
@@ -33,22 +35,10 @@ pub(super) struct Buffered {
     pub held: u64,
 }
 
-/// One batch, read.
-pub(super) struct Batch {
-    pub records: Vec<Consumed>,
-    /// Where to go on.
-    pub next: Offset,
-}
-
 impl Buffered {
-    pub(super) fn new(
-        partition: PartitionIndex,
-        leader: Leader,
-        bytes: Bytes,
-        aborted: Aborted,
-    ) -> Self {
+    pub(super) fn new(at: TopicPartition, leader: Leader, bytes: Bytes, aborted: Aborted) -> Self {
         Self {
-            partition,
+            at,
             leader,
             held: bytes.len() as u64,
             bytes,
@@ -68,23 +58,23 @@ impl Buffered {
         Ok(end)
     }
 
-    /// The next batch's records from `from` on; none once all were read. Only one batch at a time is
-    /// decompressed.
+    /// Adds the next batch's records from `from` on to `records`, and says where to go on; none once all were read. Only
+    /// one batch at a time is decompressed.
     ///
     /// # Errors
-    /// If the batch is damaged, or decompresses to more than `decompressed_bytes_max`.
+    /// If the batch is corrupt, or decompresses to more than `decompressed_bytes_max`. It stays the next one, and
+    /// `records` may have a part of it.
     pub(super) fn next(
         &mut self,
         from: Offset,
         decompressed_bytes_max: usize,
-    ) -> Result<Option<Batch>, Error> {
+        records: &mut VecDeque<Consumed>,
+    ) -> Result<Option<Offset>, Error> {
         let Some(first) = batches(&self.bytes).next() else {
             return Ok(None);
         };
         let (header, batch) = first?;
         let batch = self.bytes.slice_ref(batch);
-        let _ = self.bytes.split_to(batch.len());
-        let mut records = Vec::new();
         verify(&batch)?;
         if self.hides(&header, &batch, decompressed_bytes_max)? || header.last_offset() < from {
             // Marks, what was aborted, and what was read before.
@@ -92,8 +82,8 @@ impl Buffered {
             let section = owned_section(&batch, decompressed_bytes_max)?;
             for record in read_owned(&header, &section, from) {
                 let record = record?;
-                records.push(Consumed {
-                    partition: self.partition,
+                records.push_back(Consumed {
+                    partition: self.at.partition,
                     offset: record.offset,
                     timestamp: record.timestamp,
                     key: record.key,
@@ -102,9 +92,20 @@ impl Buffered {
                 });
             }
         }
-        let next = header.next_offset().max(from);
-        Ok(Some(Batch { records, next }))
+        self.bytes.advance(batch.len());
+        Ok(Some(header.next_offset().max(from)))
     }
+
+    /// Passes the markers of transactions that come next, and says where to go on. A corrupt one stays.
+    pub(super) fn pass_markers(&mut self, mut from: Offset, bytes_max: usize) -> Offset {
+        while BatchHeader::parse(&self.bytes).is_ok_and(|header| header.attributes.is_control())
+            && let Ok(Some(next)) = self.next(from, bytes_max, &mut VecDeque::new())
+        {
+            from = next;
+        }
+        from
+    }
+
     /// Whether no record of this batch is for the caller. Asked of every batch, in order.
     fn hides(
         &mut self,
@@ -178,17 +179,18 @@ mod tests {
     fn check(aborted: Vec<(Offset, ProducerId)>, from: i64, expected: &[i64]) {
         let (node, core) = (NodeId(0), CoreId(0));
         let mut buffered = Buffered::new(
-            PartitionIndex(0),
+            TopicPartition::new("a", PartitionIndex(0)),
             Leader { node, core },
             log(),
             Aborted::new(aborted),
         );
         assert_eq!(buffered.end().unwrap(), Some(Offset(10)));
-        let (mut found, mut from) = (Vec::new(), Offset(from));
-        while let Some(batch) = buffered.next(from, 1 << 20).unwrap() {
-            found.extend(batch.records.iter().map(|record| record.offset.0));
-            from = batch.next;
+        let (mut found, mut from) = (VecDeque::new(), Offset(from));
+        while let Some(next) = buffered.next(from, 1 << 20, &mut found).unwrap() {
+            from = buffered.pass_markers(next, 1 << 20);
+            assert!(![4, 5].contains(&from.0), "it rests on a marker");
         }
+        let found: Vec<i64> = found.iter().map(|record| record.offset.0).collect();
         assert_eq!(found, expected);
         assert_eq!(from, Offset(10));
     }

@@ -1,13 +1,13 @@
 //! What a consumer is made from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use corelog_base::{Offset, PartitionIndex};
 
 use super::handle::Consumer;
+use super::source::{Plan, Scope};
 use super::state::State;
-use crate::client::Wanted;
-use crate::offsets::Position;
+use crate::offsets::{Isolation, Position};
 use crate::{Client, Error, Kind};
 
 /// Where to go on when the offset to read next does not exist: it was deleted, or lies behind the
@@ -20,32 +20,49 @@ pub enum OutOfRange {
     Fail,
 }
 
-/// Which records of transactions are read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Isolation {
-    /// All, as they are written.
-    Uncommitted,
-    /// Those of committed transactions, once these have ended.
-    Committed,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Options {
-    /// None: all of the topic, also those that are added later.
-    pub partitions: Option<BTreeSet<PartitionIndex>>,
+/// The settings that all kinds of consumers have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
     pub start: Position,
-    pub positions: BTreeMap<PartitionIndex, Offset>,
     pub out_of_range: OutOfRange,
     pub isolation: Isolation,
     pub buffer_bytes: u64,
     pub decompressed_bytes_max: usize,
+    /// Whether lookups honour the isolation, and a position passes the markers right behind a batch. A [`Consumer`] was
+    /// released with neither.
+    pub aligns_to_transactions: bool,
+}
+
+impl Options {
+    pub(crate) const DEFAULT: Self = Self {
+        start: Position::Latest,
+        out_of_range: OutOfRange::Fail,
+        isolation: Isolation::Uncommitted,
+        buffer_bytes: 16 << 20,
+        decompressed_bytes_max: 256 << 20,
+        aligns_to_transactions: true,
+    };
+
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match self.buffer_bytes {
+            0 => Err(Error::new(Kind::Invalid, "a buffer takes a byte or more")),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn lookup_isolation(&self) -> Isolation {
+        match self.aligns_to_transactions {
+            true => self.isolation,
+            false => Isolation::Uncommitted,
+        }
+    }
 }
 
 /// Bounds and habits of a [`Consumer`].
 #[derive(Clone)]
 pub struct ConsumerBuilder {
     client: Client,
-    topic: String,
+    plan: Plan,
     options: Options,
 }
 
@@ -53,22 +70,17 @@ impl ConsumerBuilder {
     fn new(client: Client, topic: String) -> Self {
         Self {
             client,
-            topic,
+            plan: Plan::new(topic, Scope::All),
             options: Options {
-                partitions: None,
-                start: Position::Latest,
-                positions: BTreeMap::new(),
-                out_of_range: OutOfRange::Fail,
-                isolation: Isolation::Uncommitted,
-                buffer_bytes: 16 << 20,
-                decompressed_bytes_max: 256 << 20,
+                aligns_to_transactions: false,
+                ..Options::DEFAULT
             },
         }
     }
 
     /// Reads these partitions; all if not set, those that are added later included.
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = PartitionIndex>) -> Self {
-        self.options.partitions = Some(partitions.into_iter().collect());
+        self.plan.scope = Scope::Chosen(partitions.into_iter().collect());
         self
     }
 
@@ -81,7 +93,7 @@ impl ConsumerBuilder {
 
     /// Where to begin in some partitions, as an earlier [`Consumer::positions`] said.
     pub fn positions(mut self, positions: BTreeMap<PartitionIndex, Offset>) -> Self {
-        self.options.positions = positions;
+        self.plan.positions = positions;
         self
     }
 
@@ -113,28 +125,18 @@ impl ConsumerBuilder {
 
     /// Finds the topic and where to begin. Nothing is read before the first poll.
     ///
+    /// # Cancel safety
+    /// Safe: nothing is left behind.
+    ///
     /// # Errors
     /// An unknown topic; `Invalid` for a partition that it does not have.
     pub async fn build(self) -> Result<Consumer, Error> {
-        if self.options.buffer_bytes == 0 {
-            return Err(Error::new(Kind::Invalid, "a buffer takes a byte or more"));
-        }
-        let client = &self.client;
-        let mut followed = client.follow(Wanted::Named(&self.topic)).await?;
-        let topic = followed.latest();
-        let all = topic.partitions.iter().map(|partition| partition.index);
-        let partitions = match &self.options.partitions {
-            Some(some) => some.clone(),
-            None => all.collect(),
-        };
-        let given = &self.options.positions;
-        let wanted = partitions.iter().map(|partition| {
-            let given = given.get(partition).copied().map(Position::Offset);
-            (*partition, given.unwrap_or(self.options.start))
-        });
-        let positions = client.offsets(&self.topic, &wanted.collect()).await?;
-        let state = State::new(self.client, (followed, topic), self.options, positions);
-        Ok(Consumer::new(state))
+        self.options.check()?;
+        let start = self.plan.resolve(&self.client, self.options).await?;
+        let mut state = State::new(self.client, self.options);
+        state.add(start);
+        state.attach();
+        Ok(Consumer::new(state, self.plan.topic.into()))
     }
 }
 

@@ -1,13 +1,12 @@
 //! How far one partition was read.
 
-use corelog_base::{Offset, PartitionIndex};
+use corelog_base::Offset;
 
 use crate::topics::Leader;
 
 #[derive(Debug)]
 pub(super) struct Cursor {
-    pub partition: PartitionIndex,
-    /// The next offset for the caller.
+    /// The next offset to decode.
     pub position: Offset,
     /// The next offset to come: `position`, or further by what is buffered.
     pub fetch_from: Offset,
@@ -15,6 +14,9 @@ pub(super) struct Cursor {
     pub leader: Option<Leader>,
     /// The lookup under way, because this offset does not exist. An earlier one counts no more.
     pub lookup: Option<u64>,
+    pub is_paused: bool,
+    /// How many records were decoded and not discarded.
+    pub decoded: u64,
     pub high_watermark: Option<Offset>,
     pub log_start: Option<Offset>,
 }
@@ -27,13 +29,19 @@ impl Cursor {
         self.lookup = None;
     }
 
-    pub(super) fn new(partition: PartitionIndex, position: Offset) -> Self {
+    /// Whether a subscription should have it.
+    pub(super) fn is_active(&self) -> bool {
+        self.lookup.is_none() && !self.is_paused
+    }
+
+    pub(super) fn new(position: Offset) -> Self {
         Self {
-            partition,
             position,
             fetch_from: position,
             leader: None,
             lookup: None,
+            is_paused: false,
+            decoded: 0,
             high_watermark: None,
             log_start: None,
         }

@@ -1,19 +1,18 @@
 //! One subscription: its request, its frames, its credit.
 
-use corelog_base::{Offset, PartitionIndex, ProducerId, TopicId};
+use corelog_base::{Offset, ProducerId, TopicId};
 use corelog_record::Aborted;
 use corelog_wire::native::v1::{self, FetchPart, SubscribeRequest};
 use corelog_wire::native::{Api, Place, check_places, encode, v2};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::buffered::Buffered;
-use super::builder::Isolation;
-use super::state::Event;
+use super::inbox::Event;
 use crate::connection::Connection;
 use crate::error::check;
 use crate::reply::Reply;
 use crate::topics::Leader;
-use crate::{Error, Kind};
+use crate::{Error, Isolation, Kind, TopicPartition};
 
 /// What one frame may have, and of one partition. Smaller than the buffer, so that partitions take
 /// turns.
@@ -25,7 +24,7 @@ pub(super) struct Subscription {
     version: u16,
     /// Which frames are this one's.
     pub generation: u64,
-    pub parts: Vec<PartitionIndex>,
+    pub parts: Vec<TopicPartition>,
     /// The room that it was given, in all.
     pub window: u64,
     /// Room that is free again and was not given back yet.
@@ -34,7 +33,6 @@ pub(super) struct Subscription {
 
 /// What a frame says of one partition.
 pub(super) struct Part {
-    pub partition: PartitionIndex,
     pub error: Result<(), Error>,
     pub high_watermark: Offset,
     pub log_start: Offset,
@@ -43,7 +41,8 @@ pub(super) struct Part {
 
 /// Where to read from.
 pub(super) struct From {
-    pub partition: PartitionIndex,
+    pub topic: TopicId,
+    pub at: TopicPartition,
     pub offset: Offset,
 }
 
@@ -51,7 +50,7 @@ impl Subscription {
     /// `credit` is what the broker may send before it is given more; `window` what it is out of.
     pub(super) fn begin(
         connection: Connection,
-        (topic, isolation): (TopicId, Isolation),
+        isolation: Isolation,
         parts: &[From],
         (credit, window): (u64, u64),
         generation: u64,
@@ -60,8 +59,8 @@ impl Subscription {
         let bytes_max = FRAME_BYTES_MAX.min(window.max(1));
         let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
         let each = parts.iter().map(|part| FetchPart {
-            topic: topic.0,
-            partition: part.partition.0,
+            topic: part.topic.0,
+            partition: part.at.partition.0,
             epoch: -1,
             offset: part.offset.0,
             bytes_max,
@@ -84,9 +83,7 @@ impl Subscription {
             1 => encode(correlation, 0, &request, Vec::new()),
             _ => {
                 let mut request = v2::SubscribeRequest::from(request);
-                if isolation == Isolation::Committed {
-                    request.isolation = v2::COMMITTED;
-                }
+                request.isolation = isolation.number();
                 encode(correlation, 0, &request, Vec::new())
             }
         };
@@ -96,7 +93,7 @@ impl Subscription {
             id,
             version,
             generation,
-            parts: parts.iter().map(|part| part.partition).collect(),
+            parts: parts.iter().map(|part| part.at.clone()).collect(),
             window,
             owed: 0,
         })
@@ -139,8 +136,8 @@ impl Subscription {
         check_places(places, reply.meta.header().payload_bytes)?;
         let each = sent.into_iter().map(|sent| {
             let part = usize::try_from(sent.part).ok();
-            let partition = part.and_then(|part| self.parts.get(part)).copied();
-            let partition = partition.ok_or_else(|| {
+            let at = part.and_then(|part| self.parts.get(part));
+            let at = at.ok_or_else(|| {
                 Error::new(
                     Kind::Protocol,
                     "the broker sends of what nobody subscribed to",
@@ -150,11 +147,10 @@ impl Subscription {
             let bytes = payload.slice(begin..begin + sent.place.bytes as usize);
             let aborted = Aborted::new(sent.aborted);
             Ok(Part {
-                partition,
-                error: check(sent.error, "", || format!("read partition {partition}")),
+                error: check(sent.error, "", || format!("read partition {at}")),
                 high_watermark: sent.high_watermark,
                 log_start: sent.log_start,
-                buffered: Buffered::new(partition, leader, bytes, aborted),
+                buffered: Buffered::new(at.clone(), leader, bytes, aborted),
             })
         });
         each.collect()

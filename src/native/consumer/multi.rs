@@ -1,0 +1,232 @@
+//! A consumer of many topics, without a group.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use corelog_base::Offset;
+use futures_core::Stream;
+
+use super::builder::{Options, OutOfRange};
+use super::message::Message;
+use super::pattern::{Pattern, Selection};
+use super::source::{Plan, Scope};
+use super::state::State;
+use crate::{Client, Error, Isolation, Position, TopicPartition};
+
+/// Reads all partitions of many topics, as a stream without an end. It has one connection per core that leads, whatever
+/// the number of topics. Order and errors are as with a [`crate::Consumer`].
+///
+/// The brokers don't store how far it has come: keep [`MultiConsumer::positions`], or use a [`crate::GroupConsumer`].
+///
+/// ```no_run
+/// # async fn run(client: corelog_native::Client) -> Result<(), corelog_native::Error> {
+/// let mut consumer = client.multi_consumer().topics(["audit"]).pattern("orders-.*").build().await?;
+/// loop {
+///     let message = consumer.next().await?;
+///     println!("{} {:?}", message.topic(), message.value);
+/// }
+/// # }
+/// ```
+pub struct MultiConsumer {
+    state: State,
+}
+
+/// The settings of a [`MultiConsumer`].
+#[derive(Clone)]
+pub struct MultiConsumerBuilder {
+    client: Client,
+    selection: Selection,
+    positions: BTreeMap<TopicPartition, Offset>,
+    options: Options,
+}
+
+impl Client {
+    /// A consumer of many topics, without a group; see [`MultiConsumer`].
+    pub fn multi_consumer(&self) -> MultiConsumerBuilder {
+        MultiConsumerBuilder {
+            client: self.clone(),
+            selection: Selection::default(),
+            positions: BTreeMap::new(),
+            options: Options::DEFAULT,
+        }
+    }
+}
+
+impl MultiConsumerBuilder {
+    /// Adds topics by name. They must exist.
+    pub fn topics(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.selection
+            .names
+            .extend(names.into_iter().map(Into::into));
+        self
+    }
+
+    /// Also reads the topics whose whole name matches this regular expression, except for the brokers' own. The consumer
+    /// looks for new ones every 2 s, or every [`crate::Builder::metadata_age_max`] if that is less. It drops deleted ones.
+    pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
+        self.selection.pattern = pattern.into();
+        self
+    }
+
+    /// Where to start; [`Position::Latest`] if not set. Topics and partitions that appear while the consumer runs start at
+    /// their first record.
+    pub fn start(mut self, start: Position) -> Self {
+        self.options.start = start;
+        self
+    }
+
+    /// Where to start in some partitions, as an earlier [`MultiConsumer::positions`] said. Start at [`Position::Earliest`]
+    /// to miss nothing of the topics and partitions that were created since.
+    pub fn positions(mut self, positions: BTreeMap<TopicPartition, Offset>) -> Self {
+        self.positions = positions;
+        self
+    }
+
+    /// [`OutOfRange::Fail`] if not set.
+    pub fn out_of_range(mut self, out_of_range: OutOfRange) -> Self {
+        self.options.out_of_range = out_of_range;
+        self
+    }
+
+    /// [`Isolation::Uncommitted`] if not set. With `Committed`, [`Position::Latest`] is the start of the first open
+    /// transaction.
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.options.isolation = isolation;
+        self
+    }
+
+    /// For all topics together; see [`crate::ConsumerBuilder::buffer_bytes`].
+    pub fn buffer_bytes(mut self, bytes: u64) -> Self {
+        self.options.buffer_bytes = bytes;
+        self
+    }
+
+    /// See [`crate::ConsumerBuilder::decompressed_bytes_max`].
+    pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
+        self.options.decompressed_bytes_max = bytes;
+        self
+    }
+
+    /// Finds the topics, and where to start.
+    ///
+    /// # Cancel safety
+    /// Safe: nothing is left behind.
+    ///
+    /// # Errors
+    /// A named topic is unknown. `Invalid` without topics and pattern, or if the pattern is no regular expression.
+    pub async fn build(self) -> Result<MultiConsumer, Error> {
+        self.options.check()?;
+        self.selection.check()?;
+        let Selection { names, pattern } = self.selection;
+        let pattern = (!pattern.is_empty())
+            .then(|| Pattern::new(&pattern))
+            .transpose()?;
+        let mut plans = match &pattern {
+            Some(pattern) => pattern.search(&self.client, &names).await?,
+            None => Vec::new(),
+        };
+        plans.extend(names.into_iter().map(|name| Plan::new(name, Scope::All)));
+        for (at, offset) in self.positions {
+            if let Some(plan) = plans.iter_mut().find(|plan| plan.topic == at.topic()) {
+                plan.positions.insert(at.partition, offset);
+            }
+        }
+        let starts = Plan::resolve_all(plans, &self.client, self.options).await;
+        let mut state = State::new(self.client, self.options);
+        for start in starts {
+            state.add(start?);
+        }
+        state.attach();
+        if let Some(pattern) = pattern {
+            state.search_later(pattern);
+        }
+        Ok(MultiConsumer { state })
+    }
+}
+
+impl MultiConsumer {
+    /// The next record; waits for it.
+    ///
+    /// # Cancel safety
+    /// Safe: a cancelled call has taken no record.
+    ///
+    /// # Errors
+    /// See [`crate::Consumer`]: the next call goes on.
+    pub async fn next(&mut self) -> Result<Message, Error> {
+        poll_fn(|context| self.poll_message(context)).await
+    }
+
+    /// The next record's batch, or what is left of it: at least one record, all of one partition.
+    ///
+    /// # Cancel safety
+    /// Safe: a cancelled call has taken no record.
+    ///
+    /// # Errors
+    /// See [`MultiConsumer::next`].
+    pub async fn next_batch(&mut self) -> Result<Vec<Message>, Error> {
+        poll_fn(|context| self.state.poll_batch(context)).await?;
+        Ok(self.state.take_messages())
+    }
+
+    /// The positions in all partitions that are read; see [`MultiConsumerBuilder::positions`].
+    pub fn positions(&self) -> BTreeMap<TopicPartition, Offset> {
+        self.state.positions().collect()
+    }
+
+    /// The offset of the next record of a partition; none if it is not read.
+    pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.state.position(partition)
+    }
+
+    /// See [`crate::Consumer::high_watermark`].
+    pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.state.high_watermark(partition)
+    }
+
+    /// Goes on elsewhere in one partition.
+    ///
+    /// # Cancel safety
+    /// Safe: a cancelled call has moved nothing.
+    ///
+    /// # Errors
+    /// `Invalid` for a partition that is not read; those of [`crate::Client::offsets`].
+    pub async fn seek(&mut self, partition: &TopicPartition, to: Position) -> Result<(), Error> {
+        self.state.seek(partition, to).await
+    }
+
+    /// No record of these partitions comes until they are resumed. Their buffered records are fetched again then.
+    ///
+    /// # Errors
+    /// `Invalid` for a partition that is not read. Then nothing has changed.
+    pub fn pause(&mut self, partitions: &[TopicPartition]) -> Result<(), Error> {
+        self.state.pause(partitions)
+    }
+
+    /// Paused partitions go on at their positions.
+    ///
+    /// # Errors
+    /// As [`pause`](Self::pause).
+    pub fn resume(&mut self, partitions: &[TopicPartition]) -> Result<(), Error> {
+        self.state.resume(partitions)
+    }
+
+    #[inline]
+    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Message, Error>> {
+        loop {
+            if let Some(message) = self.state.pop_message() {
+                return Poll::Ready(Ok(message));
+            }
+            ready!(self.state.poll_batch(context))?;
+        }
+    }
+}
+
+impl Stream for MultiConsumer {
+    type Item = Result<Message, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_message(context).map(Some)
+    }
+}

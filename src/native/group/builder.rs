@@ -1,0 +1,171 @@
+//! What a group's consumer is made from.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::handle::GroupConsumer;
+use super::session::Session;
+use crate::consumer::{Options, Selection};
+use crate::{Client, Error, Isolation, Kind, OutOfRange, Position};
+
+/// Who commits the offsets of a [`GroupConsumer`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Commit {
+    /// The consumer does: this often, before it releases a partition, and in [`GroupConsumer::close`]. A record counts as
+    /// processed once the application polls again. An application that passes records to other tasks needs `Manual`.
+    ///
+    /// A commit in the background that fails is logged and counted, and the next one makes up for it.
+    Every(Duration),
+    /// The application does, by [`GroupConsumer::commit`] or in a transaction.
+    Manual,
+}
+
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub group: String,
+    pub selection: Selection,
+    pub commit: Commit,
+    pub instance: Option<String>,
+    pub assignor: Option<String>,
+    pub poll_interval_max: Duration,
+}
+
+impl Settings {
+    fn check(&self) -> Result<(), Error> {
+        let flaw = if self.group.is_empty() {
+            "the group's id is empty"
+        } else if self.instance.as_deref() == Some("") {
+            "the instance id is empty"
+        } else if self.commit == Commit::Every(Duration::ZERO) {
+            "`Commit::Every` takes a time above zero"
+        } else if self.poll_interval_max < Duration::from_millis(1) {
+            "`max_poll_interval` takes 1 ms or more"
+        } else {
+            return self.selection.check();
+        };
+        Err(Error::new(Kind::Invalid, flaw))
+    }
+}
+
+/// The settings of a [`GroupConsumer`]. The session timeout and the heartbeat interval are settings of the brokers.
+#[derive(Clone)]
+pub struct GroupConsumerBuilder {
+    client: Client,
+    settings: Settings,
+    options: Options,
+}
+
+impl Client {
+    /// A consumer that is a member of this group; see [`GroupConsumer`].
+    pub fn group(&self, group: impl Into<String>) -> GroupConsumerBuilder {
+        GroupConsumerBuilder {
+            client: self.clone(),
+            settings: Settings {
+                group: group.into(),
+                selection: Selection::default(),
+                commit: Commit::Every(Duration::from_secs(5)),
+                instance: None,
+                assignor: None,
+                poll_interval_max: Duration::from_secs(300),
+            },
+            options: Options::DEFAULT,
+        }
+    }
+}
+
+impl GroupConsumerBuilder {
+    /// Adds topics by name. A topic that doesn't exist is assigned once it does.
+    pub fn topics(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.settings
+            .selection
+            .names
+            .extend(names.into_iter().map(Into::into));
+        self
+    }
+
+    /// Also reads the topics whose whole name matches this regular expression, now or later. The coordinator matches it.
+    pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
+        self.settings.selection.pattern = pattern.into();
+        self
+    }
+
+    /// Where to start in a partition without a committed offset, also in a new one; [`Position::Latest`] if not set.
+    ///
+    /// The offset of `Latest` or of a time is committed before anything is read, even with [`Commit::Manual`]. Otherwise the
+    /// partition's next owner would start at a later end, and skip records.
+    pub fn start(mut self, start: Position) -> Self {
+        self.options.start = start;
+        self
+    }
+
+    /// [`Commit::Every`] 5 s if not set.
+    pub fn commit(mut self, commit: Commit) -> Self {
+        self.settings.commit = commit;
+        self
+    }
+
+    /// Makes it a static member, as Kafka's `group.instance.id` does. When it closes, its partitions wait for up to a session
+    /// timeout for the next consumer with this id. After a crash, the id is in use until the session has timed out.
+    pub fn instance(mut self, id: impl Into<String>) -> Self {
+        self.settings.instance = Some(id.into());
+        self
+    }
+
+    /// The coordinator's assignor, `uniform` or `range`. The coordinator chooses if not set.
+    pub fn assignor(mut self, name: impl Into<String>) -> Self {
+        self.settings.assignor = Some(name.into());
+        self
+    }
+
+    /// After so long without a poll the consumer leaves the group; 5 minutes if not set. The next poll says
+    /// [`crate::Event::Lost`], and joins again. Waiting for records counts as polling. It also bounds how long a revocation
+    /// may take.
+    pub fn max_poll_interval(mut self, time: Duration) -> Self {
+        self.settings.poll_interval_max = time;
+        self
+    }
+
+    /// [`OutOfRange::Fail`] if not set.
+    pub fn out_of_range(mut self, out_of_range: OutOfRange) -> Self {
+        self.options.out_of_range = out_of_range;
+        self
+    }
+
+    /// [`Isolation::Uncommitted`] if not set. With `Committed`, [`Position::Latest`] is the start of the first open
+    /// transaction.
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.options.isolation = isolation;
+        self
+    }
+
+    /// For all topics together; see [`crate::ConsumerBuilder::buffer_bytes`].
+    pub fn buffer_bytes(mut self, bytes: u64) -> Self {
+        self.options.buffer_bytes = bytes;
+        self
+    }
+
+    /// See [`crate::ConsumerBuilder::decompressed_bytes_max`].
+    pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
+        self.options.decompressed_bytes_max = bytes;
+        self
+    }
+
+    /// Joins the group, and finds where to start in the partitions that are free. It doesn't wait for partitions that other
+    /// members have yet to release.
+    ///
+    /// # Cancel safety
+    /// Safe: the member leaves in the background.
+    ///
+    /// # Errors
+    /// `Invalid` without topics and pattern. `Unsupported` if the broker is too old. `Broker` if the coordinator refuses: for
+    /// a missing ACL, a bad pattern, an unknown assignor, or an instance id that is in use.
+    pub async fn build(self) -> Result<GroupConsumer, Error> {
+        self.options.check()?;
+        self.settings.check()?;
+        let session = Arc::new(Session::new(self.client, self.settings, self.options));
+        let consumer = GroupConsumer::start(Arc::clone(&session));
+        session.until_joined().await?;
+        Ok(consumer)
+    }
+}
