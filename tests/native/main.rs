@@ -3,8 +3,12 @@
 mod bench;
 mod bytes;
 mod cluster;
+mod groups;
+mod groups_faults;
+mod groups_setup;
 mod kill;
 mod ledger;
+mod many_topics;
 mod nodes;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;

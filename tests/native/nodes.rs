@@ -86,9 +86,9 @@ impl Nodes {
         format!("127.0.0.1:{}", self.nodes[at].port + 4)
     }
 
-    /// Repeats a command until it succeeds.
+    /// Repeats a command until it succeeds, and returns its output.
     #[track_caller]
-    pub(crate) fn until(&self, arguments: &[&str]) {
+    pub(crate) fn until(&self, arguments: &[&str]) -> Vec<u8> {
         let kafka = |node: &Node| format!("127.0.0.1:{}", node.port);
         let brokers: Vec<String> = self.nodes.iter().map(kafka).collect();
         let mut command = Command::new(BINARY);
@@ -100,7 +100,7 @@ impl Nodes {
         loop {
             let output = command.output().unwrap();
             if output.status.success() {
-                return;
+                return output.stdout;
             }
             assert!(Instant::now() < until, "{arguments:?}: {output:?}");
         }

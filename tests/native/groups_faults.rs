@@ -1,0 +1,165 @@
+//! Members of groups that are refused, stall, or lose their coordinator.
+
+use std::time::Duration;
+
+use corelog_faults::Secured;
+use corelog_native::{
+    Api, Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Properties, Security,
+};
+use serde_json::Value;
+
+use crate::groups_setup::{
+    DESCRIBE, GROUP, at, broker, broker_with, create_with, event, expect, idling, join, member,
+    run, write,
+};
+use crate::nodes::{Nodes, create, id, soon, until};
+use crate::{BINARY, TOPIC};
+
+async fn refusal(builder: GroupConsumerBuilder) -> Option<Kind> {
+    soon("an answer", builder.build())
+        .await
+        .err()
+        .map(|error| error.kind)
+}
+
+#[tokio::test]
+async fn build_says_what_is_wrong() {
+    let broker = broker();
+    // A refusal that was tried again would outlast the test.
+    let builder = broker.builder().retry_for(Duration::from_secs(3600));
+    let client = builder.clone().connect().await.unwrap();
+    let released = Api::ALL.into_iter().map(Api::range).collect();
+    let old = builder.ranges(released).connect().await.unwrap();
+    for (builder, kind) in [
+        (client.group(GROUP), Kind::Invalid),
+        (client.group("").topics([TOPIC]), Kind::Invalid),
+        (
+            member(&client).commit(Commit::Every(Duration::ZERO)),
+            Kind::Invalid,
+        ),
+        (
+            member(&client).pattern("("),
+            Kind::Broker(ErrorCode::INVALID_REGULAR_EXPRESSION),
+        ),
+        (
+            member(&client).assignor("best"),
+            Kind::Broker(ErrorCode::UNSUPPORTED_ASSIGNOR),
+        ),
+        (member(&old), Kind::Unsupported),
+    ] {
+        assert_eq!(refusal(builder).await, Some(kind));
+    }
+}
+
+#[tokio::test]
+async fn a_member_needs_the_acls_of_its_group_and_topics() {
+    let keys = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let secured = Secured::init(BINARY, keys.path());
+    let broker = broker_with(5000, |serve| serve.secured(&secured, 0));
+    let path = |name: &str| keys.path().join(name).display().to_string();
+    let (settings, password) = (path("client.properties"), path("password"));
+    let connect = async |security: Security| {
+        let builder = broker.builder().security(security);
+        until("a login", async || builder.clone().connect().await.is_ok()).await;
+        builder.connect().await.unwrap()
+    };
+    let administrator = connect(Security::from_file(&settings).unwrap()).await;
+    create_with(&administrator, TOPIC, 0..3).await;
+    std::fs::write(&password, "a-password-for-a-test").unwrap();
+    run(
+        &broker,
+        &[
+            "user",
+            "create",
+            "app",
+            "--password-file",
+            &password,
+            "-F",
+            &settings,
+        ],
+    );
+    let mut properties = Properties::read(&settings).unwrap();
+    properties
+        .set("sasl.username", "app")
+        .set("sasl.password", "a-password-for-a-test");
+    let client = connect(Security::from_properties(&properties).unwrap()).await;
+    for (code, flag, name) in [
+        (ErrorCode::GROUP_AUTHORIZATION_FAILED, "--group", GROUP),
+        (ErrorCode::TOPIC_AUTHORIZATION_FAILED, "--read", TOPIC),
+    ] {
+        let denied = Some(Kind::Broker(code));
+        assert_eq!(refusal(member(&client)).await, denied);
+        run(
+            &broker,
+            &["acl", "allow", "app", flag, name, "-F", &settings],
+        );
+        until("the ACL", async || refusal(member(&client)).await != denied).await;
+    }
+    let mut consumer = join(member(&client)).await;
+    expect(&mut consumer, 0..3).await;
+    consumer.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_that_is_not_polled_leaves_and_joins_again() {
+    let broker = broker();
+    let client = broker.client(1).await;
+    let limit = Duration::from_millis(400);
+    let builder = member(&client).commit(Commit::Manual);
+    write(&client, TOPIC, 0..2).await;
+    let mut slow = join(builder.clone().max_poll_interval(limit)).await;
+    expect(&mut slow, 0..2).await;
+    idling(&mut slow, corelog_faults::pause(2 * limit)).await;
+    assert_eq!(client.counters().partitions_lost, 0, "waiting is polling");
+
+    until("the loss", async || client.counters().partitions_lost == 1).await;
+    let mut other = join(builder).await;
+    expect(&mut other, 0..1).await;
+    other.commit().await.unwrap();
+    other.close().await.unwrap();
+    let error = slow.commit().await.unwrap_err();
+    assert_eq!(error.kind, Kind::Broker(ErrorCode::FENCED_MEMBER_EPOCH));
+    assert_eq!(event(&mut slow).await, Event::Lost(vec![at(TOPIC, 0)]));
+    expect(&mut slow, 1..2).await;
+}
+
+#[tokio::test]
+async fn partitions_are_lost_when_the_coordinator_is_silent_for_a_session() {
+    let broker = broker_with(300, |serve| serve);
+    let client = broker.client(1).await;
+    let mut consumer = join(member(&client)).await;
+    let all = vec![at(TOPIC, 0)];
+    assert_eq!(event(&mut consumer).await, Event::Assigned(all.clone()));
+    broker.process.signal("STOP");
+    assert_eq!(event(&mut consumer).await, Event::Lost(all.clone()));
+    assert!(consumer.assignment().is_empty());
+    broker.process.signal("CONT");
+    assert_eq!(event(&mut consumer).await, Event::Assigned(all));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_outlives_the_node_of_its_coordinator() {
+    let mut nodes = Nodes::start();
+    let client = Client::builder()
+        .bootstrap(nodes.native(0))
+        .connect()
+        .await
+        .unwrap();
+    create(&client, 3, 3).await;
+    write(&client, TOPIC, 0..30).await;
+    let mut consumer = join(member(&client).commit(Commit::Manual)).await;
+    expect(&mut consumer, 0..30).await;
+    let described: Value = serde_json::from_slice(&nodes.until(&DESCRIBE)).unwrap();
+    let victim = (0..3)
+        .find(|at| described[0]["coordinator"] == id(*at).0)
+        .unwrap();
+    nodes.until_it_may_stop(victim);
+    nodes.kill(victim);
+    write(&client, TOPIC, 30..60).await;
+    expect(&mut consumer, 30..60).await;
+    consumer.commit().await.unwrap();
+    consumer.close().await.unwrap();
+    write(&client, TOPIC, 60..63).await;
+    expect(&mut join(member(&client)).await, 60..63).await;
+    assert_eq!(client.counters().partitions_lost, 0);
+}
