@@ -1,7 +1,7 @@
 //! Calls against three nodes in memory, whose heartbeats the test answers.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -395,7 +395,7 @@ struct Log;
 
 impl Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        lock(&LOG).write(bytes)
+        Write::write(&mut *lock(&LOG), bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

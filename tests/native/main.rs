@@ -10,8 +10,8 @@ mod kill;
 mod ledger;
 mod many_topics;
 mod nodes;
-mod released_api;
 mod partitioners;
+mod released_api;
 #[path = "../../src/native/examples/round_trip/scenario.rs"]
 mod round_trip;
 mod tail;
