@@ -135,6 +135,25 @@ fn each_part_of_a_commit_has_its_own_code() {
     });
 }
 
+#[test]
+fn a_small_commit_that_would_store_very_much_is_refused() {
+    check(|node| async move {
+        let (mut app, _) = alone(&node).await;
+        // All partitions of the internal topics get their leaders.
+        node.runtime().sleep(SECOND).await;
+        let member = &mut app.beat.member;
+        (member.group, member.id, member.epoch) = ("g".repeat(32_000), String::new(), -1);
+        assert_eq!(app.commit(1).await, 0);
+        let mut request = app.offsets(2);
+        request.parts = vec![request.parts[0].clone(); 1_100];
+        let answer = app.client.ask(&request).await;
+        let view = answer.view();
+        let parts = view.read::<OffsetCommitResponse>().unwrap().parts.iter();
+        assert_eq!(parts.filter(|code| code.to_native() == 28).count(), 1_100);
+        assert_eq!(app.committed().await, (0, 1));
+    });
+}
+
 /// Each call with the operations that it needs, in an order in which all succeed.
 fn calls() -> Vec<(Api, Vec<Right>)> {
     let (member, producer) = (group(Read, "g"), transaction(Write, "x"));
