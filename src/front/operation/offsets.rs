@@ -14,9 +14,17 @@ use super::error::coordinator_code;
 use super::groups::{ask, codes};
 use super::rights::Rights;
 
-/// One place per partition of a commit, in the order of the request. None is for the coordinator to say.
+/// Of the names in the records of one commit. Each record repeats those of its group and its topic, so the size of the
+/// request is no bound.
+const NAMES_BYTES_MAX: usize = 32 << 20;
+
+/// What of a commit its coordinator is not given.
 #[derive(Default)]
-pub(crate) struct Refusals(Vec<Option<ErrorCode>>);
+pub(crate) struct Refusals {
+    /// One per partition, in the order of the request. None is for the coordinator to say.
+    places: Vec<Option<ErrorCode>>,
+    names_bytes: usize,
+}
 
 /// What is asked of a topic. One without a name has an id that nobody knows.
 pub(crate) struct Wanted {
@@ -33,7 +41,7 @@ pub(crate) struct Told {
 }
 
 impl Refusals {
-    /// Takes the next topic of a request, and gives what of it exists and is allowed.
+    /// Takes the next topic of a request, and gives what of it exists, is allowed and fits.
     pub(crate) fn sift(
         &mut self,
         rights: &Rights<'_>,
@@ -44,17 +52,23 @@ impl Refusals {
         let (id, name, count) = match look_up(rights, group, topic) {
             Ok(found) => found,
             Err(code) => {
-                self.0.extend(partitions.map(|_| Some(code)));
+                self.places.extend(partitions.map(|_| Some(code)));
                 return None;
             }
         };
-        let mut known = Vec::new();
+        let (first, mut known) = (self.places.len(), Vec::new());
         for asked in partitions {
             let exists = u32::try_from(asked.partition).is_ok_and(|index| index < count);
-            self.0
+            self.places
                 .push((!exists).then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             known.extend(exists.then_some(asked));
         }
+        let bytes = known.len().saturating_mul(group.len() + name.len());
+        if bytes > NAMES_BYTES_MAX - self.names_bytes {
+            self.places[first..].fill(Some(ErrorCode::INVALID_COMMIT_OFFSET_SIZE));
+            return None;
+        }
+        self.names_bytes += bytes;
         Some(CommitTopic {
             name,
             id,
@@ -64,8 +78,8 @@ impl Refusals {
 
     /// One code per partition, with the coordinator's answer to those that it was given.
     pub(crate) fn merge(self, answer: Result<Answer, ErrorCode>) -> Vec<ErrorCode> {
-        let mut codes = codes(answer, self.0.len()).into_iter();
-        let all = self.0.into_iter();
+        let mut codes = codes(answer, self.places.len()).into_iter();
+        let all = self.places.into_iter();
         all.map(|refused| refused.or_else(|| codes.next()).unwrap_or_default())
             .collect()
     }
