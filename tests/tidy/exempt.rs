@@ -17,7 +17,25 @@ const EXEMPT: &[(&str, &str, &str)] = &[
         "src/rt/cold.rs",
         "the thread for blocking calls waits for a file that a killed process still writes",
     ),
+    (
+        "rooms use only the floors below",
+        RUST_CONSUMERS,
+        OWN_WORKSPACE,
+    ),
+    (
+        "versions and reasons stand in one place",
+        RUST_CONSUMERS,
+        OWN_WORKSPACE,
+    ),
+    (
+        "all test builds have the same features",
+        RUST_CONSUMERS,
+        OWN_WORKSPACE,
+    ),
 ];
+
+const RUST_CONSUMERS: &str = "bench/peers/rust_consumers/Cargo.toml";
+const OWN_WORKSPACE: &str = "a workspace of its own, so that no other build compiles librdkafka";
 
 pub(crate) fn is_exempt(rule: &str, path: &str) -> bool {
     EXEMPT.iter().any(|(known, place, _)| {
