@@ -20,7 +20,7 @@ pub struct Serve {
     cores: Option<String>,
 }
 
-/// A broker's process. Dropped, it is killed.
+/// A broker's process, or a client's. Dropped, it is killed.
 pub struct Process(Child);
 
 impl Serve {
@@ -155,6 +155,12 @@ impl Process {
     pub fn stop(&mut self) -> bool {
         self.signal("TERM");
         self.0.wait().is_ok_and(|status| status.success())
+    }
+}
+
+impl From<Child> for Process {
+    fn from(child: Child) -> Self {
+        Self(child)
     }
 }
 

@@ -3,6 +3,9 @@
 mod bench;
 mod bytes;
 mod cluster;
+#[path = "../../src/native/examples/exactly_once/copier.rs"]
+mod copier;
+mod exactly_once;
 mod kill;
 mod ledger;
 mod nodes;

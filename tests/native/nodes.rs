@@ -16,6 +16,7 @@ pub(crate) struct Nodes {
     /// In the order of their ids, which are 1 to 3.
     nodes: Vec<Node>,
     secured: Option<Secured>,
+    settings: &'static [&'static str],
 }
 
 /// Its ports are Kafka's, HTTP's, two for peers and two native ones.
@@ -32,13 +33,25 @@ impl Nodes {
     }
 
     pub(crate) fn start_with(secured: Option<Secured>) -> Self {
+        Self::start_with_settings(secured, &[])
+    }
+
+    /// Each setting is a value of `--set`.
+    pub(crate) fn start_with_settings(
+        secured: Option<Secured>,
+        settings: &'static [&'static str],
+    ) -> Self {
         let node = |_| Node {
             process: None,
             port: corelog_faults::free_ports(),
             dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
         };
         let nodes = (0..3).map(node).collect();
-        let mut all = Self { nodes, secured };
+        let mut all = Self {
+            nodes,
+            secured,
+            settings,
+        };
         (0..3).for_each(|at| all.spawn(at, |serve| serve));
         (0..3).for_each(|at| assert!(all.process(at).is_started()));
         all
@@ -56,6 +69,7 @@ impl Nodes {
             .data(node.dir.path())
             .args(["--node-id", &id(at).to_string()])
             .args(["--join", &join.join(","), "--listen-peers", &peers(node)])
+            .args(self.settings.iter().flat_map(|&setting| ["--set", setting]))
             .args(["--set", "log.journal_file_bytes=16MiB"]);
         if let Some(secured) = &self.secured {
             serve = serve.secured(secured, at);
@@ -86,9 +100,9 @@ impl Nodes {
         format!("127.0.0.1:{}", self.nodes[at].port + 4)
     }
 
-    /// Repeats a command until it succeeds.
+    /// Repeats a command until it succeeds, and returns its output.
     #[track_caller]
-    pub(crate) fn until(&self, arguments: &[&str]) {
+    pub(crate) fn until(&self, arguments: &[&str]) -> Vec<u8> {
         let kafka = |node: &Node| format!("127.0.0.1:{}", node.port);
         let brokers: Vec<String> = self.nodes.iter().map(kafka).collect();
         let mut command = Command::new(BINARY);
@@ -100,7 +114,7 @@ impl Nodes {
         loop {
             let output = command.output().unwrap();
             if output.status.success() {
-                return;
+                return output.stdout;
             }
             assert!(Instant::now() < until, "{arguments:?}: {output:?}");
         }
