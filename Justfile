@@ -85,6 +85,10 @@ soak *ARGUMENTS: _release
 versions *ARGUMENTS: _release
     BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
 
+# An application outside the checkout that gets the native client by a git URL. With a release's examples: just native-outside 23bcccd
+native-outside *COMMIT: _release
+    BINARY={{release}} tests/native/run outside {{COMMIT}}
+
 # The fault harness itself: bugs that were put into a build on purpose must be found
 faults-planted:
     cargo test --no-run --test cli
@@ -139,6 +143,10 @@ bench-cluster *ARGUMENTS: _release
 # Instructions per record of one replica and of three, by callgrind
 bench-instructions *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run instructions {{ARGUMENTS}}
+
+# The native client's group consumer beside rust-rdkafka's, in records per CPU second: just bench-consumers --rounds 5
+bench-consumers *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run consumers {{ARGUMENTS}}
 
 # TLS against plain at batches of 100 kB, beside Apache Kafka: just bench-encryption --rounds 3
 bench-encryption *ARGUMENTS: _release

@@ -87,6 +87,8 @@ class Corelog(Broker):
     def __init__(self, build, port, binary, options=()):
         super().__init__(build, port)
         self.binary, self.options = binary, list(options)
+        # The value of --listen-native.
+        self.native = "off"
 
     def is_ready(self):
         """By HTTP: for some ms, the listener of a killed process still takes connections."""
@@ -107,7 +109,7 @@ class Corelog(Broker):
             "--listen-http",
             f"127.0.0.1:{self.port + 1}",
             "--listen-native",
-            "off",
+            self.native,
             "--cores",
             "2",
             *[word for pair in SESSIONS.items() for word in ("-s", "broker.{}={}".format(*pair))],

@@ -11,6 +11,7 @@ import admin
 import connect
 import groups
 import moves
+import native
 import streams
 import transactions
 from clients import Skipped, java, run
@@ -270,6 +271,7 @@ ALL = [
     big_topics_cross,
     kills_lose_nothing,
     *groups.ALL,
+    *native.ALL,
     *transactions.ALL,
     *admin.ALL,
     *moves.ALL,

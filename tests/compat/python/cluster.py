@@ -10,7 +10,7 @@ PORTS_OF_A_NODE = 10
 
 
 class Node(Corelog):
-    """Ports: Kafka's, HTTP's, and from the fifth on those for other nodes, one per core."""
+    """Ports: Kafka's, HTTP's, and from the fifth on those for other nodes, one per core. The last two are native."""
 
     def __init__(self, build, port, binary, options):
         super().__init__(build, port, binary, options)
@@ -50,6 +50,10 @@ class Cluster:
     @property
     def bootstrap(self):
         return ",".join(node.bootstrap for node in self.nodes)
+
+    @property
+    def native(self):
+        return ",".join(node.native for node in self.nodes)
 
     @property
     def process(self):

@@ -36,7 +36,7 @@ KAFKA_CLUSTER = {
 }
 
 # They expect a cluster without users, or name the settings of their clients themselves.
-ONLY_OPEN = {check.__name__ for check in [*checks.admin.ALL, *checks.moves.ALL]} | {
+ONLY_OPEN = {check.__name__ for check in [*checks.admin.ALL, *checks.moves.ALL, *checks.native.ALL]} | {
     "segments_are_kafkas",
     "streams_share_out_tasks",
     "transactions_are_ended_from_outside",
@@ -90,8 +90,10 @@ def main():
             broker = Cluster(nodes, options.binary)
         else:
             broker = Corelog(options.build, options.port, options.binary, extra)
-    if options.like_docker:
-        for node in broker.nodes if isinstance(broker, Cluster) else [broker]:
+    for node in broker.nodes if isinstance(broker, Cluster) else [broker]:
+        if not options.kafka and not options.secure:
+            node.native = f"127.0.0.1:{node.port + 8}"
+        if options.like_docker:
             node.launcher = [sys.executable, LIKE_DOCKER]
     clients = all_clients(options.build)
     if options.clients:

@@ -18,13 +18,15 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
  * Copies records in transactions until it is killed: BOOTSTRAP FROM TO GROUP ID. Each poll is one
- * transaction, with the offsets that it read. Prints a line a transaction.
+ * transaction, with the offsets that it read. Prints a line a transaction. Every seventh is aborted,
+ * and the member joins again. With the further argument `consumer`, it uses that group protocol and
+ * aborts nothing on purpose: it would spend most of its time waiting for partitions.
  */
 public final class Copy {
   public static void main(String[] args) throws Exception {
     while (true) {
       try {
-        copy(args[0], args[1], args[2], args[3], args[4]);
+        copy(args[0], args[1], args[2], args[3], args[4], args.length > 5 ? args[5] : "classic");
       } catch (KafkaException lost) {
         Report.error(lost);
       }
@@ -35,14 +37,19 @@ public final class Copy {
     }
   }
 
-  private static void copy(String bootstrap, String from, String to, String group, String id) {
+  private static void copy(
+      String bootstrap, String from, String to, String group, String id, String protocol) {
+    boolean classic = protocol.equals("classic");
     Properties config = Settings.of(bootstrap);
     config.put("group.id", group);
     config.put("isolation.level", "read_committed");
     config.put("auto.offset.reset", "earliest");
     config.put("enable.auto.commit", "false");
     config.put("max.poll.records", "40");
-    config.put("session.timeout.ms", "10000");
+    config.put("group.protocol", protocol);
+    if (classic) {
+      config.put("session.timeout.ms", "10000");
+    }
     config.put("key.deserializer", StringDeserializer.class.getName());
     config.put("value.deserializer", StringDeserializer.class.getName());
     Properties written = Settings.of(bootstrap);
@@ -68,7 +75,7 @@ public final class Copy {
           offsets.put(partition, new OffsetAndMetadata(record.offset() + 1));
         }
         producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
-        if (++count % 7 == 0) {
+        if (classic && ++count % 7 == 0) {
           // Given up after all was written: read again, and not seen twice.
           producer.flush();
           producer.abortTransaction();
