@@ -91,6 +91,10 @@ mod topics;
 #[cfg(test)]
 mod testing;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/native-client.md")]
+mod manual {}
+
 pub use admin::NewTopic;
 pub use bytes::Bytes;
 pub use client::Client;
