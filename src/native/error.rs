@@ -90,6 +90,8 @@ impl Error {
     /// Whether the same call may succeed later, without anything else being changed.
     pub fn is_retriable(&self) -> bool {
         match self.kind {
+            // The same records could be committed twice.
+            _ if self.is_outcome_unknown() => false,
             Kind::Connect | Kind::Disconnected | Kind::TimedOut => self.mismatch.is_none(),
             Kind::Broker(code) => code.is_retriable(),
             Kind::Protocol

@@ -218,10 +218,28 @@ impl Offsets {
                 .collect()
         };
         let asked: Vec<(String, Vec<i32>)> = fetch.topics.clone().unwrap_or_else(all);
-        let found = asked.into_iter().map(|(name, partitions)| {
-            let one = |partition| (partition, self.one(&name, partition, fetch, at));
-            let partitions = partitions.into_iter().map(one).collect();
-            FetchedTopic { name, partitions }
+        // A request may name a partition many times, at four bytes each.
+        const REPEATED_METADATA_BYTES_MAX: usize = 1 << 20;
+        let (mut told, mut repeated_bytes) = (BTreeSet::new(), 0);
+        let found = asked.iter().map(|(name, partitions)| {
+            let mut one = |partition: i32| {
+                let found = self.one(name, partition, fetch, at)?;
+                let bytes = found.as_ref().map_or(0, |found| found.metadata.len());
+                if bytes > 0 && !told.insert((name, partition)) {
+                    repeated_bytes += bytes;
+                    if repeated_bytes > REPEATED_METADATA_BYTES_MAX {
+                        return Err(Error::InvalidRequest);
+                    }
+                }
+                Ok(found)
+            };
+            FetchedTopic {
+                name: name.clone(),
+                partitions: partitions
+                    .iter()
+                    .map(|index| (*index, one(*index)))
+                    .collect(),
+            }
         });
         found.collect()
     }

@@ -53,6 +53,28 @@ fn metadata_has_a_bound() {
 }
 
 #[test]
+fn a_fetch_repeats_a_bounded_amount_of_metadata() {
+    let mut bench = Bench::new();
+    let mut asked = commit("g", outside(), "t", 7);
+    asked.topics[0].partitions[0].metadata = "x".repeat(4096);
+    bench.tell(Request::Commit(asked)).unwrap();
+    let fetch = Fetch {
+        group: "g".to_owned(),
+        membership: None,
+        topics: Some(vec![("t".to_owned(), vec![0; 1000])]),
+        require_stable: true,
+    };
+    let Ok(Reply::Fetched(topics)) = bench.tell(Request::Fetch(fetch)) else {
+        panic!("no offsets")
+    };
+    let told = topics[0]
+        .partitions
+        .iter()
+        .filter(|(_, found)| found.is_ok());
+    assert_eq!(told.count(), 1 + 256);
+}
+
+#[test]
 fn only_members_of_the_generation_commit() {
     let mut bench = Bench::new();
     let member = bench.stable(1).remove(0);

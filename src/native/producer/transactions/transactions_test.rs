@@ -48,6 +48,9 @@ fn numbers(fake: &Fake) -> Vec<(i64, i16, i32)> {
 }
 
 fn verdict(result: Result<(), Error>) -> &'static str {
+    if let Err(error) = &result {
+        assert!(!(error.is_outcome_unknown() && error.is_retriable()));
+    }
     match result.map_err(|error| (error.is_fatal(), error.is_outcome_unknown())) {
         Ok(()) => "committed",
         Err((false, false)) => "aborted",
