@@ -1,5 +1,8 @@
 //! Members of groups that are refused, stall, or lose their coordinator.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use corelog_faults::Secured;
@@ -20,6 +23,12 @@ async fn refusal(builder: GroupConsumerBuilder) -> Option<Kind> {
         .await
         .err()
         .map(|error| error.kind)
+}
+
+/// Polls a call once.
+async fn start(mut call: Pin<&mut impl Future>) {
+    let polled = poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await;
+    assert!(polled.is_pending());
 }
 
 #[tokio::test]
@@ -121,6 +130,30 @@ async fn a_member_that_is_not_polled_leaves_and_joins_again() {
     assert_eq!(error.kind, Kind::Broker(ErrorCode::FENCED_MEMBER_EPOCH));
     assert_eq!(event(&mut slow).await, Event::Lost(vec![at(TOPIC, 0)]));
     expect(&mut slow, 1..2).await;
+}
+
+#[tokio::test]
+async fn offsets_from_before_a_loss_are_refused_after_the_next_join() {
+    let broker = broker();
+    let client = broker.client(1).await;
+    write(&client, TOPIC, 0..1).await;
+    let producer = client.producer(TOPIC).transactional("a");
+    let mut producer = producer.build().await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    // A static member comes back in the same epoch. So does one that gives up its session before the coordinator does.
+    let builder = member(&client).commit(Commit::Manual).instance("a");
+    let mut consumer = join(builder.max_poll_interval(Duration::from_millis(400))).await;
+    expect(&mut consumer, 0..1).await;
+
+    // The request is made now, and waits for its connection.
+    let offsets = consumer.offsets();
+    let mut late = pin!(transaction.send_offsets(&offsets));
+    start(late.as_mut()).await;
+    until("the loss", async || client.counters().partitions_lost > 0).await;
+    expect(&mut consumer, 0..1).await;
+    let sent = idling(&mut consumer, late).await;
+    let error = sent.expect_err("the record was handed out again, and would count twice");
+    assert_eq!(error.kind, Kind::Broker(ErrorCode::UNKNOWN_MEMBER_ID));
 }
 
 #[tokio::test]
