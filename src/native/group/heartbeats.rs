@@ -11,7 +11,7 @@ use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::groups::{GroupHeartbeatRequest, GroupHeartbeatResponse};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::session::Session;
+use super::session::{Session, new_member_id};
 use crate::counters::Count;
 use crate::error::check;
 use crate::membership::{Assignment, Membership, Polling};
@@ -55,11 +55,20 @@ impl Session {
                 sleep(GAP_MIN).await;
             } else {
                 tracing::warn!(group, partitions, "no poll within `max_poll_interval`");
-                // If this fails, the session times out.
-                drop(self.leave().await);
-                self.shared.until(|m| m.polling != Polling::Overdue).await;
             }
+            self.change_id().await;
+            self.shared.until(|m| m.polling != Polling::Overdue).await;
         }
+    }
+
+    /// Under its old id, the member could get its old epoch back. A commit that is still under way would then be accepted
+    /// after the member has fetched its offsets, and the records of a transaction would count twice.
+    async fn change_id(&self) {
+        // The old id may still have the partitions. If it is refused, its session times out.
+        while let Some(error) = self.leave().await.err().filter(Error::is_retriable) {
+            self.report(error).await;
+        }
+        self.shared.change(|m| m.member.id = new_member_id());
     }
 
     /// Joins, and stays until the coordinator has removed the member, or may have.

@@ -38,7 +38,7 @@ impl Session {
     pub(super) fn new(client: Client, settings: Settings, options: Options) -> Self {
         let member = Member {
             group: settings.group.clone(),
-            id: format!("{:016x}{:016x}", entropy(), entropy()),
+            id: new_member_id(),
             epoch: 0,
             instance: settings.instance.clone(),
         };
@@ -137,4 +137,8 @@ impl Session {
                 .announce(|membership| membership.is_commit_due = true);
         }
     }
+}
+
+pub(super) fn new_member_id() -> String {
+    format!("{:016x}{:016x}", entropy(), entropy())
 }
