@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_faults::Secured;
 use corelog_native::{
-    Api, Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Properties, Security,
+    Api, Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Offset, Properties, Security,
 };
 use serde_json::Value;
 
@@ -154,6 +154,22 @@ async fn offsets_from_before_a_loss_are_refused_after_the_next_join() {
     let sent = idling(&mut consumer, late).await;
     let error = sent.expect_err("the record was handed out again, and would count twice");
     assert_eq!(error.kind, Kind::Broker(ErrorCode::UNKNOWN_MEMBER_ID));
+}
+
+#[tokio::test]
+async fn a_commit_replaces_one_that_was_cancelled() {
+    let broker = broker();
+    let client = broker.client(1).await;
+    write(&client, TOPIC, 0..3).await;
+    let mut consumer = join(member(&client).commit(Commit::Manual)).await;
+    expect(&mut consumer, 0..1).await;
+    consumer.commit().await.unwrap();
+    let zero = at(TOPIC, 0);
+    start(pin!(consumer.commit_offsets([(zero.clone(), Offset(3))]))).await;
+    let has_arrived = async || consumer.committed().await.unwrap()[&zero] == Offset(3);
+    until("the cancelled commit", has_arrived).await;
+    consumer.commit().await.unwrap();
+    assert_eq!(consumer.committed().await.unwrap()[&zero], Offset(1));
 }
 
 #[tokio::test]
