@@ -68,6 +68,14 @@ impl Session {
     }
 
     async fn commit_in_turn(&self, parts: Vec<Part>) -> Result<(), Error> {
+        // A commit that fails or is cancelled may be stored all the same.
+        self.shared.change(|membership| {
+            for part in &parts {
+                if let Some(claim) = membership.claim(&part.ticket) {
+                    claim.committed = None;
+                }
+            }
+        });
         let offsets = GroupOffsets::new(&self.shared, parts, None);
         if offsets.is_empty() {
             return Ok(());
