@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use corelog_native::{
     Client, Commit, ErrorCode, Event, GroupConsumer, GroupOffsets, Isolation, Kind, Message,
-    MultiConsumer, Offset, Position, Record,
+    MultiConsumer, Offset, OutOfRange, Position, Record,
 };
 use tokio::time::timeout;
 
@@ -164,6 +164,38 @@ async fn a_start_at_the_end_skips_nothing_later() {
     expect(&mut consumer, 4..8).await;
     consumer.close().await.unwrap();
     expect(&mut join(builder).await, 4..8).await;
+}
+
+#[tokio::test]
+async fn a_rewind_returns_to_where_an_offset_out_of_range_was_reset() {
+    let broker = broker();
+    let client = broker.client(1).await;
+    let builder = member(&client).commit(Commit::Manual);
+    let mut consumer = join(builder.out_of_range(OutOfRange::Latest)).await;
+    write(&client, TOPIC, 0..1).await;
+    expect(&mut consumer, 0..1).await;
+    let zero = at(TOPIC, 0);
+    consumer
+        .commit_offsets([(zero.clone(), Offset(5))])
+        .await
+        .unwrap();
+    consumer.rewind().await.unwrap();
+    until("the reset", async || {
+        timeout(Duration::from_millis(10), consumer.next())
+            .await
+            .unwrap_err();
+        consumer.position(&zero) == Some(Offset(1))
+    })
+    .await;
+    for end in [3, 5] {
+        write(&client, TOPIC, end - 2..end).await;
+        expect(&mut consumer, end - 2..end).await;
+        consumer.rewind().await.unwrap();
+        expect(&mut consumer, 1..end).await;
+    }
+    consumer.commit().await.unwrap();
+    consumer.rewind().await.unwrap();
+    assert_eq!(consumer.position(&zero), Some(Offset(5)));
 }
 
 #[tokio::test]

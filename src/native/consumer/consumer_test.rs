@@ -8,9 +8,10 @@ use corelog_base::{Offset, PartitionIndex, Random, TimestampMs};
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::ErrorCode;
 
-use super::{Consumed, Consumer, OutOfRange};
+use super::source::{Plan, Scope};
+use super::{Consumed, Consumer, Options, OutOfRange, State};
 use crate::testing::{Fake, TOPIC, lock, soon};
-use crate::{Client, Kind, Position, Record};
+use crate::{Client, Kind, Position, Record, TopicPartition};
 
 const ZERO: PartitionIndex = PartitionIndex(0);
 
@@ -73,6 +74,22 @@ async fn everything_comes_once_and_in_order() {
         found.sort_unstable();
         assert_eq!(found, [300, 301, 302]);
     }
+}
+
+#[tokio::test]
+async fn a_dropped_topic_resumes_if_it_comes_back() {
+    let fake = Fake::start(1, 1).await;
+    let client = fake.client().await;
+    let plan = Plan::new(TOPIC.into(), Scope::Matched);
+    let mut state = State::new(client.clone(), Options::DEFAULT);
+    let start = plan.resolve(&client, Options::DEFAULT).await.unwrap();
+    let (at, id) = (TopicPartition::new(TOPIC, ZERO), start.source.id());
+    state.add(start);
+    state.move_to(&at, Offset(7));
+    state.drop_topic(&at.topic, id);
+    assert_eq!(state.position(&at), None);
+    state.add(plan.resolve(&client, Options::DEFAULT).await.unwrap());
+    assert_eq!(state.position(&at), Some(Offset(7)));
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ pub(super) struct Cursor {
     pub leader: Option<Leader>,
     /// The lookup under way, because this offset does not exist. An earlier one counts no more.
     pub lookup: Option<u64>,
+    pub reset: Option<Reset>,
     pub is_paused: bool,
     /// How many records were decoded and not discarded.
     pub decoded: u64,
@@ -21,7 +22,35 @@ pub(super) struct Cursor {
     pub log_start: Option<Offset>,
 }
 
+/// The last move away from an offset that was out of range.
+#[derive(Debug)]
+pub(super) struct Reset {
+    pub from: Offset,
+    pub to: Offset,
+    /// How many records were handed out when reading last started at `to`.
+    pub delivered: u64,
+}
+
 impl Cursor {
+    /// Goes back to a committed offset. If that was out of range, it goes where the reset went: a second reset would skip
+    /// the records since. `covered` records were committed or rewound.
+    pub(super) fn rewind(&mut self, committed: Offset, covered: u64) {
+        self.seek(committed);
+        let Some(reset) = self.reset.take() else {
+            return;
+        };
+        let is_deleted = committed <= reset.from && reset.from < reset.to;
+        // An offset beyond the end may have been reached and committed since.
+        let is_same_commit = committed == reset.from && covered <= reset.delivered;
+        if is_deleted || is_same_commit {
+            self.seek(reset.to);
+            self.reset = Some(Reset {
+                delivered: self.decoded,
+                ..reset
+            });
+        }
+    }
+
     /// Goes on elsewhere, whatever is being looked up.
     pub(super) fn seek(&mut self, to: Offset) {
         self.position = to;
@@ -40,6 +69,7 @@ impl Cursor {
             fetch_from: position,
             leader: None,
             lookup: None,
+            reset: None,
             is_paused: false,
             decoded: 0,
             high_watermark: None,

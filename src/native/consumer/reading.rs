@@ -178,6 +178,14 @@ impl State {
         }
     }
 
+    /// See [`Cursor::rewind`].
+    pub(crate) fn rewind(&mut self, at: &TopicPartition, committed: Offset, covered: u64) {
+        self.discard(at);
+        if let Some(cursor) = self.cursors.get_mut(at) {
+            cursor.rewind(committed, covered);
+        }
+    }
+
     pub(crate) async fn seek(&mut self, at: &TopicPartition, to: Position) -> Result<(), Error> {
         let positions = BTreeMap::from([(at.partition, to)]);
         self.seek_topic(&at.topic, &positions).await

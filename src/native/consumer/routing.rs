@@ -201,7 +201,8 @@ impl State {
                 Ok(()) => self.follow(&name),
                 Err(error) if source.scope == Scope::Matched && error.is_unknown_topic() => {
                     tracing::info!(topic = %name, "a topic that matched was deleted");
-                    self.remove_topic(&name);
+                    let id = source.id();
+                    self.drop_topic(&name, id);
                 }
                 Err(error) => {
                     source.is_in_doubt = true;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::buffered::Buffered;
 use super::builder::{Options, OutOfRange};
-use super::cursor::Cursor;
+use super::cursor::{Cursor, Reset};
 use super::inbox::{Event, Inbox};
 use super::pattern::Pattern;
 use super::reading::Current;
@@ -26,6 +26,8 @@ use crate::{Client, Error, Kind, TopicPartition};
 
 /// How often the topics are listed for a pattern. Brokers push only the changes of topics that a client names.
 const SEARCH_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Of how many dropped topics the cursors are kept.
+const DROPPED_TOPICS_MAX: usize = 1024;
 
 /// A series of failures without a success.
 pub(super) struct Trouble {
@@ -40,6 +42,8 @@ pub(crate) struct State {
     /// The topic of each cursor is here.
     pub(super) sources: BTreeMap<Arc<str>, Source>,
     pub(super) cursors: BTreeMap<TopicPartition, Cursor>,
+    /// See [`State::drop_topic`]. The oldest is first.
+    dropped: VecDeque<(TopicId, Vec<(TopicPartition, Cursor)>)>,
     pub(super) connections: BTreeMap<Leader, Connection>,
     pub(super) opening: BTreeSet<Leader>,
     pub(super) subscriptions: BTreeMap<Leader, Subscription>,
@@ -62,6 +66,7 @@ impl State {
             options,
             sources: BTreeMap::new(),
             cursors: BTreeMap::new(),
+            dropped: VecDeque::new(),
             connections: BTreeMap::new(),
             opening: BTreeSet::new(),
             subscriptions: BTreeMap::new(),
@@ -81,6 +86,10 @@ impl State {
         for (partition, offset) in positions {
             let at = TopicPartition::new(Arc::clone(&name), partition);
             self.cursors.insert(at, Cursor::new(offset));
+        }
+        let earlier = self.dropped.iter().position(|(id, _)| *id == source.id());
+        if let Some((_, cursors)) = earlier.and_then(|index| self.dropped.remove(index)) {
+            self.cursors.extend(cursors);
         }
         self.sources.insert(Arc::clone(&name), source);
         self.await_routes(name);
@@ -114,7 +123,22 @@ impl State {
         self.end_trouble_if_attached();
     }
 
-    pub(super) fn remove_topic(&mut self, name: &Arc<str>) {
+    /// Removes a topic that a node doesn't know. That node may only lag, so the same id resumes if it is added again.
+    pub(super) fn drop_topic(&mut self, name: &Arc<str>, id: TopicId) {
+        let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
+        let mut cursors = Vec::new();
+        for at in &all {
+            self.discard(at);
+            cursors.extend(self.cursors.remove_entry(at));
+            self.remove(at);
+        }
+        if self.dropped.len() == DROPPED_TOPICS_MAX {
+            self.dropped.pop_front();
+        }
+        self.dropped.push_back((id, cursors));
+    }
+
+    fn remove_topic(&mut self, name: &Arc<str>) {
         let all: Vec<TopicPartition> = self.partitions_of(name).cloned().collect();
         all.iter().for_each(|at| self.remove(at));
     }
@@ -312,6 +336,11 @@ impl State {
         cursor.lookup = None;
         match located {
             Ok(offset) => {
+                cursor.reset = Some(Reset {
+                    from: cursor.fetch_from,
+                    to: offset,
+                    delivered: cursor.decoded,
+                });
                 // Nothing is buffered when an event is taken.
                 cursor.seek(offset);
                 self.must_attach = true;

@@ -43,13 +43,21 @@ impl Session {
         }
     }
 
-    /// The offsets are given up if it fails, so that the group doesn't wait for ever.
+    /// If it fails, the offsets that it has tried are given up, so that the group doesn't wait for ever.
     pub(super) async fn commit_due(&self) -> Result<(), Error> {
         let _turn = self.committing.lock().await;
-        let committed = self.commit_in_turn(self.shared.read(due)).await;
+        let parts = self.shared.read(due);
+        let committed = self.commit_in_turn(parts.clone()).await;
         if committed.is_err() {
-            self.shared
-                .change(|m| m.claims.values_mut().for_each(|claim| claim.due = None));
+            self.shared.change(|membership| {
+                for part in &parts {
+                    if let Some(claim) = membership.claim(&part.ticket) {
+                        claim
+                            .due
+                            .take_if(|due| due.position == part.progress.position);
+                    }
+                }
+            });
         }
         committed
     }

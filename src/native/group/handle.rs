@@ -25,7 +25,8 @@ use crate::{Error, Kind, Message, Position, TopicPartition};
 ///
 /// A *poll* is a call of [`next`](Self::next), [`next_batch`](Self::next_batch) or [`next_event`](Self::next_event), or
 /// of the `Stream`. Partitions come and go only in a poll. After an error, the next poll goes on. Heartbeats are sent
-/// by a task on the client's runtime, so don't block all of its threads for long.
+/// by a task on the client's runtime, so don't block all of its threads for long. Finish or drop each call that you have
+/// started: one that is kept unpolled while it reconnects holds up the heartbeats.
 ///
 /// End it with [`close`](Self::close). A consumer that is dropped leaves in the background, without a last commit.
 ///
@@ -205,7 +206,7 @@ impl GroupConsumer {
     }
 
     /// Goes back to the committed offsets, as is needed after an aborted transaction. A partition without one goes back
-    /// to where it has started.
+    /// to where it has started, and one whose offset was out of range to where it was reset.
     ///
     /// # Cancel safety
     /// Safe: a call that is cancelled or fails has moved nothing. No transaction takes this consumer's offsets until
@@ -224,7 +225,8 @@ impl GroupConsumer {
                 // A partition that was not asked for yields no more records, and nothing more is committed for it.
                 let at = &claim.ticket.at;
                 let offset = committed.get(at).copied().unwrap_or(claim.committed);
-                self.state.move_to(at, offset.unwrap_or(claim.start));
+                self.state
+                    .rewind(at, offset.unwrap_or(claim.start), claim.covered);
                 if let Some(progress) = self.state.progress(at) {
                     claim.note_committed(progress);
                 }
