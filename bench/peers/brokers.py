@@ -133,6 +133,9 @@ class BothProtocols(Corelog):
     def __init__(self, options):
         super().__init__(options, "disk")
 
+    def command(self):
+        return self.serve("2")
+
     def serve(self, cores, *more):
         return super().serve(cores, "--listen-native", f"127.0.0.1:{self.port + 2}", *more)
 
