@@ -1,6 +1,6 @@
 //! Three processes of the example `exactly_once` on three nodes, while nodes and instances die and hang.
 //!
-//! A round has each fault once. `CORELOG_COPY_ROUNDS` sets the rounds, and `CORELOG_COPY_SEED` the order of the faults,
+//! A round has each fault once. `COPY_ROUNDS` sets the rounds, and `COPY_SEED` the order of the faults,
 //! their victims and their delays.
 
 use std::fs::File;
@@ -21,7 +21,7 @@ use crate::{TOPIC, copier};
 const TARGET: &str = "copied";
 const PARTITIONS: i32 = 6;
 /// With this variable the test is an instance, and the value has its arguments. So an instance is never an older build.
-const INSTANCE: &str = "CORELOG_COPY_INSTANCE";
+const INSTANCE: &str = "COPY_INSTANCE";
 const TEST: &str = "exactly_once::three_instances_copy_each_record_once_under_kills";
 const SETTINGS: &[&str] = &[
     "broker.group.consumer.min.session.timeout.ms=3000",
@@ -85,10 +85,10 @@ async fn three_instances_copy_each_record_once_under_kills() {
     };
 
     let number = |name: &str| std::env::var(name).map_or(1, |text| text.parse::<u64>().unwrap());
-    let mut random = Random::new(number("CORELOG_COPY_SEED"));
+    let mut random = Random::new(number("COPY_SEED"));
     let mut below = |bound: usize| random.below(bound as u64) as usize;
     run.until_all_commit().await;
-    for round in 0..number("CORELOG_COPY_ROUNDS") {
+    for round in 0..number("COPY_ROUNDS") {
         // Every node dies, and so every coordinator does.
         let mut faults: Vec<Fault> = (0..3).map(Fault::KillNode).collect();
         faults.extend([
