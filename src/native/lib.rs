@@ -89,6 +89,7 @@ mod producer;
 mod released_api;
 mod reply;
 mod socket;
+mod spare_buffers;
 mod topic_partition;
 mod topics;
 

@@ -26,6 +26,7 @@ use crate::counters::{Count, Totals};
 use crate::options::Options;
 use crate::reply::Reply;
 use crate::socket::{Socket, WriteHalf};
+use crate::spare_buffers::SpareBuffers;
 use crate::{Error, Kind};
 
 /// How much room is made for a frame at a time: its claimed length is not believed.
@@ -114,6 +115,7 @@ impl Link {
             core: Arc::clone(&core),
             socket: read,
             buffer: BytesMut::new(),
+            spares: SpareBuffers::default(),
             limits: Limits {
                 meta_bytes_max: META_BYTES_MAX,
                 payload_bytes_max: options.payload_bytes_max,
@@ -369,6 +371,7 @@ struct Reader {
     core: Arc<Core>,
     socket: Box<dyn AsyncRead + Send + Unpin>,
     buffer: BytesMut,
+    spares: SpareBuffers,
     limits: Limits,
 }
 
@@ -400,6 +403,7 @@ impl Reader {
         }
         let bytes = header.frame_bytes();
         self.fill(bytes).await?;
+        self.spares.shrink(bytes);
         self.core.note_life();
         self.core.totals.add(Count::BytesReceived, bytes as u64);
         Reply::of(header, self.buffer.split_to(bytes).freeze())
@@ -408,7 +412,10 @@ impl Reader {
     async fn fill(&mut self, bytes: usize) -> Result<(), Error> {
         while self.buffer.len() < bytes {
             let missing = bytes - self.buffer.len();
-            self.buffer.reserve(missing.clamp(4096, READ_STEP_BYTES));
+            if self.buffer.capacity() < bytes {
+                let more = missing.clamp(4096, READ_STEP_BYTES);
+                self.spares.reserve(&mut self.buffer, more);
+            }
             let read = self.socket.read_buf(&mut self.buffer).await;
             if read.map_err(|error| self.core.broken(error))? == 0 {
                 return Err(ended_by(&self.core.address));
