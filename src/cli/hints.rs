@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_client::Client;
-use corelog_status::{Detail, Hint};
+use corelog_metrics::{Detail, Hint};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

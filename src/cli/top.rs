@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_client::Client;
-use corelog_status::{Detail, Status};
+use corelog_metrics::{Detail, Status};
 
 use super::common::{Common, Failure, print, run};
 use super::screen::{self, REDRAW_EVERY, redraw};

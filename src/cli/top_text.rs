@@ -1,7 +1,7 @@
 //! A cluster's status as text.
 
-use corelog_status::words::{bytes, count, counted, micros, name, seconds, trend};
-use corelog_status::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
+use corelog_metrics::words::{bytes, count, counted, micros, name, seconds, trend};
+use corelog_metrics::{Client, Finding, Group, Move, Node, Status, Timing, Topic};
 
 use super::screen::wrapped;
 use super::terminal::{table, visible};

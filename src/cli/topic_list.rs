@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_client::{Client, TopicMetadata};
-use corelog_status::words::bytes;
-use corelog_status::{Detail, Topic};
+use corelog_metrics::words::bytes;
+use corelog_metrics::{Detail, Topic};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -1,6 +1,6 @@
 //! How the cluster is doing, and why.
 
-use corelog_status::{Detail, Status};
+use corelog_metrics::{Detail, Status};
 use corelog_wire::kafka::{DescribeClusterRequest, DescribeClusterResponse};
 
 use crate::backoff::Backoff;

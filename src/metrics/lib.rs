@@ -1,15 +1,22 @@
-//! What a node measures: the figures that its cores count, and what is derived from them.
+//! How a cluster is doing, and why: all that `/metrics`, the status page, `corelog top` and hints say.
 //!
-//! Cores hand raw samples to the housekeeping thread, which makes [`Figures`] of them with the parts of this crate.
-//! [`prometheus`] shows those at `/metrics`, and has the alerts and the dashboard. It does no I/O, and reads no clock.
+//! The housekeeping thread makes [`Figures`] of each second. A [`Window`] sums up ten of them. The [`History`] of a node
+//! knows what is usual there, derives [`Hint`]s, and gives a [`Report`]. [`prometheus`] shows the figures and the report of
+//! one node, and a [`Status`] merges the reports of all nodes. The crate does no I/O, and reads no clock.
 
 mod arrivals;
 mod figures;
+mod lag;
 mod latencies;
 pub mod prometheus;
 mod ranking;
+mod recent;
+mod status;
 pub mod tallies;
 mod trend;
+mod troubles;
+mod window;
+pub mod words;
 
 pub use arrivals::Arrivals;
 pub use figures::{
@@ -17,6 +24,16 @@ pub use figures::{
     GroupFigures, HOT_PARTITIONS_MAX, MoveFigures, NAMED_MAX, PartitionFigures, PeerFigures, Phase,
     REST, RequestFigures, SlowProduce, TopicFigures, TopicShare, Traffic,
 };
+pub use lag::{has_left_topic, lag_records};
 pub use latencies::{Latencies, Recorder};
 pub use ranking::{Ranked, Ranking};
+pub use recent::{
+    Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad,
+};
+pub use status::{
+    Detail, Finding, Heard, History, Move, Node, POINT_SECONDS, Point, Report, Resource, Status,
+    Topic,
+};
 pub use trend::Trend;
+pub use troubles::{Hint, HintChange};
+pub use window::Window;

@@ -16,7 +16,6 @@ const FLOORS: &[(&str, &[&str])] = &[
     ("tls", &["base"]),
     ("auth", &["base", "tls"]),
     ("metrics", &["base"]),
-    ("status", &["metrics"]),
     ("connect", &["base", "tls", "auth"]),
     ("rt", &["base"]),
     ("tls-stream", &["base", "rt", "tls"]),
@@ -57,7 +56,6 @@ const FLOORS: &[(&str, &[&str])] = &[
             "broker",
             "cluster",
             "coordinator",
-            "status",
         ],
     ),
     (
@@ -84,7 +82,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "client",
         &[
-            "connect", "tls", "auth", "metrics", "base", "record", "wire", "status",
+            "connect", "tls", "auth", "metrics", "base", "record", "wire",
         ],
     ),
     (
@@ -142,7 +140,7 @@ const FLOORS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench", "status",
+            "tls", "auth", "metrics", "base", "record", "logging", "client", "bench",
         ],
     ),
     // The binary.

@@ -8,8 +8,8 @@ use corelog_base::{NodeId, Principal};
 use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, Image, Permission, ResourceType};
 use corelog_metrics::Figures;
+use corelog_metrics::{Detail, HintChange, History, Window};
 use corelog_rt::Runtime;
-use corelog_status::{Detail, HintChange, History, Window};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 

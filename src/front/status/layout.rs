@@ -3,7 +3,7 @@
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::{ClusterHealth, NodeHealth, Severity, Summary};
 use corelog_cluster::{Image, LEVEL_OF_SAFETY_RULES, MoveReason, NodeState, is_internal};
-use corelog_status::{Finding, Move, Node, Status, Topic};
+use corelog_metrics::{Finding, Move, Node, Status, Topic};
 
 pub(super) fn layout(
     own: NodeId,

@@ -1,7 +1,7 @@
 //! What a viewer may see of the cluster.
 
 use corelog_cluster::{AclOperation, CLUSTER_RESOURCE, Image, ResourceType};
-use corelog_status::Resource;
+use corelog_metrics::Resource;
 
 use super::refusal::Refusal;
 use super::survey::wall;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_cluster::Image;
-use corelog_status::{Finding, Heard, Report, Status};
+use corelog_metrics::{Finding, Heard, Report, Status};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use corelog_base::Principal;
-use corelog_status::Detail;
+use corelog_metrics::Detail;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode, Uri};

@@ -3,7 +3,7 @@
 use corelog_base::NodeId;
 use corelog_broker::{Behind, HealthVerdict, Severity, StopVerdict, Summary};
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, NodeState};
-use corelog_status::Detail;
+use corelog_metrics::Detail;
 use corelog_wire::kafka::{
     ClusterFinding, ClusterFindingPartition, ClusterHealth, ClusterHealthCopy, ClusterHealthNode,
     ClusterHealthPartition, ClusterStopObstacle, DescribeClusterBroker, DescribeClusterRequest,

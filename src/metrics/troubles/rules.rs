@@ -1,8 +1,8 @@
 //! The rules by which a node finds its own troubles, each with its sentence.
 
-use crate::disk::{Forecast, is_slow};
-use crate::figures::{Client, Core, Group, RecentFigures};
-use crate::hint::Hint;
+use super::disk::{Forecast, is_slow};
+use super::hint::Hint;
+use crate::recent::{Client, Core, Group, RecentFigures};
 use crate::words::{bytes, count, counted, micros, name, seconds, trend};
 
 const HOT_PERCENT: u8 = 80;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use corelog_metrics::{Figures, Latencies, Phase, REST, SlowProduce};
+use crate::{Figures, Latencies, Phase, REST, SlowProduce};
 
-use crate::figures::{
+use crate::recent::{
     Busiest, Client, Core, Disk, Group, Phases, RecentFigures, Skew, Timing, TopicLoad, slowest,
 };
 
@@ -210,7 +210,7 @@ fn percent(part: f64) -> u8 {
 mod tests {
     use std::time::Duration;
 
-    use corelog_metrics::{CoreFigures, PartitionFigures, TopicFigures, TopicShare};
+    use crate::{CoreFigures, PartitionFigures, TopicFigures, TopicShare};
 
     use super::*;
 

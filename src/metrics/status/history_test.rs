@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::report::REPORT_BYTES_MAX;
+use super::report::REPORT_BYTES_MAX;
 use crate::*;
 
 const GB: u64 = 1_000_000_000;

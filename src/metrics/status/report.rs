@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::figures::RecentFigures;
-use crate::hint::Hint;
+use crate::recent::RecentFigures;
+use crate::troubles::Hint;
 
 /// Of an encoded report. It shares a connection with votes and heartbeats.
 pub(crate) const REPORT_BYTES_MAX: usize = 256 << 10;

@@ -1,6 +1,6 @@
 //! What one node has measured in the last few seconds.
 
-use corelog_metrics::SlowProduce;
+use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
 
 /// The fields that say "derived" are filled in by [`crate::History`].

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::figures::{Client, Group, RecentFigures, slowest};
-use crate::hint::Hint;
-use crate::history::{POINT_SECONDS, POINTS_MAX};
-use crate::outage::outages;
-use crate::report::{Point, Report};
-use crate::rules::tiny_batches;
-use crate::status::Status;
+use super::cluster::Status;
+use super::history::{POINT_SECONDS, POINTS_MAX};
+use super::outage::outages;
+use super::report::{Point, Report};
+use crate::recent::{Client, Group, RecentFigures, slowest};
+use crate::troubles::Hint;
+use crate::troubles::rules::tiny_batches;
 
 /// An older report only counts for the history.
 const FRESH_SECONDS: u64 = 5;

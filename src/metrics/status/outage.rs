@@ -1,7 +1,7 @@
 //! The hints about nodes that are down. They need no figures, no history and no quorum.
 
-use crate::hint::Hint;
-use crate::status::{Node, Status};
+use super::cluster::{Node, Status};
+use crate::troubles::Hint;
 use crate::words::counted;
 
 /// One hint per node that is down. If the quorum is lost, its voters share one: only they can bring it back.

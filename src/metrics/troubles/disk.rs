@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::figures::{RecentFigures, Timing};
+use crate::recent::{RecentFigures, Timing};
 
 /// Samples that are kept: an hour of them.
 const SAMPLES_MAX: usize = 360;

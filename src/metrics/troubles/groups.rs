@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::figures::Group;
+use crate::recent::Group;
 
 /// A trend is measured over up to so many seconds. A lag rises between two commits and falls with each, so it spans many.
 const TREND_SECONDS: u64 = 60;

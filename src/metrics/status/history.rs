@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use crate::disk::{Flushes, Space};
-use crate::figures::RecentFigures;
-use crate::hint::{HintChange, Hints};
-use crate::lag::Lags;
-use crate::report::{Point, Report};
-use crate::rules;
+use super::report::{Point, Report};
+use crate::recent::RecentFigures;
+use crate::troubles::Lags;
+use crate::troubles::rules;
+use crate::troubles::{Flushes, Space};
+use crate::troubles::{HintChange, Hints};
 
 /// Between two points of the history.
 pub const POINT_SECONDS: u64 = 10;

@@ -1,11 +1,11 @@
 //! The whole cluster, as one node sees it.
 
-use corelog_metrics::SlowProduce;
+use crate::SlowProduce;
 use serde::{Deserialize, Serialize};
 
-use crate::figures::{Client, Group, Phases, RecentFigures, Timing};
-use crate::hint::Hint;
-use crate::report::Point;
+use super::report::Point;
+use crate::recent::{Client, Group, Phases, RecentFigures, Timing};
+use crate::troubles::Hint;
 
 /// So many topics, groups, clients and moves are listed at most.
 const LISTED_MAX: usize = 1_000;

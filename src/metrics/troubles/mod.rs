@@ -1,0 +1,11 @@
+//! What can be wrong, and the one rule by which a node finds each trouble.
+
+mod disk;
+mod groups;
+mod hint;
+pub(crate) mod rules;
+
+pub(crate) use disk::{Flushes, Space};
+pub(crate) use groups::Lags;
+pub(crate) use hint::Hints;
+pub use hint::{Hint, HintChange};
